@@ -14,12 +14,14 @@ export const FINDINGS = '@findings';
 export const USED = '@used';
 /** Holds the text of the next checkpoint, if that is no catch-up point. */
 export const TEXT = '@text';
-/** Lists waits that have ended beside other work, in their order. */
+/** Lists waits that have ended beside other work, in their order. Also names the values that a schema has accepted unchanged. */
 export const ENDED = '@ended';
 /** Names a running step that is about to ask, or to begin a step or a subtask. A replay may begin it again. */
 export const ENTERED = '@entered';
 /** Holds the earlier turns that `task.turns()` has given. The name goes on with their limit. */
 export const TURNS = '@turns ';
+/** Holds what a schema has made of the input or of a subtask's result. The name goes on with which of them. */
+export const CHECKED = '@checked ';
 /** Holds a `StoredPrompt`. The name goes on like that of the answer. */
 export const PROMPT = '@prompt ';
 /** The home stores a clean-up in a checkpoint of this name. Every reader gets its `ChildLink` as the body. */

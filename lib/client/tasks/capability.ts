@@ -50,7 +50,7 @@ export type IfDeclared<Declared, Then, Else> = NoInfer<unknown extends Declared 
 /** The payload for a capability whose askers pass a `Sent`. */
 export type PayloadFor<Sent> = NoInfer<unknown extends Sent ? Payload : Sent>;
 
-type Part = 'input' | 'result';
+export type Part = 'input' | 'result';
 
 /** An error names at most so many fields. */
 const MAX_ISSUES = 5;

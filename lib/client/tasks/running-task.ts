@@ -21,9 +21,10 @@ import type { CapabilityTarget } from '../requests/directory.js';
 import { mailboxOf, retryOf, type TaskOptions } from './asker.js';
 import type { Attempt, WorkParts } from './attempt.js';
 import { dataOf } from './bodies.js';
-import type { PayloadFor, Target } from './capability.js';
+import { type Capability, checkValue, type PayloadFor, type Target } from './capability.js';
 import { type CleanUpOptions, checkCleanUpOptions } from './clean-up.js';
 import { digestOf } from './digest.js';
+import { CheckedValues } from './durable/checked-values.js';
 import type { Durable } from './durable/durable.js';
 import type { ChildKind } from './durable/replay.js';
 import { MAX_TOOL_NAME, Tools } from './durable/tools.js';
@@ -103,6 +104,7 @@ export class RunningTask {
   readonly #parts: WorkParts;
   #verdict: boolean | undefined;
   #data: { readonly value: unknown } | undefined;
+  #checkedValues: CheckedValues | undefined;
   #turns: EarlierTurns | undefined;
   #questions: Questions | undefined;
   #tools: Tools | undefined;
@@ -165,6 +167,20 @@ export class RunningTask {
   /** Internal. */
   setData(value: unknown): void {
     this.#data = { value };
+  }
+
+  /** Internal: the input as the schema returns it. Rejects like `checkValue`. */
+  async checkedInput(to: Capability): Promise<unknown> {
+    return (
+      this.#checked?.get('input', to, 'input', this) ??
+      checkValue(to, 'input', dataOf(this.encoding, this.payload))
+    );
+  }
+
+  get #checked(): CheckedValues | undefined {
+    const { durable } = this.#attempt;
+    if (durable !== null) this.#checkedValues ??= new CheckedValues(this.#attempt, durable);
+    return this.#checkedValues;
   }
 
   /**
@@ -470,6 +486,8 @@ export class RunningTask {
       {
         parent: address === null ? undefined : { task: address, run: attempt.run },
         signal: attempt.end.signal,
+        isAccepted: durable?.replay.children.subtask.has(options.id!),
+        checkedValues: this.#checked,
         whileWaiting: (wait, isInLoop) => attempt.gate(this.#awaitChild(child, wait, isInLoop)),
         onLoop: () => durable?.idleness.count('following'),
         onRecord: (record) => attempt.sawChild(record),
@@ -495,14 +513,15 @@ export class RunningTask {
     return this.#untilEnd(() => {
       checkCleanUpOptions(options);
       if (this.address === null) throw noTask('clean-up');
-      const { run, end } = this.#attempt;
+      const { run, end, durable } = this.#attempt;
       const encoded = encodePayload(payload as Payload);
       // Clean-ups count apart from subtasks, so a deploy that adds one changes no subtask's id.
       const {
         id = this.#childId(to, encoded.bytes, encoded.encoding, 'clean-up'),
         priority = this.job.priority,
       } = options;
-      const scope = { parent: { task: this.address, run }, signal: end.signal };
+      const isAccepted = durable?.replay.children['clean-up'].has(id);
+      const scope = { parent: { task: this.address, run }, signal: end.signal, isAccepted };
       return this.#addChild('clean-up', to, id, () =>
         this.#parts.asker.registerCleanUp(to, encoded, { ...options, id, priority }, scope),
       );

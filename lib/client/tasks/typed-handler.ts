@@ -1,7 +1,6 @@
 /** The handler of a declared capability: its types, and the check of its input. */
 import { FlowbusError } from '../../errors.js';
-import { dataOf } from './bodies.js';
-import { type Capability, checkValue } from './capability.js';
+import type { Capability } from './capability.js';
 import type { RunningTask, StepOptions, ToolOptions } from './running-task.js';
 import type { EndedTurn, EndedTurnOptions, Turn, TurnOptions } from './turns.js';
 
@@ -56,13 +55,11 @@ type Storable<T> = T extends Date | Uint8Array | string | number | boolean | nul
       : { [Name in keyof T]: Storable<T[Name]> };
 
 /** Another attempt would get the same input, so a misfit fails the task for good. */
-export function withCheckedInput(to: Capability, handler: TaskHandler, isDurable: boolean): TaskHandler {
+export function withCheckedInput(to: Capability, handler: TaskHandler): TaskHandler {
   if (to.schemas.input === undefined || typeof handler !== 'function') return handler;
   return async (task) => {
-    const check = async (): Promise<unknown> => checkValue(to, 'input', dataOf(task.encoding, task.payload));
     try {
-      task.setData(await check());
-      if (isDurable && textOf(task.data) !== textOf(await check())) throw unstable(to);
+      task.setData(await task.checkedInput(to));
     } catch (error) {
       const isMisfit = error instanceof FlowbusError && ['SCHEMA_MISMATCH', 'BAD_JSON'].includes(error.code);
       if (isMisfit) return task.fail(error);
@@ -70,17 +67,4 @@ export function withCheckedInput(to: Capability, handler: TaskHandler, isDurable
     }
     return handler(task);
   };
-}
-
-function textOf(value: unknown): string | undefined {
-  if (ArrayBuffer.isView(value)) return undefined;
-  return JSON.stringify(value, (_, each) => (typeof each === 'bigint' ? String(each) : each));
-}
-
-/** A replay would pass another value to the handler's tools, and so run them again. */
-function unstable({ capability }: Capability): FlowbusError {
-  return new FlowbusError(
-    'SCHEMA_MISMATCH',
-    `The schema of ${capability} gives another input each time, which a durable handler cannot replay. Let the asker send that value, or make it in a step.`,
-  );
 }

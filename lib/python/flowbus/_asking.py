@@ -12,7 +12,7 @@ from ._errors import FlowbusError
 from ._generics import NO_DATA, Input, Result
 from ._handles import Scope, Step, TaskHandle, TaskState
 from ._line import Event
-from ._schemas import encode_input
+from ._schemas import check_input, encode_input
 from ._task_calls import PATIENCE, TaskCalls
 from ._threads import R, on_line
 from ._trace import outgoing
@@ -136,7 +136,7 @@ async def task(
         delay: No worker gets the task for these seconds.
         traceparent: The W3C trace context. Default: that of the running handler.
     """
-    scope, content = self._scope, encode_input(to, data)
+    scope, content = self._scope, encode_input(to, data, checks=False)
     line = scope.calls.line
     op = task_fields(
         to,
@@ -156,6 +156,8 @@ async def task(
     handler = None if on_question is None else line.handler(on_question, "on_question")
     if id is None:
         op["id"] = scope.new_id(_mailbox(to), content)
+    if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
+        check_input(to, data, content)
     answer = await submit(to, lambda: scope.submit("subtask", op["id"], lambda: scope.calls.ask(op, content)))
     # A broker of 0.3.0 does not check this. A subtask may inherit its tenant.
     if (scope.parent is None or tenant is not None) and answer["task"].get("tenant") != tenant:

@@ -10,10 +10,11 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Container, Coroutine, Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from . import _checks as check
 from . import _sharing
+from ._checked_values import CheckedValues
 from ._content import Content, decode, encode
 from ._encryption import full_kind, step_context, topic_context
 from ._errors import FlowbusError
@@ -25,6 +26,9 @@ from ._schemas import Schema
 from ._task_calls import TaskCalls
 from ._threads import Blocking, Handler, blocking, log, on_line, wait
 from ._usage import Budget, CallUsage, TaskUsage, budget_field, parse
+
+if TYPE_CHECKING:
+    from ._durable import Durable
 
 R = TypeVar("R")
 TaskState = Literal["waiting", "working", "asking", "done", "failed", "cancelled"]
@@ -130,6 +134,9 @@ class WorkerError(Exception):
 class Scope:
     """For whom a handle acts. This one is the agent itself. For a subtask, it is the parent's attempt."""
 
+    durable: Durable | None = None
+    _checked_values: CheckedValues | None = None
+
     def __init__(self, calls: TaskCalls) -> None:
         self.calls = calls
         self.parent: Event | None = None
@@ -151,6 +158,13 @@ class Scope:
     def known_ids(self) -> Container[str]:
         """A durable task may outlast a key, and must find the children whose ids came from that key."""
         return ()
+
+    async def checked(self, key: str, schema: Schema, content: Content) -> Any:
+        """See `Schema.check` and `CheckedValues.get`."""
+        if self.durable is None:
+            return schema.check(content)
+        self._checked_values = self._checked_values or CheckedValues(self.durable)
+        return await self._checked_values.get(key, schema, content)
 
     def made(self, child: TaskHandle, *, listens: bool) -> None:
         """Gets each new handle."""
@@ -268,8 +282,12 @@ class TaskHandle(Generic[Data]):
             raise FlowbusError("TASK_CANCELLED", f"The task {self.id} was cancelled {how}.") from self._thrown
         if self._schema is not None:
             last = copy.copy(last)  # A loop gets the step unchecked.
-            last._checked = self._schema.check(last)
+            last._checked = await self._checked(self._schema, last)
         return last
+
+    async def _checked(self, schema: Schema, result: Step) -> Any:
+        key = f"{self.address.partition('@')[0]} {self._record['endedAt']}"
+        return await self._scope.checked(key, schema, result)
 
     @on_line
     async def input(self) -> Content:
@@ -430,6 +448,10 @@ class TaskHandle(Generic[Data]):
         while last is None:
             page = await self._take(await self._scope.calls.follow(self._read_of(0, "done"), lambda _: True))
             last = self._last if _is_complete(page) else None
+        # A durable parent stores the value within its wait, or its branches could replay in another order.
+        if self._schema is not None and self._scope.durable is not None and last.kind == "done":
+            with contextlib.suppress(FlowbusError):
+                await self._checked(self._schema, last)
         return last
 
     def _read_of(self, after: int, only: str | None) -> Event:

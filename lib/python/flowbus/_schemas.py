@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+from collections.abc import Iterator
 from typing import Any, overload
 
 from . import _checks as check
 from ._checks import Capability
+from ._class_names import name_of
 from ._content import Content, dumps, encode
 from ._errors import FlowbusError
 from ._generics import Input, Result
@@ -24,7 +27,7 @@ class Schema:
         except ImportError:
             problem = f"The option {part} of capability() needs the package pydantic."
             raise FlowbusError("BAD_OPTION", f"{problem} Run: pip install pydantic") from None
-        self._capability, self._part, self._kind = capability, part, kind
+        self.capability, self.part, self.kind = capability, part, kind
         self._misfit, self._model = pydantic.ValidationError, pydantic.BaseModel
         wanted = "a type that pydantic can check, such as a model"
         if isinstance(kind, dict | str):  # pydantic would take these for a schema of its own, and for a name.
@@ -49,17 +52,17 @@ class Schema:
         payload = content.payload
         try:
             if content.encoding == "bytes":  # A TypeScript agent sends no bytes for `undefined`.
-                return self._adapter.validate_python(payload if payload or self._kind is bytes else None)
+                return self._adapter.validate_python(payload if payload or self.kind is bytes else None)
             return self._adapter.validate_json(
                 payload if content.encoding == "json" else dumps(content.text())
             )
         except self._misfit as error:
             # The text of pydantic's own error quotes the payload.
             issues = "; ".join(
-                f"{'.'.join(map(str, [self._part, *issue['loc']]))}: {issue['msg']}"
+                f"{'.'.join(map(str, [self.part, *issue['loc']]))}: {issue['msg']}"
                 for issue in error.errors()[:_MOST_ISSUES]
             )
-            problem = f"The {self._part} does not fit the schema of {self._capability}."
+            problem = f"The {self.part} does not fit the schema of {self.capability}."
             raise FlowbusError("SCHEMA_MISMATCH", f"{problem} {issues}") from None
 
     def check_unchanged(self, sent: object, content: Content) -> None:
@@ -69,22 +72,14 @@ class Schema:
             return
         for name in type(sent).model_fields:
             if getattr(sent, name) != getattr(arrived, name):
-                problem = (
-                    f"{self._part}.{name} would reach the worker of {self._capability} as another value."
-                )
+                problem = f"{self.part}.{name} would reach the worker of {self.capability} as another value."
                 remedy = "Use a model that reads back what it writes, or pass a dict."
                 raise FlowbusError("SCHEMA_MISMATCH", f"{problem} {remedy}")
 
-    def check_for_replay(self, content: Content) -> Any:
-        """A replay with another input would pass that to the handler's tools, and so run them again."""
-        first, second = self.check(content), self.check(content)
-        if first != second and self.encode(first).payload != self.encode(second).payload:
-            problem = (
-                f"The schema of {self._capability} gives another input each time, so it cannot be replayed."
-            )
-            remedy = "Let the asker send that value, or make it in a step."
-            raise FlowbusError("SCHEMA_MISMATCH", f"{problem} {remedy}")
-        return first
+    @functools.cached_property
+    def classes(self) -> dict[str, type]:
+        """The models, dataclasses and enums in the type, by name."""
+        return {name_of(kind): kind for kind in _classes_in(self._adapter.core_schema)}
 
     def json_schema(self) -> dict[str, Any] | None:
         """None for a type that has none."""
@@ -92,6 +87,14 @@ class Schema:
             return self._adapter.json_schema()
         except Exception:
             return None
+
+
+def _classes_in(node: object) -> Iterator[type]:
+    if isinstance(node, dict) and isinstance(node.get("cls"), type):
+        yield node["cls"]
+    if isinstance(node, dict | list | tuple):
+        for each in node.values() if isinstance(node, dict) else node:
+            yield from _classes_in(each)
 
 
 @overload
@@ -119,9 +122,14 @@ def capability(name: str, *, input: object = None, result: object = None) -> Cap
     )
 
 
-def encode_input(to: check.Target, data: object) -> Content:
-    """Checks the payload as it will arrive, because JSON may change it. Raises SCHEMA_MISMATCH."""
-    if not isinstance(to, Capability) or to._input is None:
-        return encode(data)
-    to._input.check_unchanged(data, content := to._input.encode(data))
+def encode_input(to: check.Target, data: object, *, checks: bool = True) -> Content:
+    content = to._input.encode(data) if isinstance(to, Capability) and to._input else encode(data)
+    if checks:
+        check_input(to, data, content)
     return content
+
+
+def check_input(to: check.Target, data: object, content: Content) -> None:
+    """Checks the payload as it will arrive, because JSON may change it. Raises SCHEMA_MISMATCH."""
+    if isinstance(to, Capability) and to._input is not None:
+        to._input.check_unchanged(data, content)

@@ -6,7 +6,7 @@ import uuid
 
 import pydantic
 import pytest
-from test_durable import DURABLE, answer
+from test_durable import DURABLE, answer, suspended
 
 import flowbus
 from flowbus import FlowbusError, capability
@@ -104,7 +104,7 @@ async def test_a_model_that_would_change_on_its_way_or_in_a_replay_is_refused(ur
         bus.work(login, **DURABLE)(lambda task: task.data.password.get_secret_value())
         with pytest.raises(flowbus.BadValue, match=r"input\.password would reach the worker"):
             await bus.task(login, Login(password="hunter2"))
-        with pytest.raises(FlowbusError, match="another input each time"):
+        with pytest.raises(FlowbusError, match="the same input again"):
             await (await bus.task(login, {"password": "hunter2"})).result()
         whole = {"password": "hunter2", "ref": str(uuid.uuid4())}
         assert (await (await bus.task(login, whole)).result()).data == "hunter2"
@@ -115,3 +115,49 @@ async def test_a_schema_that_is_too_large_for_the_directory_is_not_shown(url, na
     async with flowbus.connect(url) as bus:
         bus.work(colours)(lambda task: task.data)
         assert (await (await bus.task(colours, "colour-7")).result()).data == "colour-7"
+
+
+def price(**fields):
+    return pydantic.create_model("Price", **{"euros": (int, ...)} | fields)
+
+
+REF = (uuid.UUID, pydantic.Field(default_factory=uuid.uuid4))
+TOO_LOW = (int, pydantic.Field(gt=100))
+DOUBLED = (typing.Annotated[int, pydantic.AfterValidator(lambda euros: 2 * euros)], ...)
+SECRET = (pydantic.SecretStr, pydantic.SecretStr("hunter2"))
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "checkpoints"),
+    [
+        (price(ref=REF), price(ref=REF), 2),
+        (price(ref=REF), price(ref=REF, euros=TOO_LOW), 2),
+        (price(), price(euros=TOO_LOW), 0),
+        (price(), price(euros=DOUBLED), 0),
+        (price(euros=DOUBLED), price(euros=DOUBLED), 2),
+        (price(key=SECRET), price(key=SECRET), 2),
+    ],
+)
+async def test_an_accepted_value_stays_the_same_after_a_deploy(url, name, first, second, checkpoints):
+    seen = []
+
+    def serve(bus, model):
+        @bus.work(capability(name, input=model), **DURABLE)
+        async def work(task):
+            child = capability(f"{name}-child", input=model, result=model)
+            await task.on_cancel(child, {"euros": 1})
+            result = await (await task.subtask(child, {"euros": 2})).result()
+            assert type(task.data) is type(result.data) is model
+            seen.append((dict(task.data), dict(result.data)))
+            return await task.ask("Go?")
+
+    async with flowbus.connect(url) as bus:
+        bus.work(f"{name}-child")(lambda task: task.data)
+        async with flowbus.connect(url) as earlier:
+            serve(earlier, first)
+            await suspended(handle := await bus.task(capability(name), {"euros": 3}), "answer")
+        serve(bus, second)
+        await handle.answer("yes")
+        assert ((await handle.result()).data, seen) == ("yes", [seen[0]] * 2)
+        names = [step.checkpoint["name"] async for step in handle if step.checkpoint]
+        assert sum(each.startswith("@checked") for each in names) == checkpoints

@@ -229,13 +229,62 @@ describe('An application', function () {
       assert.throws(() => capability('x', { input: { type: 'object' } as never }), { code: 'BAD_OPTION' });
     });
 
-    it('fails a durable task whose schema makes a new id in each run, before its handler can repeat a tool', async () => {
-      const charge = capability(job.capability, {
-        input: z.object({ ref: z.string().default(() => randomUUID()) }),
+    describe('in a durable handler', () => {
+      const withRef = z.object({ euros: z.number(), ref: z.string().default(() => randomUUID()) });
+      const plain = z.object({ euros: z.number() });
+      const never = plain.refine(() => false);
+      const asMap = (schema: z.ZodType<object>) =>
+        schema.transform((value) => new Map(Object.entries(value)));
+
+      /** One schema checks the input, a subtask's input and result, and a clean-up. A deploy replaces it. */
+      async function deploy(first: z.ZodType, second: z.ZodType) {
+        const seen: unknown[] = [];
+        const serve = (schema: z.ZodType) =>
+          worker.work(
+            capability(job.capability, { input: schema }),
+            async (task) => {
+              const child = capability(`${job.capability}-child`, { input: schema, result: schema });
+              await task.onCancel(child, { euros: 1 });
+              seen.push([task.data, await answerOf(task.subtask(child, { euros: 2 }))]);
+              return task.ask('Go?');
+            },
+            DURABLE,
+          );
+        await worker.work(`${job.capability}-child`, (task) => task.data);
+        const work = await serve(first);
+        const task = await asker.task({ capability: job.capability }, { euros: 3 });
+        await until('the question', async () => (await task.refresh()).question !== null);
+        await work.stop();
+        await serve(second);
+        await task.answer('yes');
+        return { task, seen };
+      }
+
+      for (const [what, first, second, checkpoints] of [
+        ['a random default', withRef, withRef, 2],
+        ['a default that a stricter schema refuses', withRef, never, 2],
+        ['an unchanged value that a stricter schema refuses', plain, never, 0],
+        ['an unchanged value that a later schema would fill in', plain, withRef, 0],
+        ['a value that no checkpoint can hold', asMap(plain), asMap(plain), 2],
+      ] as const)
+        it(`keeps ${what}`, async () => {
+          const { task, seen } = await deploy(first, second);
+          assert.equal(await answerOf(task), 'yes');
+          assert.deepEqual(seen, [seen[0], seen[0]]);
+          let stored = 0;
+          for await (const step of task) if (step.checkpoint?.name.startsWith('@checked')) stored++;
+          assert.equal(stored, checkpoints);
+        });
+
+      it('does not go on with a changing value that no checkpoint can hold', async () => {
+        const { task, seen } = await deploy(asMap(plain), asMap(withRef));
+        await assert.rejects(task.result(), /REPLAY_DIVERGED.*the same input/);
+        await assert.rejects(
+          answerOf(asker.task({ capability: job.capability }, { euros: 3 })),
+          /the same input/,
+        );
+        assert.equal(seen.length, 1);
       });
-      await worker.work(charge, ({ data }) => data.ref, DURABLE);
-      await assert.rejects(answerOf(asker.task(charge, {})), /another input each time/);
-      assert.equal(await answerOf(asker.task(charge, { ref: 'r-1' })), 'r-1');
     });
 
     it('works although its schema is too large for the directory', async () => {
