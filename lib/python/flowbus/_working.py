@@ -19,6 +19,7 @@ from ._directory import Directory
 from ._errors import FlowbusError
 from ._generics import Input, Result
 from ._line import Event
+from ._misfits import refuse_input
 from ._pieces import PieceWindow
 from ._slots import Slots
 from ._task import BlockingTask, Task
@@ -333,8 +334,8 @@ class _Worker:
             try:
                 task._checked = await attempt.checked("input", declared._input, content)
             except FlowbusError as error:
-                if error.code == "SCHEMA_MISMATCH":  # Another attempt would get the same input.
-                    await task.fail(error)
+                if error.code == "SCHEMA_MISMATCH":
+                    await refuse_input(task, declared.name, error, self._owner.directory)
                 raise
         if attempt.durable is not None:
             attempt.durable.idleness.after_turn = self._handler.after_turn
