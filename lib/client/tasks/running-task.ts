@@ -17,8 +17,8 @@ import type { Message } from '../message.js';
 import type { CallWatcher } from '../open-telemetry.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../payload.js';
 import { checkQuota, type QuotaTicket } from '../quotas.js';
-import type { CapabilityTarget } from '../requests/directory.js';
 import { mailboxOf, retryOf, type TaskOptions } from './asker.js';
+import type { CapabilityTarget, DirectoryClient } from '../requests/directory.js';
 import type { Attempt, WorkParts } from './attempt.js';
 import { dataOf } from './bodies.js';
 import { type Capability, checkValue, type PayloadFor, type Target } from './capability.js';
@@ -28,6 +28,7 @@ import { CheckedValues } from './durable/checked-values.js';
 import type { Durable } from './durable/durable.js';
 import type { ChildKind } from './durable/replay.js';
 import { MAX_TOOL_NAME, Tools } from './durable/tools.js';
+import { pauseFor, refusalsOf } from './misfits.js';
 import { ModelCalls } from './models/model-calls.js';
 import { NoteReader, type Notes } from './notes.js';
 import { Questions } from './questions.js';
@@ -175,6 +176,22 @@ export class RunningTask {
       this.#checked?.get('input', to, 'input', this) ??
       checkValue(to, 'input', dataOf(this.encoding, this.payload))
     );
+  }
+
+  /** Internal: leaves an input that does not fit to another worker, or else fails the task for good. */
+  async refuseInput(
+    { capability }: Capability,
+    misfit: FlowbusError,
+    directory: DirectoryClient,
+  ): Promise<never> {
+    if (this.address === null) return this.fail(misfit);
+    const refusals = await refusalsOf(this.#attempt);
+    // While the directory does not answer, there may be another worker.
+    const workers = await directory
+      .agents({ capability, online: true })
+      .catch(() => [{ agentId: '', since: 0 }]);
+    const pause = pauseFor(capability, refusals, workers);
+    return pause === null ? this.fail(misfit) : this.later(pause);
   }
 
   get #checked(): CheckedValues | undefined {

@@ -1,5 +1,6 @@
 /** The handler of a declared capability: its types, and the check of its input. */
 import { FlowbusError } from '../../errors.js';
+import type { DirectoryClient } from '../requests/directory.js';
 import type { Capability } from './capability.js';
 import type { RunningTask, StepOptions, ToolOptions } from './running-task.js';
 import type { EndedTurn, EndedTurnOptions, Turn, TurnOptions } from './turns.js';
@@ -54,15 +55,20 @@ type Storable<T> = T extends Date | Uint8Array | string | number | boolean | nul
       ? T
       : { [Name in keyof T]: Storable<T[Name]> };
 
-/** Another attempt would get the same input, so a misfit fails the task for good. */
-export function withCheckedInput(to: Capability, handler: TaskHandler): TaskHandler {
+/** The handler never gets a misfit. */
+export function withCheckedInput(
+  to: Capability,
+  handler: TaskHandler,
+  directory: DirectoryClient,
+): TaskHandler {
   if (to.schemas.input === undefined || typeof handler !== 'function') return handler;
   return async (task) => {
     try {
       task.setData(await task.checkedInput(to));
     } catch (error) {
-      const isMisfit = error instanceof FlowbusError && ['SCHEMA_MISMATCH', 'BAD_JSON'].includes(error.code);
-      if (isMisfit) return task.fail(error);
+      if (!(error instanceof FlowbusError)) throw error;
+      if (error.code === 'SCHEMA_MISMATCH') return task.refuseInput(to, error, directory);
+      if (error.code === 'BAD_JSON') return task.fail(error);
       throw error;
     }
     return handler(task);

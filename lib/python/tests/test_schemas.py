@@ -1,15 +1,18 @@
 """Capabilities with declared types, against a real broker. mypy checks their types in tests/typed.py."""
 
 import datetime
+import types
 import typing
 import uuid
 
 import pydantic
 import pytest
+from support import until
 from test_durable import DURABLE, answer, suspended
 
 import flowbus
 from flowbus import FlowbusError, capability
+from flowbus._misfits import pause_for
 
 
 class Order(pydantic.BaseModel):
@@ -161,3 +164,28 @@ async def test_an_accepted_value_stays_the_same_after_a_deploy(url, name, first,
         assert ((await handle.result()).data, seen) == ("yes", [seen[0]] * 2)
         names = [step.checkpoint["name"] async for step in handle if step.checkpoint]
         assert sum(each.startswith("@checked") for each in names) == checkpoints
+
+
+async def test_a_misfit_goes_to_a_newer_worker_and_fails_if_it_fits_nobody(url, name):
+    async with flowbus.connect(url) as old, flowbus.connect(url) as new:
+        old.work(capability(name, input=typing.Literal["mail"]))(lambda _: "old")
+        new.work(capability(name, input=typing.Literal["mail", "sms"]), **DURABLE)(lambda _: "new")
+
+        async def both_work():
+            return len(await old.agents(capability=name)) == 2
+
+        await until(both_work)
+        for handle in [await old.task(capability(name), "sms") for _ in range(12)]:
+            assert ((await handle.result()).data, handle.record.attempts) == ("new", 1)
+        with pytest.raises(FlowbusError, match=r"TASK_FAILED.*SCHEMA_MISMATCH"):
+            await (await old.task(capability(name), "fax")).result()
+
+
+@pytest.mark.parametrize(("schema", "bound"), [("same", 10_000), ("other", 300_000)])
+def test_a_misfit_waits_only_so_long_for_a_worker(schema, bound):
+    workers = [
+        types.SimpleNamespace(agent_id=id, since=0, offers={"job": {"input": shown}})
+        for id, shown in (("old", "same"), ("busy", schema))
+    ]
+    assert pause_for("job", [("old", 0), ("old", bound - 1)], workers)
+    assert pause_for("job", [("old", 0), ("old", bound)], workers) is None

@@ -287,6 +287,17 @@ describe('An application', function () {
       });
     });
 
+    it('leaves a misfit to a newer worker, and fails one that fits nobody', async () => {
+      const notify = (...kinds: string[]) => capability(job.capability, { input: z.enum(kinds) });
+      await worker.work(notify('mail'), () => 'old');
+      const newer = await (await agent()).work(notify('mail', 'sms'), () => 'new', DURABLE);
+      const tasks = await Promise.all(Array.from({ length: 12 }, () => asker.task(job, 'sms')));
+      for (const task of tasks) assert.deepEqual([await answerOf(task), task.attempts], ['new', 1]);
+      await assert.rejects(answerOf(asker.task(job, 'fax')), /does not fit the schema/);
+      await newer.stop();
+      assert.equal(await answerOf(asker.task(job, 'mail')), 'old');
+    });
+
     it('works although its schema is too large for the directory', async () => {
       const paint = capability(job.capability, {
         input: z.enum(Array.from({ length: 5000 }, (_, n) => `colour-${n}`)),
