@@ -33,13 +33,17 @@ export function excuseStop(world: World): string | undefined {
 }
 
 export function excuseMixUp(world: World, call: string, owner: string): string | undefined {
-  return hasChanged(world) && [call, owner].every((id) => lookAlikes(world).includes(id)) ? DOCUMENT : undefined;
+  return hasChanged(world) && [call, owner].every((id) => lookAlikes(world).includes(id))
+    ? DOCUMENT
+    : undefined;
 }
 
 export function excuseRepeat(world: World, id: string): string | undefined {
   const { deployed, hasRecovered, inventor, versions } = world;
   const isInStep = ({ handler }: Version): boolean =>
-    flatten(handler).some((move) => move.kind === 'wrap' && flatten(move).some((inner) => id.endsWith(inner.id)));
+    flatten(handler).some(
+      (move) => move.kind === 'wrap' && flatten(move).some((inner) => id.endsWith(inner.id)),
+    );
   if ((deployed.has('rename') || deployed.has('unwrap')) && versions.some(isInStep)) return RENAMED;
   if (deployed.has('move') && (deployed.has('rewrite') || deployed.has('merge'))) return MOVED;
   return hasRecovered && inventor.hasOptionalData ? OTHER_PATH : undefined;

@@ -30,7 +30,8 @@ const { values: flags } = parseArgs({
 const TOGETHER = flags.python ? 24 : 80;
 
 function sketch(move: Move): string {
-  if ('moves' in move) return `${move.kind === 'sequence' ? '' : move.id}[${move.moves.map(sketch).join(' ')}]`;
+  if ('moves' in move)
+    return `${move.kind === 'sequence' ? '' : move.id}[${move.moves.map(sketch).join(' ')}]`;
   if (move.kind !== 'call') return move.id;
   const { system, user, model } = move;
   return move.id + JSON.stringify([system.replace(/( [a-z]{7}){15}/, '…'), user, model].join('|'));
@@ -65,7 +66,11 @@ try {
     }
   };
   await Promise.all(Array.from({ length: TOGETHER }, runTrials));
-  console.log(Object.entries(counts).map(([mark, count]) => `${count} ${mark}`).join(', '));
+  console.log(
+    Object.entries(counts)
+      .map(([mark, count]) => `${count} ${mark}`)
+      .join(', '),
+  );
   process.exitCode = Number(counts.failed > 0);
 } finally {
   await Promise.all([asker.close(), python?.close()]);

@@ -5,7 +5,9 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import type { StartWorker, Tell } from './world.js';
 
-const INTERPRETER = fileURLToPath(new URL('../../../lib/python/tests/replay_interpreter.py', import.meta.url));
+const INTERPRETER = fileURLToPath(
+  new URL('../../../lib/python/tests/replay_interpreter.py', import.meta.url),
+);
 
 export function pythonWorkers(url: string, python: string, checkout: string) {
   const env = { ...process.env, PYTHONPATH: `${checkout}/lib/python`, PYTHONDONTWRITEBYTECODE: '1' };

@@ -61,7 +61,9 @@ export class Trial {
     for (let retries = 0, polls = 0; task.state !== 'done'; await task.refresh()) {
       if (Date.now() > end || retries > MAX_RETRIES) return world.breach('the task does not end');
       if (task.state === 'failed') {
-        const message = await task.result().then(String, (error) => error.message.replace(/.*?has failed: /, ''));
+        const message = await task
+          .result()
+          .then(String, (error) => error.message.replace(/.*?has failed: /, ''));
         world.log.push(`FAILS: ${message}`);
         if (message.includes('REPLAY_DIVERGED') && !this.#remedy(message)) return;
         retries++;

@@ -63,9 +63,12 @@ export class World {
       this.versions.push({ handler: unroll(handler), changes });
       this.#deployRuns.push(Math.max(1, ...this.#deployRuns) + random.pick([1, 1, 2]));
     }
-    const idsOf = (moves: Move[]) => moves.flatMap(({ kind, id }) => (/call|step|tool|subtask/.test(kind) ? id : []));
+    const idsOf = (moves: Move[]) =>
+      moves.flatMap(({ kind, id }) => (/call|step|tool|subtask/.test(kind) ? id : []));
     const ids = idsOf(this.moves);
-    const inTry = idsOf(this.moves.filter(({ kind }) => kind === 'try').flatMap((move) => flatten(move).slice(0, 5)));
+    const inTry = idsOf(
+      this.moves.filter(({ kind }) => kind === 'try').flatMap((move) => flatten(move).slice(0, 5)),
+    );
     const addFault = (id: string, fault: 'error' | 'crash') =>
       this.#faults.set(id, [...(this.#faults.get(id) ?? []), fault]);
     for (let left = random.below(3); left > 0; left--)

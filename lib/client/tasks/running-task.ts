@@ -17,8 +17,8 @@ import type { Message } from '../message.js';
 import type { CallWatcher } from '../open-telemetry.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../payload.js';
 import { checkQuota, type QuotaTicket } from '../quotas.js';
-import { mailboxOf, retryOf, type TaskOptions } from './asker.js';
 import type { CapabilityTarget, DirectoryClient } from '../requests/directory.js';
+import { mailboxOf, retryOf, type TaskOptions } from './asker.js';
 import type { Attempt, WorkParts } from './attempt.js';
 import { dataOf } from './bodies.js';
 import { type Capability, checkValue, type PayloadFor, type Target } from './capability.js';
@@ -483,7 +483,12 @@ export class RunningTask {
     }) as Promise<Task<Sent, Result>>;
   }
 
-  #addChild<T>(kind: ChildKind, to: string | CapabilityTarget, id: string | undefined, submit: () => Promise<T>): Promise<T> {
+  #addChild<T>(
+    kind: ChildKind,
+    to: string | CapabilityTarget,
+    id: string | undefined,
+    submit: () => Promise<T>,
+  ): Promise<T> {
     const attempt = this.#attempt;
     return attempt.beforeResult(attempt.durable?.addChild(kind, mailboxOf(to), id!, submit) ?? submit());
   }

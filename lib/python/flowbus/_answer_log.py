@@ -2,7 +2,24 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple, TypedDict
+
 from ._line import Event
+
+
+class Contest(TypedDict):
+    """What is known of an answer that a request may have replaced. See `_repeats`."""
+
+    steps: list[str]
+    parts: list[str]
+    """The parts in which the other request differed."""
+    isWaivable: bool
+    """Whether a retry may take the other request for another call, if it follows a recovery."""
+
+
+class Outage(NamedTuple):
+    n: int
+    status: int
 
 
 class AnswerLog:
@@ -24,8 +41,11 @@ class AnswerLog:
         """The last of those after which a step or a question runs again. Other branches may follow then."""
         self.overruled_at = self.overruled_answer = 0
         """The numbers of the last retry after REPLAY_DIVERGED, and of the answer that was in doubt then."""
-        self.has_later_tool = False
-        """Whether a tool had run between these two."""
+        self.contested: dict[str, Contest] = {}
+        self.waived: set[str] = set()
+        """Both by the name of the answer."""
+        self.outages: dict[str, Outage] = {}
+        """Those after which the handler began a tool or a subtask, by the `key_of` of their requests."""
 
     def add(self, name: str, event: Event) -> None:
         self.stored[name] = event

@@ -158,7 +158,9 @@ async def task(
         op["id"] = scope.new_id(_mailbox(to), content)
     if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
         check_input(to, data, content)
-    answer = await submit(to, lambda: scope.submit("subtask", op["id"], lambda: scope.calls.ask(op, content)))
+    answer = await submit(
+        to, lambda: scope.submit("subtask", _mailbox(to), op["id"], lambda: scope.calls.ask(op, content))
+    )
     # A broker of 0.3.0 does not check this. A subtask may inherit its tenant.
     if (scope.parent is None or tenant is not None) and answer["task"].get("tenant") != tenant:
         problem = f"The task {op['id']} exists for another tenant."

@@ -24,6 +24,7 @@ from ._durable import Durable
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
 from ._handles import ENDS, Scope, Step, TaskHandle, step_of
+from ._history import effect_of_child
 from ._idleness import Wait
 from ._large import receive
 from ._line import Event
@@ -116,7 +117,7 @@ class Attempt(Scope):
                 last |= {"final": True}
             if self.durable is not None:
                 await self.durable.finish_steps()
-                self.durable.stops.check_failure(error)
+                self.durable.note_failure(error)
         if self.ended is None:
             self._end(
                 FlowbusError("TASK_LOST", "The handler has ended, so it cannot act for its task."), last
@@ -351,12 +352,14 @@ class Attempt(Scope):
         with self.durable.fetching() if self.durable else contextlib.nullcontext():
             return await self.work(work)
 
-    async def submit(self, kind: str, id: str, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
+    async def submit(self, kind: str, to: str, id: str, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
         """A subtask of an earlier run is found at once. A new one may have to wait long."""
         if (durable := self.durable) is not None and id in durable.history.children[kind]:
             durable.guard.reach(durable.history.children[kind][id])
             return await self.change(work())
         if durable is not None:
+            durable.bookkeeping.note_outages()
+            await durable.repeats.check(effect_of_child(kind, to))
             await durable.before_new(f"a new {kind}")
         return await self.work(work())
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
-from ._checkpoint_names import ENDED, ENTERED, name_of_reuses
+from ._checkpoint_names import ENDED, ENTERED, FINDINGS, name_of_reuses
 from ._checkpoints import encode_value
 from ._errors import FlowbusError
 
@@ -17,12 +17,24 @@ if TYPE_CHECKING:
 class Bookkeeping:
     def __init__(self, durable: Durable) -> None:
         self._durable, self._history = durable, durable.history
+        self.outages: dict[str, tuple[str, int]] = {}
+        """By name: the calls whose latest try has met an outage. Only an effect stores them."""
+        self._findings: list[list[object]] = []
         self._storing: asyncio.Task[None] | None = None
 
     @property
     def is_due(self) -> bool:
-        """Whether the order of some waits is not safe yet."""
-        return bool(self._history.ends.unstored) or not (self._storing is None or self._storing.done())
+        """Whether the order of some waits, or a finding, is not safe yet."""
+        is_storing = self._storing is not None and not self._storing.done()
+        return bool(self._history.ends.unstored or self._findings) or is_storing
+
+    def note(self, *finding: object) -> None:
+        """The finding is stored before the handler begins anything new."""
+        self._findings.append(list(finding))
+
+    def note_outages(self) -> None:
+        while self.outages:
+            self.note("outage", *self.outages.popitem()[1])
 
     async def store(self, name: str, value: object) -> None:
         step = {"kind": "checkpoint", "checkpoint": {"name": name, "midText": True}}
@@ -43,6 +55,9 @@ class Bookkeeping:
 
     def flush(self) -> None:
         """Stores what the next replay needs in order to come to the same point."""
+        if findings := self._findings:
+            self._findings = []
+            self.store_soon(FINDINGS, findings)
         if ends := self._history.ends.unstored:
             self._history.ends.unstored = []
             self.store_soon(ENDED, [list(end) for end in ends])

@@ -10,6 +10,8 @@ REUSED = "@reused "
 """Lists the answers that changed requests have got. The name goes on with their numbers, for timelines."""
 DIVERGED = "@diverged"
 """The task is about to fail with REPLAY_DIVERGED, for doubts about the answer with this number."""
+FINDINGS = "@findings"
+"""Lists facts about model calls that later replays need. `Finding` of the TypeScript SDK describes them."""
 USED = "@used"
 """Lists the answers and notes that a step has taken. They serve no other call."""
 TEXT = "@text"
@@ -26,9 +28,9 @@ PROMPT = "@prompt "
 """Holds the request of a model call. The name goes on like that of the answer."""
 ON_CANCEL = "@on-cancel"
 """The broker stores a clean-up under this name."""
-BOOKKEEPING = (FORGET, REUSED, DIVERGED, USED, TEXT, ENDED, ENTERED, CHECKED, PROMPT, ON_CANCEL)
+BOOKKEEPING = (FORGET, REUSED, DIVERGED, FINDINGS, USED, TEXT, ENDED, ENTERED, CHECKED, PROMPT, ON_CANCEL)
 """These are no results of the handler."""
-TOOL_STEP = re.compile(r"(.+ [0-9a-f]{20}-\d+)(?: [0-9a-f]{8})?")
+TOOL_STEP = re.compile(r"((?P<tool>.+) (?P<scope>[0-9a-f]{4})[0-9a-f]{16}-\d+)(?: [0-9a-f]{8})?")
 """A step of `task.tool()`: the tool, digests of its scope and input, a count, and a digest of its id."""
 
 # So many numbers fit into a name.

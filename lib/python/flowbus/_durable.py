@@ -20,6 +20,7 @@ from ._history import History
 from ._idleness import HOP, Idleness, Wait
 from ._line import Event
 from ._order import NEW, UNPLACED, Order
+from ._repeats import Repeats
 from ._replay_stops import ReplayStops
 from ._scopes import Scope, entered_scopes
 from ._step_run import StepRun
@@ -41,6 +42,9 @@ class Durable:
         self.order = Order(lambda then: self.idleness.after_turn(then))
         self.bookkeeping = Bookkeeping(self)
         self.stops = ReplayStops(self)
+        self.repeats = Repeats(self)
+        self.tool_errors: list[tuple[Exception, str]] = []
+        """Each with the name of its step."""
         self.last_note_used = 0
         """The last note that a replayed step had taken."""
         self.names: set[str] = set()
@@ -84,6 +88,10 @@ class Durable:
         return [scope for scope in entered_scopes.get() if scope in self.unfinished]
 
     @property
+    def step_names(self) -> list[str]:
+        return [scope.step for scope in self.steps if scope.step]
+
+    @property
     def is_silent(self) -> bool:
         """Followers have had the text and the progress that a replay repeats. A running step is no repeat."""
         return self.history.is_behind and not self.running
@@ -104,6 +112,8 @@ class Durable:
         if not self.steps and (not self._is_first_run or self._has_other_work(own_count=0)):
             with self.idleness.count("working"):
                 await self.attempt.act(self.order.turn(ends.places.get(name, UNPLACED + at)))
+                if wait.kind == "answer" and wait.n:
+                    self.leave(wait.n)
                 if name not in ends.places:
                     self.guard.last_new_at = max(self.guard.last_new_at, at)
                     if self._has_other_work(own_count=1):
@@ -116,6 +126,11 @@ class Durable:
             await self.attempt.act(self.order.turn(n, is_slow=is_slow))
         else:
             self.order.last = n
+
+    def leave(self, n: int) -> None:
+        """The handler is getting the result of event `n`, which still counts as work."""
+        if not self._has_other_work(own_count=1):
+            self.guard.leave(n)
 
     def _has_other_work(self, *, own_count: int) -> bool:
         return self.idleness.counts["working"] > own_count or self.idleness.is_waiting
@@ -176,7 +191,24 @@ class Durable:
         # A subtask that is run again ends a second time.
         at = child._record["endedAt"] or 0
         await self.ended(wait, f"{child.address.partition('@')[0]} {at}", at)
+        if child.state == "done":
+            self._check_recovery(child, at)
         return value
+
+    def _check_recovery(self, child: TaskHandle, ended_at: float) -> None:
+        """The parent stores no failure of a subtask. One that ends in a later attempt may have had one."""
+        begins = (run["n"] for run in self.guard.runs if run["kind"] == "begin" and run["at"] <= ended_at)
+        if (begin := max(begins, default=0)) > self.history.children["subtask"].get(child.id, math.inf):
+            self.history.recoveries.meet(child.address, self.step_names, begin)
+
+    def note_failure(self, raised: Exception) -> None:
+        """If the handler has raised a tool's error, no model has acted on it. So that tool runs again."""
+        self.stops.check_failure(raised)
+        causes = [raised, raised.__cause__, *getattr(raised, "exceptions", ())]
+        for error, step in self.tool_errors:
+            if error in causes and self.attempt.ended is None:
+                self.bookkeeping.note("uncaught", step)
+                self.bookkeeping.flush()
 
     async def finish_steps(self, *, skips_waiting: bool = False) -> None:
         """The handler has raised. Running steps are stored first, or the next attempt would repeat them."""

@@ -6,7 +6,7 @@ import asyncio
 import bisect
 import time
 from collections.abc import Callable
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from ._idleness import HOP
 from ._line import Event
@@ -15,6 +15,14 @@ from ._line import Event
 _PATIENCE = 2
 # A branch may wait for a timer of its own first. It gets as long as in its first run, up to this limit (s).
 _MOST_TIMER_PATIENCE = 60
+
+
+class Change(NamedTuple):
+    """How a request differs from that of a stored answer."""
+
+    parts: list[str]
+    suits_position: bool = False
+    """Whether `by_position` would give it this answer, and no other call resembles it."""
 
 
 class ReplayGuard:
@@ -35,8 +43,13 @@ class ReplayGuard:
         - skipped: a similar call was sent, and no call has asked for it since.
         - refused: a similar call was not sent, because it could have run the answer's tools again.
         """
+        self.changes: dict[int, Change] = {}
+        self.unmet: set[int] = set()
+        """The stored steps, questions, subtasks and clean-ups that this run has not come to."""
         # By run: the number of its latest step that this run has met again.
         self._reached: dict[int, int] = {}
+        # Likewise, while the handler had no other branch.
+        self._left: dict[int, int] = {}
         self._furthest = 0
 
     @property
@@ -52,6 +65,11 @@ class ReplayGuard:
         run = self.run_of(n)
         self._reached[run] = max(self._reached.get(run, 0), n)
         self._furthest = max(self._furthest, n)
+        self.unmet.discard(n)
+        self.confirm(n)
+
+    def confirm(self, n: float) -> None:
+        """The reused answers before event `n` have led the handler where they first did."""
         self.doubts = {
             at: doubt for at, doubt in self.doubts.items() if not doubt[1].startswith("reused") or at > n
         }
@@ -59,6 +77,15 @@ class ReplayGuard:
     def has_passed(self, n: int) -> bool:
         """Only a step of the same run shows that. A later run may have inserted a step before this one."""
         return self._reached.get(self.run_of(n), 0) > n
+
+    def leave(self, n: int) -> None:
+        """The handler has the result of event `n`, and has no other branch."""
+        if not self.has_left(n):
+            self._left[self.run_of(n)] = n
+
+    def has_left(self, n: int) -> bool:
+        """Like `has_passed`, for all branches of the handler."""
+        return self._left.get(self.run_of(n), 0) > n
 
     def has_action_ahead(self, n: int) -> bool:
         """Whether an action that followed this step is still to come."""

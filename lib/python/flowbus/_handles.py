@@ -179,7 +179,7 @@ class Scope:
         """Runs a call."""
         return await work
 
-    async def submit(self, kind: str, id: str, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
+    async def submit(self, kind: str, to: str, id: str, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
         """Runs the call that submits a task. A handler's is of the kind subtask or clean-up."""
         return await self.change(work())
 

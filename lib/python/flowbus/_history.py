@@ -8,13 +8,14 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ._answer_log import AnswerLog
+from ._answer_log import AnswerLog, Outage
 from ._checkpoint_names import (
     BOOKKEEPING,
     CHECKED,
     DIVERGED,
     ENDED,
     ENTERED,
+    FINDINGS,
     FORGET,
     MODEL,
     ON_CANCEL,
@@ -28,6 +29,8 @@ from ._guard import ReplayGuard
 from ._handles import Step, step_of
 from ._idleness import HOP, Wait
 from ._line import Event
+from ._recoveries import Recoveries
+from ._stops import is_stop
 from ._wait_ends import WaitEnds
 
 if TYPE_CHECKING:
@@ -56,6 +59,28 @@ class StoredQuestion:
     answer: Event | None = None
 
 
+@dataclass
+class Effect:
+    """Effects of one name are twins: they differ only in their input."""
+
+    name: str
+    subtask: str | None = None
+    """The address of a subtask, until it is known not to have failed."""
+
+
+def effect_of_tool(tool: str) -> str:
+    return f"the tool {tool}"
+
+
+def effect_of_child(kind: str, to: str) -> str:
+    return f"a {kind} for {to}"
+
+
+def name_of_question(payload: bytes) -> str:
+    """Its name among `Recoveries.failures`."""
+    return f"@question {hash(payload)}"
+
+
 class History:
     def __init__(self, attempt: Attempt, guard: ReplayGuard) -> None:
         self.checkpoints: dict[str, Event] = {}
@@ -72,6 +97,9 @@ class History:
         self.children: dict[str, dict[str, int]] = {"subtask": {}, "clean-up": {}}
         """The numbers of their steps, by their ids."""
         self.answers = AnswerLog()
+        self.recoveries = Recoveries(guard)
+        self.effects: dict[int, Effect] = {}
+        """The finished tools, the subtasks and the clean-ups, by the numbers of their events."""
         self.ends = WaitEnds()
         self.prompts: list[Event] = []
         """The checkpoints of `keep_prompts`, until `PromptStore` has read them."""
@@ -147,7 +175,10 @@ class History:
         elif name == DIVERGED:
             self._doubted = await self._value_of(event)
         elif name == ON_CANCEL and event["from"] == BUS:
-            self.children["clean-up"][event["data"]["id"]] = event["n"]
+            self._apply_child("clean-up", event)
+        elif name == FINDINGS:
+            for finding in await self._value_of(event):
+                self._apply_finding(event["n"], *finding)
         elif name.startswith(CHECKED):
             self.checked[name] = event
         elif name.startswith(PROMPT):
@@ -157,6 +188,41 @@ class History:
         else:
             return False
         return True
+
+    def _apply_finding(self, n: int, kind: str, subject: Any, detail: Any = None) -> None:
+        if kind == "contested":
+            self.answers.contested[subject] = detail
+        elif kind == "waived":
+            self.answers.waived.add(subject)
+        elif kind == "uncaught":
+            self._redo(subject, n)
+        elif kind == "outage":
+            self.answers.outages[subject] = Outage(n, detail)
+        elif kind == "kept":
+            self.recoveries.kept[subject] = n
+        elif kind == "resent":
+            self.recoveries.failures[subject] = n
+
+    def _apply_child(self, kind: str, event: Event) -> None:
+        n, link = event["n"], event["data"]
+        self.children[kind][link["id"]] = n
+        self.effects[n] = Effect(
+            effect_of_child(kind, link["to"]), link["address"] if kind == "subtask" else None
+        )
+        self._guard.unmet.add(n)
+
+    def _apply_step(self, name: str, event: Event) -> None:
+        n, checkpoint = event["n"], event["checkpoint"]
+        self.checkpoints[name] = event
+        self.known.add(name)
+        self._guard.unmet.add(n)
+        self._guard.unmet.discard(self.recoveries.failures.get(name, 0))
+        if "threw" in checkpoint:
+            return
+        if found := TOOL_STEP.fullmatch(name):
+            self.effects[n] = Effect(effect_of_tool(found["tool"]))
+        if "midText" not in checkpoint:
+            self._catch_up_points, self._catch_up_at = [{"for": "worker", "name": name}], n
 
     async def has_advanced(self) -> bool:
         """Whether this run has stored a model's answer, a successful step, a subtask or a question."""
@@ -177,20 +243,18 @@ class History:
             self._action_began_at = max(self._action_began_at, began)
             self.answers.confirm()
             self._guard.last_action = n
+            self._guard.unmet.add(n)
         if kind in ("begin", "resumed"):
             self._guard.runs.append(event)
         elif kind == "checkpoint":
-            self.checkpoints[name] = event
-            self.known.add(name)
-            if not event["checkpoint"].keys() & {"threw", "midText"}:
-                self._catch_up_points, self._catch_up_at = [{"for": "worker", "name": name}], n
+            self._apply_step(name, event)
         elif kind == "suspended":
             self._catch_up_points, self._catch_up_at = event["data"]["waits"], n
             # A drain is nothing that the handler has done.
             if any(wait["for"] != "worker" for wait in self._catch_up_points):
                 self._suspension, self._guard.last_action = event, n
         elif kind == "child":
-            self.children["subtask"][event["data"]["id"]] = n
+            self._apply_child("subtask", event)
         elif kind == "answer" and self._questions:
             self._questions[-1].answer = event
             if event["from"] == BUS:
@@ -201,35 +265,47 @@ class History:
             self._apply_retry(event)
 
     def _apply_retry(self, event: Event) -> None:
-        self._forget_failures(event["n"])
-        # A task that has failed for want of an answer must ask again.
-        self._ask_again(lambda each: each.answer is not None and each.answer["from"] == BUS)
+        if is_stop(event["data"]):
+            # The task resumes on its old path. Only a failure of the stopped run may be due to the deploy.
+            self._redo_failures(event["n"], self._guard.runs[-1]["n"])
+        else:
+            self._forget_failures(event["n"])
+            # A task that has failed for want of an answer must ask again.
+            self._ask_again(lambda each: each.answer is not None and each.answer["from"] == BUS)
         if self._doubted:
             self.answers.overruled_at, self.answers.overruled_answer = event["n"], self._doubted
-            later = [name for name, each in self.checkpoints.items() if each["n"] > self._doubted]
-            self.answers.has_later_tool = any(map(TOOL_STEP.fullmatch, later))
             self.answers.drop_after(max(self._guard.last_action, self._guard.runs[-1]["n"]))
             self._doubted = 0
         if event["data"].get("fresh"):
             self.checkpoints, self.known, self.used, self._questions = {}, set(), {}, []
             self.answers, self.ends, self._catch_up_points = AnswerLog(), WaitEnds(), []
+            self.recoveries, self._guard.unmet = Recoveries(self._guard), set()
             self.fresh_at, self.entered, self.children["clean-up"] = event["n"], {}, {}
 
     def _forget_failures(self, n: int) -> None:
         """They may be what has ended the attempt at step `n`, so the next one tries again."""
         self.answers.failed_at = n
+        self._redo_failures(n, 0)
+        self._ask_again(lambda each: each is self._timed_out)
+
+    def _redo_failures(self, n: int, after: int) -> None:
         # A model that has got the error of a tool may have called that tool again. Durations are rounded.
         answers = self.answers.stored.values()
         acted_on = max((each["n"] for each in answers if each["at"] <= self._action_began_at + 1), default=0)
         for name, old in list(self.checkpoints.items()):
-            if "threw" in old["checkpoint"] and not (old["n"] < acted_on and TOOL_STEP.fullmatch(name)):
-                del self.checkpoints[name]
-                self.answers.redone_at = n
-        self._ask_again(lambda each: each is self._timed_out)
+            if old["n"] > after and not (old["n"] < acted_on and TOOL_STEP.fullmatch(name)):
+                self._redo(name, n)
+
+    def _redo(self, name: str, n: int) -> None:
+        """If the step has failed, it runs again after event `n`."""
+        if name in self.checkpoints and "threw" in self.checkpoints[name]["checkpoint"]:
+            self.recoveries.failures[name] = self.checkpoints.pop(name)["n"]
+            self.answers.redone_at = n
 
     def _ask_again(self, is_meant: Callable[[StoredQuestion], bool]) -> None:
         for each in filter(is_meant, self._questions):
             self.answers.redone_at = max(self.answers.redone_at, self.answers.failed_at, each.step.n)
+            self.recoveries.failures[name_of_question(each.step.payload)] = each.step.n
         self._questions = [each for each in self._questions if not is_meant(each)]
 
     def _apply_used(self, used: Event) -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 
-from ._outline import FullOutline, Outline
+from ._as_stream import can_stream
+from ._outline import FullOutline, Outline, is_embedding
 
 # Instructions are alike from this similarity on. Less will do for a call with tools, which identify it too.
 _ALIKE, _ALIKE_WITH_TOOLS = 0.6, 0.4
@@ -14,14 +15,46 @@ _EXTENDED = 0.9
 _CLEAR_LEAD = 0.1
 # These tell apart requests that fit one answer. The first counts most.
 _TELLING = ("user_with_dates", "last_reply", "system", "model")
+# How an error calls the parts of a request.
+_PARTS = {
+    "step": "enclosing step",
+    "format": "API or stream option",
+    "user_with_dates": "user messages",
+    "system": "instructions",
+    "tools": "tools",
+    "turn": "number of tool results",
+    "model": "model",
+}
+
+
+def has_same_texts(now: Outline, then: Outline | None) -> bool:
+    return then is not None and (now.system, now.user_with_dates) == (then.system, then.user_with_dates)
+
+
+def only_adds_to(request: FullOutline, then: Outline) -> bool:
+    return request.outline.word_count > then.word_count and request.words.issuperset(then.sample)
+
+
+def can_serve(now: Outline, then: Outline) -> bool:
+    """Whether the answer to `then` is of any use to `now`, whatever their texts are."""
+    can_read = now.format == then.format or can_stream(then.format, now.format)
+    return can_read and now.step == then.step and not _is_other_embedding(now, then)
+
+
+def changed_parts(now: Outline, then: Outline | None) -> list[str]:
+    """Empty for an answer of release 0.2.0, which stored no outline."""
+    if then is None:
+        return []
+    parts = [part for field, part in _PARTS.items() if getattr(now, field) != getattr(then, field)]
+    return parts or ["options, dates or earlier turns"]
 
 
 def is_edit_of(request: FullOutline, then: Outline) -> bool:
     """Whether the request can be `then` with other instructions, tools, options, model or date."""
     now = request.outline
-    if (now.turn, now.user, now.step, now.format) != (then.turn, then.user, then.step, then.format):
+    if (now.turn, now.user) != (then.turn, then.user) or not can_serve(now, then):
         return False
-    return (not then.tools or _shares_tool(request, then)) and _has_alike_instructions(request, then)
+    return (not then.tools or _shares_tool(request, then)) and has_alike_instructions(request, then)
 
 
 def may_replace(request: FullOutline, then: Outline | None) -> bool:
@@ -29,7 +62,9 @@ def may_replace(request: FullOutline, then: Outline | None) -> bool:
     now = request.outline
     if then is None:
         return not now.step
-    return now.step == then.step and (now.user == then.user or _has_alike_instructions(request, then))
+    if _is_other_embedding(now, then):
+        return False
+    return now.step == then.step and (now.user == then.user or has_alike_instructions(request, then))
 
 
 def may_repeat_tools(request: FullOutline, then: Outline | None) -> bool:
@@ -63,6 +98,11 @@ def closest_of(request: FullOutline, outlines: dict[int, Outline | None]) -> lis
     return [n for n, score in scores.items() if score > best - _CLEAR_LEAD]
 
 
+def _is_other_embedding(now: Outline, then: Outline) -> bool:
+    """Vectors of two models, or of two sizes, cannot be compared."""
+    return is_embedding(now.format) and (now.model, now.system) != (then.model, then.system)
+
+
 def _shares_tool(request: FullOutline, then: Outline) -> bool:
     return not set(request.outline.tools).isdisjoint(then.tools)
 
@@ -82,7 +122,7 @@ def _similarity(request: FullOutline, then: Outline) -> float:
     )
 
 
-def _has_alike_instructions(request: FullOutline, then: Outline) -> bool:
+def has_alike_instructions(request: FullOutline, then: Outline) -> bool:
     has_tools = _shares_tool(request, then)
     if has_tools and not (request.outline.word_count and then.word_count):
         return True

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import itertools
+from collections.abc import Callable
 
+from ._as_stream import as_stream, can_stream
 from ._changed_calls import ChangedCalls, Verdict
 from ._checkpoint_names import FORGET, MODEL
 from ._content import Content
@@ -13,9 +15,17 @@ from ._durable import Durable
 from ._idleness import Wait
 from ._line import Event
 from ._model_formats import ModelRequest
-from ._outline import ON_QUESTION, FullOutline, Outline
+from ._outline import ON_QUESTION, FullOutline, Outline, key_of
 from ._prompt_store import PromptStore
-from ._stored_answer import Origin, calls_tool, decode_answer, encode_answer, request_of, tools_called_in
+from ._stored_answer import (
+    Origin,
+    calls_tool,
+    decode_answer,
+    decode_origin,
+    encode_answer,
+    request_of,
+    tools_called_in,
+)
 from ._threads import log
 
 # A larger answer (bytes) is compressed in a thread, so that heartbeats go on.
@@ -30,10 +40,10 @@ class AnswerStore:
         self._changed = ChangedCalls(durable)
         self._prompts = PromptStore(durable)
         self._taken: set[str] = set()
-        # By name: the calls that are under way, each with the answers that it replaces.
-        self._sent: dict[str, tuple[Outline, list[int]]] = {}
-        # See `Origin.unanswered`, but by name.
-        self._unanswered: dict[str, int] = {}
+        # By name: the calls that are under way, each with the answers that it replaces, and its steps.
+        self._sent: dict[str, tuple[Outline, list[int], list[str]]] = {}
+        # By name: what each call adds to the `unanswered` of other answers.
+        self._unanswered: dict[str, dict[str, int]] = {}
         self._replayed: list[str] = []
         self._has_warned = False
 
@@ -53,17 +63,19 @@ class AnswerStore:
     def failed(self, name: str, outage: int) -> None:
         """Frees the name, so that the repeat of the call is found in a replay."""
         self._taken.discard(name)
-        if self._sent.pop(name, None):
-            self._unanswered[name] = outage
+        if (sent := self._sent.pop(name, None)) and outage:
+            key = key_of(sent[0])
+            self._unanswered[name] = {request_of(name): outage, key: outage}
+            self._durable.bookkeeping.outages[name] = (key, outage)
 
-    async def replay(self, name: str) -> tuple[str, bytes] | None:
+    async def replay(self, name: str, request: Callable[[], ModelRequest | None]) -> tuple[str, bytes] | None:
         """The content type and the body, if they are stored under this name."""
         if (event := self._history.answers.find(name)) is None:
             return None
         if event["n"] not in self._history.answers.unused:
-            raise self._durable.stops.diverge(event["n"], "Two calls have asked for it.")
+            raise self._durable.stops.diverge(event, "Two calls have asked for it.")
         self._durable.guard.doubts.pop(event["n"], None)
-        return await self._give(event)
+        return await self._give(event, None if event["checkpoint"]["name"] == name else request())
 
     async def replay_changed(
         self, name: str, request: ModelRequest, *, by_position: bool
@@ -74,11 +86,13 @@ class AnswerStore:
         now = FullOutline(request, ON_QUESTION if is_in_hook else self._step)
         with durable.idleness.count("working"):
             verdict = (
-                await self._changed.judge(name, now, by_position=by_position) if answers.unused else Verdict()
+                await self._changed.judge(name, now, by_position=by_position)
+                if answers.unused or answers.outages
+                else Verdict()
             )
             if verdict.reuses is not None:
                 answers.reuse(name, verdict.reuses)
-                return await self._give(verdict.reuses)
+                return await self._give(verdict.reuses, request)
             if verdict.fails_with:
                 return verdict.fails_with
             await durable.before_new()
@@ -88,14 +102,17 @@ class AnswerStore:
             log.warning("A model call of %s matches no stored answer, and is paid. %s", self._attempt, advice)
         self._count_call()
         self._history.passed(Wait("worker", name))
-        self._sent[name], self._unanswered[name] = (now.outline, verdict.replaces), 0
+        self._sent[name] = (now.outline, verdict.replaces, durable.step_names)
+        self._unanswered[name] = {request_of(name): 0}
+        durable.bookkeeping.outages.pop(name, None)
         return None
 
     def _count_call(self) -> None:
         self._durable.idleness.replay_cost += 1
         self._durable.has_called_model |= not self._step
 
-    async def _give(self, event: Event) -> tuple[str, bytes]:
+    async def _give(self, event: Event, changed: ModelRequest | None) -> tuple[str, bytes]:
+        """`changed` is the request, unless it is the one that the answer was stored for."""
         unused = self._history.answers.unused
         unused.discard(event["n"])
         self._count_call()
@@ -108,7 +125,14 @@ class AnswerStore:
             raise
         self._replayed.append(event["checkpoint"]["name"])
         self._history.passed_checkpoint(event)
-        return decode_answer(content.payload)
+        if self._history.recoveries.precede(event["n"]):
+            self._durable.bookkeeping.note("kept", event["n"])
+        self._history.recoveries.succeeded(event["checkpoint"]["name"], self._durable.step_names, event["n"])
+        kind, body = decode_answer(content.payload)
+        origin = decode_origin(content.payload) if changed else None
+        if changed and origin and origin.outline and can_stream(origin.outline.format, changed.format):
+            return as_stream(changed.format, body)
+        return kind, body
 
     def began(self) -> None:
         """A new answer has begun, so followers have not had its text."""
@@ -116,13 +140,13 @@ class AnswerStore:
             self._history.is_behind = False
 
     async def store(self, name: str, kind: str, body: bytes, usage: Event, prompt: Event | None) -> int:
-        outline, replaces = self._sent.pop(name)
-        others = [(request_of(other), status) for other, status in self._unanswered.items() if other != name]
-        unanswered = dict(others[-_MOST_UNANSWERED:])
+        outline, replaces, steps = self._sent.pop(name)
+        others = [statuses for other, statuses in self._unanswered.items() if other != name]
+        unanswered = dict(item for statuses in others[-_MOST_UNANSWERED:] for item in statuses.items())
         answer = (
             kind,
             body,
-            Origin(outline, calls_tool(body), tools_called_in(body, outline), unanswered, replaces),
+            Origin(outline, calls_tool(body), tools_called_in(body, outline), unanswered, replaces, steps),
         )
         is_small = len(body) < _MOST_SYNC_COMPRESSION
         value = encode_answer(*answer) if is_small else await asyncio.to_thread(encode_answer, *answer)

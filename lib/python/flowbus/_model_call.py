@@ -164,7 +164,7 @@ class ModelCall:
         # Other query parameters may hold a key.
         target = f"{url.scheme}://{url.netloc.decode()}{url.path} {url.params.get('alt', '')}\n"
         self._name = answers.take_name(target.encode() + self._request.content)
-        stored: tuple[str, bytes] | int | None = await answers.replay(self._name)
+        stored: tuple[str, bytes] | int | None = await answers.replay(self._name, lambda: self._model)
         if stored is None and self._model is not None:
             stored = await answers.replay_changed(
                 self._name, self._model, by_position=self._route.by_position

@@ -53,13 +53,16 @@ class Outline:
 class FullOutline:
     """A request of this run. Unlike its outline, it knows all words of its instructions."""
 
-    def __init__(self, request: ModelRequest, step: str) -> None:
+    def __init__(self, request: ModelRequest, step: str, *, trims: bool = True) -> None:
+        self._request = request
         fields, turn = request.fields, 0
 
         def text_of(value: Any) -> str:
             nonlocal turn
             if isinstance(value, list):
                 return "".join(map(text_of, value))
+            if isinstance(value, str) and trims:
+                return f"{value.strip()} "
             if not isinstance(value, dict):
                 return "" if value is None else f"{value} "
             if _is_tool_result(value):
@@ -75,6 +78,7 @@ class FullOutline:
         instructions = [
             *map(fields.get, ("system", "instructions", "systemInstruction")),
             by_author["system"],
+            fields.get("dimensions") if is_embedding(request.format) else None,
         ]
         text = _TIMES.sub("", text_of([instructions, list(_fields_of_answer(fields))]))
         self.words, sample = _words_of(text)
@@ -91,6 +95,20 @@ class FullOutline:
             word_count=len(self.words),
             sample=sample,
         )
+
+    @functools.cached_property
+    def untrimmed(self) -> Outline:
+        """The outline that release 0.3.0 would have made."""
+        return FullOutline(self._request, self.outline.step, trims=False).outline
+
+
+def is_embedding(format: str) -> bool:
+    return format.startswith("embed")
+
+
+def key_of(it: Outline) -> str:
+    """Names a request in every run, also if its instructions hold the time."""
+    return _digest(f"{it.step},{it.format},{it.turn},{it.model},{it.user_with_dates},{it.system}")
 
 
 def _listed(value: Any) -> list[Any]:

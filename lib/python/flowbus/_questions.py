@@ -10,7 +10,7 @@ from typing import Any
 from ._attempt import Attempt
 from ._content import Content
 from ._errors import FlowbusError
-from ._history import BUS, StoredQuestion
+from ._history import BUS, StoredQuestion, name_of_question
 from ._idleness import Wait
 from ._line import Event
 
@@ -25,6 +25,9 @@ class Questions:
     async def ask(self, question: Content, timeout: float) -> Any:
         durable = self._attempt.durable
         stored = durable.history.take_question(question.payload) if durable else None
+        name = name_of_question(question.payload)
+        if durable is not None and (failed_at := durable.history.recoveries.failures.get(name)):
+            durable.guard.reach(failed_at)
         if durable is not None and stored is None:
             with durable.idleness.count("working"):
                 await durable.before_new("a new question")
@@ -41,6 +44,8 @@ class Questions:
             await durable.ended(Wait("answer", n=n), str(n), answer["at"])
         if content is None:
             raise FlowbusError("TIMEOUT", "Nobody has answered the question within its timeout.")
+        if durable is not None:
+            durable.history.recoveries.succeeded(name, durable.step_names, n)
         return content.data
 
     async def _pose(

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from ._checkpoint_names import DIVERGED
 from ._errors import FlowbusError, describe
+from ._guard import Change
 from ._line import Event
 from ._threads import log
 
@@ -13,29 +14,28 @@ if TYPE_CHECKING:
     from ._durable import Durable
 
 _NOT_SENT = "The request was not sent, because the LLM could call the same tools again."
-_WAY_ON = (
-    "To go on, deploy one of these, and retry the task: the earlier code; by_position (byPosition in "
-    "TypeScript) in task.http_client(), if you have only reworded a request; a step around a call that is "
-    "new or shall be asked again; a step around a value that changes between runs."
-)
+_ROLL_BACK = "Deploy the earlier code, and retry the task."
+_IF_REWORDED = "If only its wording is new, and not its data, by_position works too."
+_RECOVERED = "Something that had failed has now succeeded, which may have changed its data."
 
 
 class ReplayStops:
     def __init__(self, durable: Durable) -> None:
         self._attempt, self._guard, self._bookkeeping = durable.attempt, durable.guard, durable.bookkeeping
+        self._history = durable.history
 
     async def check_action(self, action: str) -> None:
         """The handler is about to begin a new step, question, subtask or clean-up."""
         for answer in self._unrun_tools():
             del self._guard.doubts[answer["n"]]
         if doubted := await self._guard.wait_for(lambda: self._guard.doubted):
-            raise self.diverge(doubted["n"], f"The task has stopped before {action}.")
+            raise self.diverge(doubted, f"The task has stopped before {action}.")
 
     async def check_call(self) -> None:
         """The handler is about to send a request to a model."""
         if doubted := await self._guard.wait_for(lambda: next(iter(self._unrun_tools()), None)):
             effect = "Its tools were not run, perhaps because their input no longer fits their schema."
-            raise self.diverge(doubted["n"], effect)
+            raise self.diverge(doubted, effect)
 
     def _unrun_tools(self) -> list[Event]:
         return [answer for answer, doubt in self._guard.doubts.values() if doubt == "reused-tools"]
@@ -43,27 +43,42 @@ class ReplayStops:
     async def check_result(self) -> None:
         """The handler has returned."""
         if doubted := self._guard.doubted:
-            raise self.diverge(doubted["n"], "The task has stopped before its result.")
+            raise self.diverge(doubted, "The task has stopped before its result.")
         self._bookkeeping.store_reuses()
         await self._bookkeeping.until_stored()
 
     def check_failure(self, error: Exception) -> None:
         """The handler has raised, perhaps because a call was refused, or has got an answer it cannot use."""
-        for n, (_, doubt) in self._guard.doubts.items():
+        for answer, doubt in self._guard.doubts.values():
             if doubt == "refused":
-                self.diverge(n, _NOT_SENT)
+                self.diverge(answer, _NOT_SENT)
             elif doubt != "skipped":
-                self.diverge(n, f'The handler has raised "{describe(error)[:200]}".')
+                self.diverge(answer, f'The handler has raised "{describe(error)[:200]}".')
 
     def refuse(self, answer: Event) -> FlowbusError:
         """The error for a request that is not sent. The handler may still fall back to this answer."""
         self._guard.doubts[answer["n"]] = (answer, "refused")
-        return self._error_for(answer["n"], _NOT_SENT)
+        return self._error_for(answer, _NOT_SENT)
 
-    def diverge(self, answer: int, effect: str) -> FlowbusError:
+    def before_repeat(self, answer: Event, effect: str) -> FlowbusError:
+        """Stops the task before a tool, subtask or clean-up that may repeat one which followed the answer."""
+        name, history = answer["checkpoint"]["name"], self._history
+        outcome = f"The task has stopped before {effect}, which could run a second time."
+        if not (history.recoveries.precede(answer["n"]) and history.answers.contested[name]["isWaivable"]):
+            return self.diverge(answer, outcome)
+        # The code may be unchanged, so a rollback need not help. Only a person can tell which call this is.
+        if self._attempt.ended is None:
+            self._bookkeeping.note("waived", name)
+            self._bookkeeping.flush()
+        remedy = f"A retry takes it for another call, and runs {effect}."
+        return self.stop(
+            self._error_for(answer, outcome, f"{remedy} If a deploy has changed it, roll that back first.")
+        )
+
+    def diverge(self, answer: Event, effect: str) -> FlowbusError:
         """Stops the task. `effect` says what has not happened because of the doubt."""
         if self._attempt.ended is None:
-            self._bookkeeping.store_soon(DIVERGED, answer)
+            self._bookkeeping.store_soon(DIVERGED, answer["n"])
         return self.stop(self._error_for(answer, effect))
 
     def stop(self, error: FlowbusError) -> FlowbusError:
@@ -74,6 +89,14 @@ class ReplayStops:
             attempt.fail(error, error)
         return error.copy()
 
-    def _error_for(self, answer: int, effect: str) -> FlowbusError:
-        doubt = f"it is unclear which request the answer of LLM call {self._guard.call_of(answer)} belongs to"
-        return FlowbusError("REPLAY_DIVERGED", f"A request has changed, and {doubt}. {effect} {_WAY_ON}")
+    def _error_for(self, answer: Event, effect: str, remedy: str = _ROLL_BACK) -> FlowbusError:
+        """A task's record keeps only the start of the message, so the remedy comes before the effect."""
+        n, contest = answer["n"], self._history.answers.contested.get(answer["checkpoint"]["name"])
+        change = self._guard.changes.get(n) or Change(contest["parts"] if contest else [])
+        parts = f" in its {' and '.join(change.parts)}" if change.parts else ""
+        sentences = [f"A request differs from LLM call {self._guard.call_of(n)}{parts}.", remedy]
+        if self._history.recoveries.precede(n):
+            sentences.append(_RECOVERED)
+        elif change.suits_position:
+            sentences.append(_IF_REWORDED)
+        return FlowbusError("REPLAY_DIVERGED", " ".join([*sentences, effect]))

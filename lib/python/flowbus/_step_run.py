@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from ._checkpoints import as_unstorable, encode_error, is_unstorable
+from ._checkpoints import as_unstorable, decode_value, encode_error, is_unstorable
 from ._content import Content
 from ._errors import FlowbusError
 from ._idleness import Wait
@@ -61,6 +61,7 @@ class StepRun:
         with durable.idleness.count("working"):
             content = await durable.attempt.content_of(event)
             await durable.attempt.act(durable.order.turn(event["n"]))
+            durable.leave(event["n"])
         durable.guard.reach(event["n"])
         # Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
         if (used := history.used.get(name)) is not None:
@@ -73,6 +74,7 @@ class StepRun:
         history.checkpoints.pop(name, None)
         if "threw" not in event["checkpoint"]:
             self._result = content
+            history.recoveries.succeeded(name, durable.step_names, event["n"])
         return content
 
     async def _begin_try(self) -> None:
@@ -87,6 +89,8 @@ class StepRun:
         await idleness.get_slot()
         if self.name in durable.history.entered:
             durable.guard.reach(durable.history.entered[self.name])
+        if failed_at := durable.history.recoveries.failures.get(self.name):
+            durable.guard.confirm(failed_at)
         await durable.before_new(f"the step {self.name}")
         durable.history.passed(Wait("worker", self.name))
         if durable.attempt.ended is not None:
@@ -94,6 +98,8 @@ class StepRun:
         if durable.refusal is not None:
             raise durable.refusal.copy()
         if not self._closed.is_set():
+            if failed_at:
+                durable.history.recoveries.meet(self.name, durable.step_names)
             durable.names.difference_update(self.scope.inner)
             self.scope.tools.clear()
             durable.unfinished.add(self.scope)
@@ -102,6 +108,10 @@ class StepRun:
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         return function(*args)
 
+    def decode(self, stored: Content) -> Any:
+        """Raises a stored error."""
+        return decode_value(self.name, stored)
+
     @on_line
     async def succeeded(self, value: Content, **fields: object) -> None:
         durable = self._durable
@@ -109,6 +119,7 @@ class StepRun:
         if self.scope.refusal is not None:
             raise self.scope.refusal.copy()
         self._result = value
+        durable.history.recoveries.end_try(self.name, has_failed=False)
         try:
             await self._store(fields, value)
         except FlowbusError as error:
@@ -123,6 +134,7 @@ class StepRun:
         durable = self._durable
         self._end_try()
         self._result = None
+        durable.history.recoveries.end_try(self.name, has_failed=True)
         self._tries -= 1
         is_final = is_final or is_unstorable(error)
         if is_final or self._tries == 0 or durable.refusal or durable.attempt.ended is not None:

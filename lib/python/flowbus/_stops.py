@@ -13,7 +13,10 @@ _WITH_SUBTASK = f"{STOP_PREFIX}A subtask has stopped. For the reason, run: flowb
 
 
 def is_stopped(record: Event) -> bool:
-    error = record.get("error")
+    return is_stop(record.get("error"))
+
+
+def is_stop(error: Event | None) -> bool:
     return bool(error and error["cause"] == "error" and _STOP.match(error["message"]))
 
 

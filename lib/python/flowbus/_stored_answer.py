@@ -8,16 +8,18 @@ import gzip
 import json
 import re
 from typing import Any
+from urllib.parse import quote, unquote
 
 from ._checkpoint_names import MODEL
 from ._outline import Outline, short_digest
 
 BROKEN = 1
 """Stands for the status of a request that got no whole response."""
+_STEPS = ";steps="
 _TOOL_CALL = re.compile(rb'"tool_calls":\s*\[\s*\{|"(function_call|tool_use)"[,}\s]|"(functionCall|toolUse)"')
 
 
-@dataclasses.dataclass(frozen=True, eq=False)
+@dataclasses.dataclass(eq=False)
 class Origin:
     """What lets a replay find the answer after its request has changed."""
 
@@ -29,10 +31,13 @@ class Origin:
     unanswered: dict[str, int]
     """The other requests of its run that had no answer by then, by `request_of`.
 
-    Each has the status of an outage that it has met, `BROKEN`, or else 0.
+    Each has the status of an outage that it has met, `BROKEN`, or else 0. An outage also stands under the
+    `key_of` of its request.
     """
     replaces: list[int]
     """The steps of the answers that it has replaced."""
+    steps: list[str] | None
+    """All enclosing steps, the innermost last. Release 0.3.0 did not store them."""
 
 
 def request_of(name: str) -> str:
@@ -59,15 +64,19 @@ def tools_called_in(body: bytes, outline: Outline) -> list[int]:
 
 
 def encode_answer(kind: str, body: bytes, origin: Origin) -> bytes:
-    """A worker of 0.2.0 takes the origin for a parameter of the content type."""
-    return gzip.compress(
-        f"{kind};{json.dumps(origin, default=vars, separators=(',', ':'))}\n".encode() + body, 3
-    )
+    """An older worker takes what it does not know for parameters of the content type.
+
+    One of 0.3.0 would refuse a further field of the origin, so the steps stand before it.
+    """
+    fields = dict(vars(origin))
+    steps = quote(json.dumps(fields.pop("steps")), safe="")
+    head = f"{kind}{_STEPS}{steps};{json.dumps(fields, default=vars, separators=(',', ':'))}\n"
+    return gzip.compress(head.encode() + body, 3)
 
 
 def decode_answer(value: bytes) -> tuple[str, bytes]:
     head, _, body = gzip.decompress(value).partition(b"\n")
-    return head.decode().partition(";{")[0], body
+    return head.decode().partition(";{")[0].partition(_STEPS)[0], body
 
 
 def decode_origin(value: bytes) -> Origin | None:
@@ -75,7 +84,8 @@ def decode_origin(value: bytes) -> Origin | None:
     if value.startswith(b"["):
         return None
     head, _, body = gzip.decompress(value).partition(b"\n")
-    if not (rest := head.partition(b";{")[2]):
-        return Origin(None, calls_tool(body), [], {}, [])
-    fields = json.loads(b"{" + rest)
-    return Origin(**fields | {"outline": Outline(**fields["outline"])})
+    kind, _, rest = head.decode().partition(";{")
+    if not rest:
+        return Origin(None, calls_tool(body), [], {}, [], None)
+    fields, steps = json.loads("{" + rest), json.loads(unquote(kind.partition(_STEPS)[2]) or "null")
+    return Origin(**fields | {"outline": Outline(**fields["outline"]), "steps": steps})

@@ -14,7 +14,7 @@ from typing import Any, Generic, NoReturn, overload
 from . import _asking, _clean_up, _sharing
 from . import _checks as check
 from ._attempt import Attempt
-from ._checkpoints import decode_value, encode_value
+from ._checkpoints import encode_value
 from ._content import Content, encode
 from ._durable import Durable
 from ._errors import FlowbusError
@@ -471,7 +471,7 @@ async def _run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any,
                     raise
     finally:
         line_loop().call_soon_threadsafe(run.close)
-    return decode_value(run.name, stored)
+    return run.decode(stored)
 
 
 def _run_blocking_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
@@ -490,4 +490,4 @@ def _run_blocking_step(run: StepRun, function: Callable[..., Any], args: tuple[A
                     raise
     finally:
         line_loop().call_soon_threadsafe(run.close)
-    return decode_value(run.name, stored)
+    return run.decode(stored)

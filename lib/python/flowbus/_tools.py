@@ -22,6 +22,7 @@ from ._checkpoint_names import TOOL_STEP
 from ._content import Content
 from ._durable import Durable
 from ._errors import FlowbusError
+from ._history import effect_of_tool
 from ._line import Event
 from ._order import NEW
 from ._step_run import StepRun
@@ -40,16 +41,13 @@ class Tools:
         self._names = {
             found[1]: found[0] for found in map(TOOL_STEP.fullmatch, durable.history.known) if found
         }
+        self._finished_scopes = set(map(_scope_of, durable.history.skipped)) - {_scope_of("")}
 
     async def find(self, tool: str, input: str, id: str | None) -> tuple[str, str]:
         """Returns the name of the call's step, and an idempotency key that is the same in every run."""
         durable, history, record = self.durable, self.durable.history, self.durable.attempt.record
         scope = next(reversed(durable.steps), None)
-        step = scope.step if scope else ""
-        prefix = f"{tool} {_digest(f'{step}'.encode())[:4]}"
-        # A step may have been stored before the rotation of a key.
-        forms = durable.attempt.calls.line.keys.digestibles(f"{step}\n{input}".encode())
-        stems = [prefix + _digest(form) for form in forms]
+        stems = self._stems_of(tool, input, scope.step or "" if scope else "")
         counts = scope.tools if scope else self._counts
         counts[stems[0]] += 1
         keys = [f"{stem}-{counts[stems[0]]}" for stem in stems]
@@ -57,8 +55,10 @@ class Tools:
         id_part = f" {_digest(id.encode())[:8]}" if id else ""
         # Earlier code may have named the step by the id of the call.
         name = self._names.get(key) or (id if id in history.checkpoints and id not in durable.names else None)
+        if name is None:
+            durable.bookkeeping.note_outages()
         if name is None and history.checkpoints:
-            name = await durable.attempt.work(self._find_changed(tool, prefix, id_part))
+            name = await durable.attempt.work(self._find_changed(tool, input, id_part))
         name = name or key + id_part
         # The next try of the enclosing step must find the call, perhaps under another id.
         if scope is not None:
@@ -67,32 +67,48 @@ class Tools:
         unique = _digest(f"{record['createdAt']} {history.fresh_at} {key}".encode())
         return name, record["address"].partition("@")[0] + unique
 
-    async def _find_changed(self, tool: str, prefix: str, id_part: str) -> str | None:
-        """The name of the stored step that is this call with another input. None if the call is new."""
-        durable, guard = self.durable, self.durable.guard
-        stored = durable.history.checkpoints.items()
-        ahead = {
-            name: each for name, each in stored if name.startswith(prefix) and not guard.has_passed(each["n"])
-        }
+    def _stems_of(self, tool: str, input: str, step: str) -> tuple[str, ...]:
+        """A step may have been stored before the rotation of a key, so each key gives a stem."""
+        forms = self.durable.attempt.calls.line.keys.digestibles(f"{step}\n{input}".encode())
+        return tuple(f"{tool} {_scope_of(step)}{_digest(form)}" for form in forms)
 
-        def left(ending: str = "") -> list[Event]:
-            return [
-                each for name, each in ahead.items() if name not in durable.names and name.endswith(ending)
-            ]
+    async def _find_changed(self, tool: str, input: str, id_part: str) -> str | None:
+        """The name of the stored step that is this call with another input. None if the call is new."""
+        durable, guard, history = self.durable, self.durable.guard, self.durable.history
+        outer, stored = next(reversed(durable.step_names), ""), history.skipped
+        found = filter(None, map(TOOL_STEP.fullmatch, history.checkpoints))
+        twins = {each[0]: each["scope"] for each in found if each["tool"] == tool}
+        unpassed = {name for name in twins if not guard.has_passed(stored[name]["n"])}
+        ahead = [name for name in twins if name in unpassed and twins[name] == _scope_of(outer)]
+        with_id = [name for name in ahead if id_part and name.endswith(id_part)]
+        # The tools of a finished step belong to it, unless a deploy has taken the step away around them.
+        in_steps = [name for name in twins if twins[name] in self._finished_scopes]
+        enclosed = {stored[name]["n"] for name in in_steps if outer or name not in unpassed}
+        stems_outside = self._stems_of(tool, input, "") if outer else ()
+        unwrapped = [
+            name for name in twins if name.startswith(stems_outside) and stored[name]["n"] in history.effects
+        ]
+
+        def left(names: list[str]) -> list[Event]:
+            untaken = (stored[name] for name in names if name not in durable.names)
+            return [each for each in untaken if durable.repeats.may_be_replaced(each["n"], outer)]
 
         # By then, the other calls of this turn have taken the steps that are theirs.
-        await durable.order.turn(left(id_part)[0]["n"] if id_part and left(id_part) else NEW)
-        if id_part and len(left(id_part)) == 1:
-            return str(left(id_part)[0]["checkpoint"]["name"])
-        if not durable.history.answers.reuses:  # Without a changed request, it may well be another call.
-            return None
-        if await guard.wait_for(lambda: next(iter(left()), None)) is None:
-            return None
-        problem = f"The tool {tool} has another input than when it ran, so it could run twice."
-        remedy = "Deploy its earlier schema, or pass the earlier input to task.tool(), and retry the task."
-        raise durable.stops.stop(
-            FlowbusError("REPLAY_DIVERGED", f"{problem} The task has stopped before it. {remedy}")
-        )
+        await durable.order.turn(next((each["n"] for each in left(with_id)), NEW))
+        if len(left(with_id)) == 1:
+            return str(left(with_id)[0]["checkpoint"]["name"])
+        await durable.repeats.check(effect_of_tool(tool), enclosed)
+        if await guard.wait_for(lambda: next(iter(left(unwrapped)), None)):
+            raise self._stop(tool, "another enclosing step")
+        # Without a changed request, another input may well mean another call.
+        if history.answers.reuses and await guard.wait_for(lambda: next(iter(left(ahead)), None)):
+            raise self._stop(tool, "another input")
+        return None
+
+    def _stop(self, tool: str, change: str) -> FlowbusError:
+        problem = f"The tool {tool} has {change} than when it ran, so it could run twice."
+        remedy = "Deploy the earlier code, and retry the task."
+        return self.durable.stops.stop(FlowbusError("REPLAY_DIVERGED", f"{problem} {remedy}"))
 
 
 class ToolRun(StepRun):
@@ -110,6 +126,18 @@ class ToolRun(StepRun):
         self.name, self._key = await self._tools.find(self.name, self._input, self._id)
         self.scope.step = self.name
         return await super().begin()
+
+    @on_line
+    async def failed(self, error: Exception, *, is_final: bool = False) -> bool:
+        self._durable.tool_errors.append((error, self.name))
+        return await super().failed(error, is_final=is_final)
+
+    def decode(self, stored: Content) -> Any:
+        try:
+            return super().decode(stored)
+        except Exception as error:
+            self._durable.tool_errors.append((error, self.name))
+            raise
 
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         try:
@@ -138,6 +166,11 @@ def _plain(value: Any) -> object:
     if isinstance(value, datetime.date | decimal.Decimal | uuid.UUID | enum.Enum):
         return str(value)
     raise TypeError(f"it has a {type(value).__name__}")
+
+
+def _scope_of(step: str) -> str:
+    """The name of a tool's step has this digest of the enclosing step."""
+    return _digest(step.encode())[:4]
 
 
 def _digest(data: bytes) -> str:

@@ -104,7 +104,9 @@ def fill(text, values):
 
 async def handle(task):
     begun = await Interpreter(task).tell(kind="begin")
-    return await Interpreter(task, begun["run"]).play_each(begun["handler"], ChainMap({"time": begun["time"]}))
+    return await Interpreter(task, begun["run"]).play_each(
+        begun["handler"], ChainMap({"time": begun["time"]})
+    )
 
 
 async def obey(kind, capability):

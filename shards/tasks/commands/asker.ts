@@ -2,8 +2,8 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { AskCall, StepCall, TaskRecord } from '../../../lib/wire/task.js';
-import { ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
 import { checkTenant } from '../../../lib/wire/tenants.js';
+import { ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
 import { neverServed, unavailable } from '../../mailboxes/errors.js';
 import { readMark } from '../../marks/mark.js';
 import { find } from '../access.js';

@@ -51,7 +51,11 @@ export class Bookkeeping {
   flush(): Promise<unknown> | undefined {
     const ends = this.#replay.ends.unstored.splice(0);
     const findings = this.#findings.splice(0);
-    const stores = [findings.length > 0 && this.storeQuietly(FINDINGS, findings), ends.length > 0 && this.storeQuietly(ENDED, ends), this.storeReuses()];
+    const stores = [
+      findings.length > 0 && this.storeQuietly(FINDINGS, findings),
+      ends.length > 0 && this.storeQuietly(ENDED, ends),
+      this.storeReuses(),
+    ];
     if (stores.some(Boolean)) {
       const flushing = Promise.all(stores).then(() => {
         if (this.#flushing === flushing) this.#flushing = undefined;

@@ -331,7 +331,9 @@ export class Durable {
         attempt.end.throwIfFired();
         for (const inner of scope.inner) this.#names.delete(inner);
         if (this.scopes.refusal) throw this.scopes.refusal;
-        const result = await (failedAt === undefined ? this.scopes.run(scope, fn) : recoveries.retry(name, this.scopes, () => this.scopes.run(scope, fn)));
+        const result = await (failedAt === undefined
+          ? this.scopes.run(scope, fn)
+          : recoveries.retry(name, this.scopes, () => this.scopes.run(scope, fn)));
         if (scope.isRefused) throw this.scopes.refusal;
         hasReturned = true;
         const value = encodeValue(name, result);

@@ -30,8 +30,7 @@ export class Repeats {
       await order.turn(NEW);
       if (this.#contestedBefore(twins())) await this.#dropFailedSubtasks(twins());
       const answer = await guard.waitFor(() => this.#contestedBefore(twins()));
-      if (answer !== undefined)
-        throw stops.beforeRepeat(answer, effect);
+      if (answer !== undefined) throw stops.beforeRepeat(answer, effect);
     });
   }
 
@@ -61,7 +60,9 @@ export class Repeats {
   /** An answer inside a finished step counts as used once the handler has that step's result. */
   isUnused(answer: Step, steps: readonly string[]): boolean {
     const { modelAnswers, skipped, checkpoints } = this.#durable.replay;
-    return modelAnswers.unused.has(answer) && steps.every((step) => !skipped.has(step) || checkpoints.has(step));
+    return (
+      modelAnswers.unused.has(answer) && steps.every((step) => !skipped.has(step) || checkpoints.has(step))
+    );
   }
 
   /**

@@ -101,7 +101,8 @@ export class ReplayStops {
   /** A task's record keeps only the start of the message, so the remedy comes before the effect. */
   #errorFor(answer: Step, effect: string, remedy?: string): FlowbusError {
     const { modelAnswers, recoveries } = this.#replay;
-    const change: Change | undefined = this.#guard.changes.get(answer) ?? modelAnswers.contested.get(answer.checkpoint!.name);
+    const change: Change | undefined =
+      this.#guard.changes.get(answer) ?? modelAnswers.contested.get(answer.checkpoint!.name);
     const parts = change?.parts.length ? ` in its ${change.parts.join(' and ')}` : '';
     const isRecovered = recoveries.precede(answer.n);
     const sentences = [

@@ -195,7 +195,8 @@ export class Replay {
     else if (name === ENTERED) this.entered.set(await this.#valueOf(step), step.n);
     else if (name === DIVERGED) this.#doubted = await this.#valueOf(step);
     else if (isCleanUp(step)) this.#applyChild('clean-up', step);
-    else if (name === FINDINGS) for (const one of await this.#valueOf<Finding[]>(step)) this.#applyFinding(one, step.n);
+    else if (name === FINDINGS)
+      for (const one of await this.#valueOf<Finding[]>(step)) this.#applyFinding(one, step.n);
     else if (name.startsWith(CHECKED)) this.checked.set(name, step);
     else if (name.startsWith(PROMPT)) this.prompts.push(step);
     else if (name.startsWith(REUSED))
@@ -216,7 +217,10 @@ export class Replay {
   #applyChild(kind: ChildKind, step: Step): void {
     const { id, to, address } = jsonOf<ChildLink>(step);
     this.children[kind].set(id, step.n);
-    this.effects.set(step.n, { name: effectOfChild(kind, to), subtask: kind === 'subtask' ? address : undefined });
+    this.effects.set(step.n, {
+      name: effectOfChild(kind, to),
+      subtask: kind === 'subtask' ? address : undefined,
+    });
     this.#guard.unmet.add(step.n);
   }
 

@@ -85,7 +85,9 @@ export class Tools {
     const outer = scopes.names.at(-1) ?? '';
     const left = (steps: Step[]): Step[] =>
       steps.filter((step) => replay.checkpoints.has(nameOf(step)) && repeats.mayBeReplaced(step, outer));
-    const twins = [...replay.checkpoints.values()].filter((step) => TOOL_STEP.exec(nameOf(step))?.[1] === tool);
+    const twins = [...replay.checkpoints.values()].filter(
+      (step) => TOOL_STEP.exec(nameOf(step))?.[1] === tool,
+    );
     const ahead = twins.filter((step) => scopeIn(step) === scopeOf(outer) && !guard.hasPassed(step));
     const withId = (): Step[] => left(ahead.filter((step) => idPart !== '' && nameOf(step).endsWith(idPart)));
     // The tools of a finished step belong to that step, unless a deploy has taken the step away around them.

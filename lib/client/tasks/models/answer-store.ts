@@ -13,7 +13,14 @@ import { keyOf, ON_QUESTION, outlineOf } from './outline.js';
 import { repeatOutage } from './refusals.js';
 import type { Identity, ModelRequest } from './request.js';
 import { RequestHasher } from './request-hasher.js';
-import { callsTool, decodeAnswer, encodeAnswer, type Origin, requestOf, toolsCalledIn } from './stored-answer.js';
+import {
+  callsTool,
+  decodeAnswer,
+  encodeAnswer,
+  type Origin,
+  requestOf,
+  toolsCalledIn,
+} from './stored-answer.js';
 
 /** An answer names at most so many requests that have none. */
 const MAX_UNANSWERED = 64;
@@ -73,7 +80,10 @@ export class AnswerStore {
     const sent = this.#sent.get(name);
     if (sent === undefined) return;
     this.#sent.delete(name);
-    this.#unanswered.set(name, { [requestOf(name)]: outage, ...(outage > 0 && { [keyOf(sent.outline)]: outage }) });
+    this.#unanswered.set(name, {
+      [requestOf(name)]: outage,
+      ...(outage > 0 && { [keyOf(sent.outline)]: outage }),
+    });
     if (outage > 0) this.#durable.bookkeeping.outages.set(name, ['outage', keyOf(sent.outline), outage]);
   }
 
@@ -91,7 +101,9 @@ export class AnswerStore {
       const isInHook = durable.scopes.around.at(-1)?.step === null;
       const now = outlineOf(request(), isInHook ? ON_QUESTION : this.#step);
       const verdict: Verdict =
-        log.unused.size + log.outages.size === 0 ? { replaces: [] } : await this.#changed.judge(name, now, byPosition);
+        log.unused.size + log.outages.size === 0
+          ? { replaces: [] }
+          : await this.#changed.judge(name, now, byPosition);
       if ('failsWith' in verdict) return repeatOutage(verdict.failsWith);
       if ('reuses' in verdict) {
         log.reuse(name, verdict.reuses);

@@ -65,7 +65,9 @@ export class ChangedCalls {
     answers.trimLike(now);
     // After an edit, release 0.2.0 asked again, and left the earlier answers behind.
     const lastOld = answers.all.findLast(({ step, outline }) => !outline && !unused.has(step))?.step.n ?? 0;
-    const ahead = answers.all.filter(({ step, outline }) => unpassed.has(step) && (outline || step.n > lastOld));
+    const ahead = answers.all.filter(
+      ({ step, outline }) => unpassed.has(step) && (outline || step.n > lastOld),
+    );
     const call = { name, now, ahead, outage };
     const verdict =
       (await this.#asUnchanged(call)) ??
@@ -87,7 +89,8 @@ export class ChangedCalls {
     const conversation = [outline.step, outline.userWithDates, outline.system, outline.model].join();
     if (!wasSent && (isAnswered || !this.#continued.has(conversation))) return null;
     await order.turn(NEW);
-    if (outage && outage.n > failedAt && repeats.hasEffectAhead(outage.n)) return { failsWith: outage.status };
+    if (outage && outage.n > failedAt && repeats.hasEffectAhead(outage.n))
+      return { failsWith: outage.status };
     // The handler went on to this answer because of the outage, as with a fallback to another provider.
     const isBinding = (answer: Answer): boolean => {
       if (hasSameTexts(outline, answer.outline) && repeats.hasEffectAhead(answer.step.n)) return true;
@@ -130,8 +133,7 @@ export class ChangedCalls {
 
   #fitting({ now, ahead }: Call, byPosition: boolean): Answer[] {
     const open = this.#answers.open(ahead);
-    if (byPosition)
-      return open.filter(({ outline }) => !outline || canServe(now.outline, outline));
+    if (byPosition) return open.filter(({ outline }) => !outline || canServe(now.outline, outline));
     const found = open.filter((answer) => this.#fits(now, answer));
     if (found.length > 0) return found;
     // A deploy may have moved the call behind a step that followed it. But a passed answer without tools may be of a removed call.
@@ -163,7 +165,8 @@ export class ChangedCalls {
     if (chosen === undefined) throw stops.diverge(step, 'Several answers fit the request.');
     replay.modelAnswers.unused.delete(step);
     guard.doubts.delete(step);
-    const isSure = byPosition || (step.n < replay.modelAnswers.redoneAt && hasSameTexts(now.outline, outline));
+    const isSure =
+      byPosition || (step.n < replay.modelAnswers.redoneAt && hasSameTexts(now.outline, outline));
     if (!isSure && guard.hasActionAhead(step)) guard.doubts.set(step, callsTool ? 'reused-tools' : 'reused');
     return { reuses: step };
   }
@@ -173,7 +176,8 @@ export class ChangedCalls {
     const answers = this.#answers;
     const { step, user, turn } = now.outline;
     const earlierTurns = answers.all.filter(({ outline }) => outline?.user === user && outline.step === step);
-    if (turn > 0 && earlierTurns.length > 0 && answers.open(earlierTurns).length === 0) return { replaces: [] };
+    if (turn > 0 && earlierTurns.length > 0 && answers.open(earlierTurns).length === 0)
+      return { replaces: [] };
     await order.turn(NEW);
     const endangered = (): Answer | undefined =>
       answers
@@ -212,8 +216,13 @@ export class ChangedCalls {
     const { guard, repeats, replay } = this.#durable;
     const { failedAt, overruled } = replay.modelAnswers;
     const { n } = answer.step;
-    if (n > guard.lastAction) return n < failedAt || (!byPosition && this.#isOverruled(answer));
-    return !byPosition && overruled.at > guard.lastAction && this.#isOverruled(answer) && !repeats.hasEffectAhead(n);
+    if (n > guard.lastAction && n < failedAt) return true;
+    return (
+      !byPosition &&
+      overruled.at > guard.lastAction &&
+      this.#isOverruled(answer) &&
+      !repeats.hasEffectAhead(n)
+    );
   }
 
   /** A retry after REPLAY_DIVERGED gives up the answers from the doubted one on, unless one of them calls a tool. */

@@ -65,7 +65,9 @@ export function canServe(now: Outline, then: Outline): boolean {
 /** Empty for an answer of release 0.2.0, which stored no outline. */
 export function changedParts(now: Outline, then: Outline | undefined): string[] {
   if (then === undefined) return [];
-  const fields = (Object.keys(PARTS) as (keyof typeof PARTS)[]).filter((field) => `${now[field]}` !== `${then[field]}`);
+  const fields = (Object.keys(PARTS) as (keyof typeof PARTS)[]).filter(
+    (field) => `${now[field]}` !== `${then[field]}`,
+  );
   return fields.length > 0 ? fields.map((field) => PARTS[field]) : ['options, dates or earlier turns'];
 }
 

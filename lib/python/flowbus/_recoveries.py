@@ -1,0 +1,47 @@
+"""A recovery is a step, subtask, question or model call that has failed in one run, and succeeds later.
+
+If the handler had caught the failure, it now takes another path with unchanged code. So behind a recovery, a
+request that resembles a stored one may well be another call, such as that for an item that was skipped.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from ._guard import ReplayGuard
+
+
+class Recoveries:
+    def __init__(self, guard: ReplayGuard) -> None:
+        self.failures: dict[str, int] = {}
+        """The failures that are tried again: the numbers of their events, by the name of what has failed."""
+        self.kept: dict[int, int] = {}
+        """By the number of an answer: the last event that has shown it to lie on the new path too."""
+        self._guard = guard
+        # The recoveries that this run has met, each with its enclosing steps and the run of its success.
+        self._met: dict[str, tuple[list[str], int]] = {}
+
+    def meet(self, name: str, steps: list[str], n: int = sys.maxsize) -> None:
+        """The handler has come to a recovery, whose success is event `n`.
+
+        A try that is under way counts until it fails, because other branches go on meanwhile.
+        """
+        self._met[name] = (steps, self._guard.runs[self._guard.run_of(n)]["n"])
+
+    def succeeded(self, name: str, steps: list[str], n: int) -> None:
+        """The handler has got the result of this name, which is event `n`."""
+        if name in self.failures:
+            self.meet(name, steps, n)
+
+    def end_try(self, name: str, *, has_failed: bool) -> None:
+        self._guard.unmet.discard(self.failures.get(name, 0))
+        if has_failed:
+            self._met.pop(name, None)
+
+    def precede(self, answer: int, step: str = "") -> bool:
+        """Whether a recovery has happened since the handler last had this answer.
+
+        An answer inside a step belongs to that step on every path, so only a recovery inside it counts.
+        """
+        last_had = self.kept.get(answer, answer)
+        return any(run > last_had and (not step or step in steps) for steps, run in self._met.values())
