@@ -13,6 +13,8 @@ const OTHER_PATH = 'another path after a caught error';
 const RENAMED = 'a renamed step';
 /** That looks like one call removed, and another added. */
 const MOVED = 'a call that is moved and rewritten';
+/** The earlier code could repeat those tools, so the rollback is a deploy like any other. */
+const ACTED = 'new code that has run tools';
 
 /** White space is no change. */
 const hasChanged = ({ deployed }: World): boolean => [...deployed].some((change) => change !== 'pad');
@@ -22,7 +24,7 @@ function lookAlikes({ moves }: World): string[] {
   return moves.flatMap((move) => (move.kind === 'call' && /\n[A-Z]/.test(move.system) ? move.id : []));
 }
 
-export function excuseOtherPath({ hasRecovered, inventor }: World): string | undefined {
+function excuseOtherPath({ hasRecovered, inventor }: World): string | undefined {
   return hasRecovered && (inventor.hasOptionalData || inventor.sharesNames) ? OTHER_PATH : undefined;
 }
 
@@ -30,6 +32,10 @@ export function excuseStop(world: World): string | undefined {
   if (!hasChanged(world)) return excuseOtherPath(world);
   if (world.hasRecovered || world.hasSkippedCall) return OTHER_PATH;
   return lookAlikes(world).length > 0 ? DOCUMENT : undefined;
+}
+
+export function excuseLastStop(world: World): string | undefined {
+  return excuseOtherPath(world) ?? (world.hasActedSinceDeploy ? ACTED : undefined);
 }
 
 export function excuseMixUp(world: World, call: string, owner: string): string | undefined {

@@ -1,7 +1,7 @@
 /** Takes the task of one seed to its end, as its asker, its subtasks' workers and an operator would. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Agent, connect, type Task } from '../../lib/client/index.js';
-import { excuseOtherPath, excuseStop } from './exceptions.js';
+import { excuseLastStop, excuseStop } from './exceptions.js';
 import type { Deploy } from './handlers.js';
 import { type StartWorker, World } from './world.js';
 
@@ -98,7 +98,7 @@ export class Trial {
     const isWaived = message.includes('A retry takes it for another call');
     if (this.#triesSameCode && !isWaived) this.#triesSameCode = false;
     else if (!world.rollBack() && !isWaived) {
-      world.breach('the earlier code stops too', excuseOtherPath(world));
+      world.breach('the earlier code stops too', excuseLastStop(world));
       return false;
     }
     return true;

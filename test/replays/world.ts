@@ -33,6 +33,8 @@ export class World {
   hasSkippedCall = false;
   /** Whether something has succeeded that had failed before an error was caught. */
   hasRecovered = false;
+  /** Whether deployed code has run a tool or a subtask. */
+  hasActedSinceDeploy = false;
   onCrash = (): void => {};
   #version = 0;
   /** By version: the run that is the first to get it. */
@@ -113,8 +115,9 @@ export class World {
     const move = this.moves.find((one) => one.id === id);
     const call = move && 'input' in move ? /\{(\w+)\}/.exec(move.input)?.[1] : id.replace('tool of ', '');
     if (call !== undefined) this.checkAnswer(call, text);
-    if (this.#finished.has(id) && /^(tool|subtask)/.test(id))
-      this.breach(`${id} has run again`, excuseRepeat(this, id));
+    const isEffect = /^(tool|subtask)/.test(id);
+    this.hasActedSinceDeploy ||= isEffect && this.#version > 0;
+    if (isEffect && this.#finished.has(id)) this.breach(`${id} has run again`, excuseRepeat(this, id));
     return this.#meetsFault(id) ? undefined : `result of ${id}`;
   }
 

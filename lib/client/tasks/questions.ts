@@ -36,7 +36,7 @@ export class Questions {
       : await this.#inTurn(() => this.#pose(step, stored, timeout));
     for (const { answers } of scopes) answers.push(n);
     const content = isUnanswered(answer) ? null : await attempt.fetch(() => attempt.contentOf(answer));
-    if (durable !== null) await durable.ended({ for: 'answer', n }, n, answer.at);
+    if (durable !== null) await durable.ended({ for: 'answer', n }, n, answer.at, n);
     if (content === null)
       throw new FlowbusError('TIMEOUT', 'Nobody has answered the question within its timeout.');
     recoveries?.succeeded(name, durable!.scopes, n);

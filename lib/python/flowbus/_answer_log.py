@@ -45,7 +45,7 @@ class AnswerLog:
         self.waived: set[str] = set()
         """Both by the name of the answer."""
         self.outages: dict[str, Outage] = {}
-        """Those after which the handler began a tool or a subtask, by the `key_of` of their requests."""
+        """Those after which the handler went on, by the `key_of` of their requests."""
 
     def add(self, name: str, event: Event) -> None:
         self.stored[name] = event

@@ -358,7 +358,6 @@ class Attempt(Scope):
             durable.guard.reach(durable.history.children[kind][id])
             return await self.change(work())
         if durable is not None:
-            durable.bookkeeping.note_outages()
             await durable.repeats.check(effect_of_child(kind, to))
             await durable.before_new(f"a new {kind}")
         return await self.work(work())

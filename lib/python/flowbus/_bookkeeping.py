@@ -18,7 +18,7 @@ class Bookkeeping:
     def __init__(self, durable: Durable) -> None:
         self._durable, self._history = durable, durable.history
         self.outages: dict[str, tuple[str, int]] = {}
-        """By name: the calls whose latest try has met an outage. Only an effect stores them."""
+        """By name: the calls whose latest try has met an outage. Only an action stores them."""
         self._findings: list[list[object]] = []
         self._storing: asyncio.Task[None] | None = None
 
@@ -26,7 +26,7 @@ class Bookkeeping:
     def is_due(self) -> bool:
         """Whether the order of some waits, or a finding, is not safe yet."""
         is_storing = self._storing is not None and not self._storing.done()
-        return bool(self._history.ends.unstored or self._findings) or is_storing
+        return bool(self._history.ends.unstored or self._findings or self.outages) or is_storing
 
     def note(self, *finding: object) -> None:
         """The finding is stored before the handler begins anything new."""

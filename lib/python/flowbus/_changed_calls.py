@@ -106,9 +106,10 @@ class ChangedCalls:
             if (status := status_in(answer)) and is_binding(answer):
                 return Verdict(fails_with=status)
         self._continued.add(conversation)
+        if was_sent:
+            self._guard.confirm(NEW)
         if was_sent and self._answers.open(ahead):
             self._history.recoveries.meet(name, self._durable.step_names)
-            self._guard.confirm(NEW)
             self._durable.bookkeeping.note("resent", name)
         return Verdict()
 
@@ -167,7 +168,8 @@ class ChangedCalls:
         rivals = [each for each in fitting if each.n in closest]
         chosen = first_of(rivals)
         meant = [chosen] if chosen else rivals
-        if all(self._may_ask_again(each, by_position) for each in meant):
+        is_own = by_position or has_same_texts(now.outline, chosen.outline if chosen else None)
+        if all(self._may_ask_again(each, is_own) for each in meant):
             self._contests.add(name, now, meant)
             return Verdict(replaces=[each.n for each in meant])
         self._guard.changes[meant[0].n] = Change(changed_parts(now.outline, meant[0].outline))
@@ -175,7 +177,7 @@ class ChangedCalls:
             raise self._durable.stops.diverge(meant[0].event, "Several answers fit the request.")
         log.unused.discard(chosen.n)
         self._guard.doubts.pop(chosen.n, None)
-        is_sure = by_position or (chosen.n < log.redone_at and has_same_texts(now.outline, chosen.outline))
+        is_sure = by_position or (is_own and chosen.n < log.redone_at)
         if not is_sure and self._guard.has_action_ahead(chosen.n):
             self._guard.doubts[chosen.n] = (chosen.event, "reused-tools" if chosen.calls_tool else "reused")
         return Verdict(reuses=chosen.event)
@@ -214,12 +216,15 @@ class ChangedCalls:
             self._guard.changes[refused["n"]] = self._contests.change_of(now, with_tools[refused["n"]])
             raise self._durable.stops.refuse(refused)
 
-    def _may_ask_again(self, answer: Answer, by_position: bool = False) -> bool:
-        """An edit may be meant to mend a bad answer: one after which the handler did nothing but fail."""
+    def _may_ask_again(self, answer: Answer, is_own: bool = False) -> bool:
+        """An edit may be meant to mend a bad answer: one after which the handler did nothing but fail.
+
+        A retry after a stop asks again too, unless the answer is surely the call's own.
+        """
         log, last_action = self._history.answers, self._guard.last_action
         if last_action < answer.n < log.failed_at:
             return True
-        is_overruled = not by_position and log.overruled_at > last_action and self._is_overruled(answer)
+        is_overruled = not is_own and log.overruled_at > last_action and self._is_overruled(answer)
         return is_overruled and not self._repeats.has_effect_ahead(answer.n)
 
     def _is_overruled(self, answer: Answer) -> bool:

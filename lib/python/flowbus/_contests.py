@@ -46,13 +46,16 @@ class Contests:
 
     def change_of(self, now: FullOutline, answer: Answer) -> Change:
         then, ahead = answer.outline, [a for a in self._answers.open() if not self._guard.has_left(a.n)]
-        can_read = not then or (can_serve(now.outline, then) and set(answer.called) <= set(now.outline.tools))
+        has_tools = set(answer.called) <= set(now.outline.tools)
+        is_reworded = not then or (
+            can_serve(now.outline, then) and has_alike_instructions(now, then) and has_tools
+        )
         has_position = ahead[:1] == [answer] and all(other.came_after(answer) for other in ahead[1:])
         others = (other.outline for other in self._answers.all if other is not answer)
         has_look_alike = any(
             each and each.turn == now.outline.turn and may_replace(now, each) for each in others
         )
-        return Change(changed_parts(now.outline, then), can_read and has_position and not has_look_alike)
+        return Change(changed_parts(now.outline, then), is_reworded and has_position and not has_look_alike)
 
 
 def _steps_of(answer: Answer) -> list[str]:

@@ -36,7 +36,8 @@ _LAST_STEPS_WAIT = 60
 class Durable:
     def __init__(self, attempt: Attempt, suspend_after: float, is_leaving: Callable[[], bool]) -> None:
         self.attempt = attempt
-        self.guard = ReplayGuard()
+        self.running: set[Scope] = set()
+        self.guard = ReplayGuard(self.running)
         self.history = History(attempt, self.guard)
         self.idleness = Idleness(self, suspend_after, is_leaving, self._before_suspension)
         self.order = Order(lambda then: self.idleness.after_turn(then))
@@ -48,7 +49,6 @@ class Durable:
         self.last_note_used = 0
         """The last note that a replayed step had taken."""
         self.names: set[str] = set()
-        self.running: set[Scope] = set()
         self.unfinished: set[Scope] = set()
         """The steps that have no result, so that another attempt may run them again."""
         self.writing: set[Scope] = set()
@@ -102,18 +102,18 @@ class Durable:
         is_inside = any(scope.step for scope in (self.around if caller_loop() else self.running))
         return (self._has_raised or self.idleness.is_leaving()) and not is_inside
 
-    async def ended(self, wait: Wait, key: str, at: float) -> None:
+    async def ended(self, wait: Wait, key: str, at: float, began: int = 0) -> None:
         """A wait has ended at this time (ms since the epoch). Returns when the handler may see that.
 
         `key` tells the wait from the others of its kind. It is stored if other things were open, because the
-        handler may then depend on which has ended first.
+        handler may then depend on which has ended first. `began` is the number of its question or subtask.
         """
         ends, name = self.history.ends, f"{wait.kind} {key}"
         if not self.steps and (not self._is_first_run or self._has_other_work(own_count=0)):
             with self.idleness.count("working"):
                 await self.attempt.act(self.order.turn(ends.places.get(name, UNPLACED + at)))
-                if wait.kind == "answer" and wait.n:
-                    self.leave(wait.n)
+                if began:
+                    self.leave(began)
                 if name not in ends.places:
                     self.guard.last_new_at = max(self.guard.last_new_at, at)
                     if self._has_other_work(own_count=1):
@@ -149,6 +149,8 @@ class Durable:
         await self.order.turn(NEW)
         await (self.stops.check_action(action) if action else self.stops.check_call())
         self.guard.last_new_at = time.time() * 1000
+        if action:
+            self.bookkeeping.note_outages()
         self.bookkeeping.flush()
         if entered:
             self.bookkeeping.enter(entered)
@@ -176,6 +178,7 @@ class Durable:
             scope.wrote(text)
 
     def _before_suspension(self) -> None:
+        self.bookkeeping.note_outages()
         self.bookkeeping.flush()
         # A resumed run takes it that followers have the text of all stored steps.
         self.attempt.writer.write_now("".join(self.history.missing_text.values()))
@@ -189,16 +192,17 @@ class Durable:
         with self.fetching() if child.state in ENDS else contextlib.nullcontext():
             value = await self.idleness.wait(wait, result)
         # A subtask that is run again ends a second time.
-        at = child._record["endedAt"] or 0
-        await self.ended(wait, f"{child.address.partition('@')[0]} {at}", at)
-        if child.state == "done":
-            self._check_recovery(child, at)
+        at, began = child._record["endedAt"] or 0, self.history.children["subtask"].get(child.id, 0)
+        await self.ended(wait, f"{child.address.partition('@')[0]} {at}", at, began)
+        if began and child.state == "done":
+            self._check_recovery(child, began, at)
         return value
 
-    def _check_recovery(self, child: TaskHandle, ended_at: float) -> None:
+    def _check_recovery(self, child: TaskHandle, began: int, ended_at: float) -> None:
         """The parent stores no failure of a subtask. One that ends in a later attempt may have had one."""
         begins = (run["n"] for run in self.guard.runs if run["kind"] == "begin" and run["at"] <= ended_at)
-        if (begin := max(begins, default=0)) > self.history.children["subtask"].get(child.id, math.inf):
+        if (begin := max(begins, default=0)) > began:
+            self.history.recoveries.add(child.address, began)
             self.history.recoveries.meet(child.address, self.step_names, begin)
 
     def note_failure(self, raised: Exception) -> None:

@@ -10,11 +10,13 @@ from typing import Literal, NamedTuple
 
 from ._idleness import HOP
 from ._line import Event
+from ._scopes import Scope, entered_scopes
 
 # How long (s) the handler's other branches get to end a doubt.
 _PATIENCE = 2
-# A branch may wait for a timer of its own first. It gets as long as in its first run, up to this limit (s).
-_MOST_TIMER_PATIENCE = 60
+# They get at most this much more (s). A step that runs must end, or the retry would repeat it. A branch that
+# may be waiting for a timer of its own gets as long as it took in its first run.
+_MOST_EXTRA_PATIENCE = 60
 
 
 class Change(NamedTuple):
@@ -26,7 +28,7 @@ class Change(NamedTuple):
 
 
 class ReplayGuard:
-    def __init__(self) -> None:
+    def __init__(self, running: set[Scope]) -> None:
         self.runs: list[Event] = []
         """The steps with which the earlier runs began."""
         self.answers: list[int] = []
@@ -51,6 +53,9 @@ class ReplayGuard:
         # Likewise, while the handler had no other branch.
         self._left: dict[int, int] = {}
         self._furthest = 0
+        self._running = running
+        # The steps around the calls that are in `wait_for`.
+        self._doubting: list[Scope] = []
 
     @property
     def doubted(self) -> Event | None:
@@ -93,18 +98,23 @@ class ReplayGuard:
 
     async def wait_for(self, find_open: Callable[[], Event | None]) -> Event | None:
         """Gives the handler's other branches the time to use the open steps. Returns one that is left."""
-        began = time.monotonic()
-        while (event := find_open()) is not None:
-            # A branch can be overtaken only if this run has had something new.
-            timer = (
-                event["at"] - self.runs[self.run_of(event["n"])]["at"]
-                if self.last_new_at > event["at"]
-                else 0
-            )
-            if time.monotonic() - began > _PATIENCE + min(timer / 1000, _MOST_TIMER_PATIENCE):
-                break
-            await asyncio.sleep(HOP)
-        return event
+        began, busy_for, steps = time.monotonic(), 0.0, entered_scopes.get()
+        self._doubting += steps
+        try:
+            while (event := find_open()) is not None:
+                waited = time.monotonic() - began
+                if any(not scope.waits and scope not in self._doubting for scope in self._running):
+                    busy_for = waited
+                # A branch can be overtaken only if this run has had something new.
+                run_began = self.runs[self.run_of(event["n"])]["at"]
+                timer = (event["at"] - run_began) / 1000 if self.last_new_at > event["at"] else 0
+                if waited > _PATIENCE + min(max(timer, busy_for), _MOST_EXTRA_PATIENCE):
+                    break
+                await asyncio.sleep(HOP)
+            return event
+        finally:
+            for scope in steps:
+                self._doubting.remove(scope)
 
     def run_of(self, n: int) -> int:
         return bisect.bisect(self.runs, n, key=lambda run: run["n"]) - 1

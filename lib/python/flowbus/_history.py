@@ -201,7 +201,7 @@ class History:
         elif kind == "kept":
             self.recoveries.kept[subject] = n
         elif kind == "resent":
-            self.recoveries.failures[subject] = n
+            self.recoveries.add(subject, 0)
 
     def _apply_child(self, kind: str, event: Event) -> None:
         n, link = event["n"], event["data"]
@@ -299,13 +299,13 @@ class History:
     def _redo(self, name: str, n: int) -> None:
         """If the step has failed, it runs again after event `n`."""
         if name in self.checkpoints and "threw" in self.checkpoints[name]["checkpoint"]:
-            self.recoveries.failures[name] = self.checkpoints.pop(name)["n"]
+            self.recoveries.add(name, self.checkpoints.pop(name)["n"])
             self.answers.redone_at = n
 
     def _ask_again(self, is_meant: Callable[[StoredQuestion], bool]) -> None:
         for each in filter(is_meant, self._questions):
             self.answers.redone_at = max(self.answers.redone_at, self.answers.failed_at, each.step.n)
-            self.recoveries.failures[name_of_question(each.step.payload)] = each.step.n
+            self.recoveries.add(name_of_question(each.step.payload), each.step.n)
         self._questions = [each for each in self._questions if not is_meant(each)]
 
     def _apply_used(self, used: Event) -> None:

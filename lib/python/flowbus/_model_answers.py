@@ -64,9 +64,11 @@ class AnswerStore:
         """Frees the name, so that the repeat of the call is found in a replay."""
         self._taken.discard(name)
         if (sent := self._sent.pop(name, None)) and outage:
-            key = key_of(sent[0])
-            self._unanswered[name] = {request_of(name): outage, key: outage}
-            self._durable.bookkeeping.outages[name] = (key, outage)
+            self._met_outage(name, sent[0], outage)
+            self._durable.bookkeeping.outages[name] = (key_of(sent[0]), outage)
+
+    def _met_outage(self, name: str, outline: Outline, status: int) -> None:
+        self._unanswered[name] = {request_of(name): status, key_of(outline): status}
 
     async def replay(self, name: str, request: Callable[[], ModelRequest | None]) -> tuple[str, bytes] | None:
         """The content type and the body, if they are stored under this name."""
@@ -94,6 +96,7 @@ class AnswerStore:
                 answers.reuse(name, verdict.reuses)
                 return await self._give(verdict.reuses, request)
             if verdict.fails_with:
+                self._met_outage(name, now.outline, verdict.fails_with)
                 return verdict.fails_with
             await durable.before_new()
         if verdict.skips_answer and not self._has_warned:

@@ -41,7 +41,7 @@ class Questions:
             scope.answers.append(n)
         content = None if answer["from"] == BUS else await self._attempt.content_of(answer)
         if durable is not None:
-            await durable.ended(Wait("answer", n=n), str(n), answer["at"])
+            await durable.ended(Wait("answer", n=n), str(n), answer["at"], n)
         if content is None:
             raise FlowbusError("TIMEOUT", "Nobody has answered the question within its timeout.")
         if durable is not None:

@@ -14,12 +14,18 @@ from ._guard import ReplayGuard
 class Recoveries:
     def __init__(self, guard: ReplayGuard) -> None:
         self.failures: dict[str, int] = {}
-        """The failures that are tried again: the numbers of their events, by the name of what has failed."""
+        """The failures that are tried again: the numbers of their latest events, by name."""
         self.kept: dict[int, int] = {}
         """By the number of an answer: the last event that has shown it to lie on the new path too."""
         self._guard = guard
+        self._first_failures: dict[str, int] = {}
         # The recoveries that this run has met, each with its enclosing steps and the run of its success.
         self._met: dict[str, tuple[list[str], int]] = {}
+
+    def add(self, name: str, n: int) -> None:
+        """Event `n` is a failure that is tried again."""
+        self.failures[name] = n
+        self._first_failures.setdefault(name, n)
 
     def meet(self, name: str, steps: list[str], n: int = sys.maxsize) -> None:
         """The handler has come to a recovery, whose success is event `n`.
@@ -39,9 +45,12 @@ class Recoveries:
             self._met.pop(name, None)
 
     def precede(self, answer: int, step: str = "") -> bool:
-        """Whether a recovery has happened since the handler last had this answer.
+        """Whether the handler last had this answer between a failure and its recovery.
 
         An answer inside a step belongs to that step on every path, so only a recovery inside it counts.
         """
         last_had = self.kept.get(answer, answer)
-        return any(run > last_had and (not step or step in steps) for steps, run in self._met.values())
+        return any(
+            self._first_failures.get(name, 0) < last_had < run and (not step or step in steps)
+            for name, (steps, run) in self._met.items()
+        )

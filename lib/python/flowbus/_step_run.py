@@ -30,6 +30,7 @@ class StepRun:
 
     def __init__(self, durable: Durable, name: str, tries: int = 1, backoff: float = 0) -> None:
         self._durable, self.name, self._tries, self._backoff = durable, name, tries, backoff
+        self._action = f"the step {name}"
         self._began = time.monotonic()
         self._working = contextlib.ExitStack()
         self._closed = asyncio.Event()
@@ -91,7 +92,7 @@ class StepRun:
             durable.guard.reach(durable.history.entered[self.name])
         if failed_at := durable.history.recoveries.failures.get(self.name):
             durable.guard.confirm(failed_at)
-        await durable.before_new(f"the step {self.name}")
+        await durable.before_new(self._action)
         durable.history.passed(Wait("worker", self.name))
         if durable.attempt.ended is not None:
             raise durable.attempt.ended.copy()
@@ -127,6 +128,8 @@ class StepRun:
                 as_unstorable(error)
             raise
         durable.history.ran_step()
+        if failed_at := durable.history.recoveries.failures.get(self.name):
+            durable.leave(failed_at)
 
     @on_line
     async def failed(self, error: Exception, *, is_final: bool = False) -> bool:

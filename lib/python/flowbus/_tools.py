@@ -55,8 +55,6 @@ class Tools:
         id_part = f" {_digest(id.encode())[:8]}" if id else ""
         # Earlier code may have named the step by the id of the call.
         name = self._names.get(key) or (id if id in history.checkpoints and id not in durable.names else None)
-        if name is None:
-            durable.bookkeeping.note_outages()
         if name is None and history.checkpoints:
             name = await durable.attempt.work(self._find_changed(tool, input, id_part))
         name = name or key + id_part

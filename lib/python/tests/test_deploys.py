@@ -4,6 +4,8 @@ import asyncio
 import gzip
 import json
 import re
+import subprocess
+import sys
 
 import httpx
 import pytest
@@ -35,6 +37,11 @@ class Stage:
                     await self.play(task, move["try"])
                 except RuntimeError:
                     await self.play(task, move["else"])
+            elif "send" in move:
+                await task.tool("send", "Sorry.", self.tools.append, move["send"])
+            elif "embed" in move:
+                client = task.http_client(httpx, by_position="byPosition" in move)
+                await client.post(f"{self.model.url}/embeddings", json=move["embed"] | {"input": "Otters."})
             else:
                 name, answer = move.get("text") or move["loop"], await self.talk(task, move)
                 if "tool" in move:
@@ -54,10 +61,18 @@ class Stage:
         tools = [{"name": name} for name in move.get("tools", ["refund"]) if "loop" in move]
         while True:
             response = await client.post(
-                url, json={"model": move.get("model", "m"), "messages": messages, "tools": tools}
+                url,
+                json={
+                    "model": move.get("model", "m"),
+                    "messages": messages,
+                    "tools": tools,
+                    "stream": "stream" in move,
+                },
             )
             if not response.is_success:
                 raise RuntimeError(response.text)
+            if "stream" in move:
+                return re.search(r"(?m)^data: .*(final answer \w+)", response.text)[1]
             said = response.json().get("output") or [response.json()["choices"][0]["message"]]
             if not (calls := said[0].get("tool_calls") or [each for each in said if "call_id" in each]):
                 return re.search(r"final answer \w+", response.text)[0]
@@ -99,8 +114,9 @@ async def play_scene(bus, name, stage, scene):
         await until(rests)
         assert handle.state == ("failed" if at in stops else "asking"), (at, handle.record.error)
         if at in stops:
-            with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED.*(by_position|another input)"):
+            with pytest.raises(FlowbusError, match=f"REPLAY_DIVERGED.*{scene['says']}") as stop:
                 await handle.result()
+            assert ("by_position" in stop.value.message) == ("position" in scene["says"])
     assert len(set(stage.tools)) == len(stage.tools)
     assert len(dict(stage.saved)) == len(set(dict(stage.saved).values())) == len(stage.saved)
     assert stage.model.paid == scene["paid"]
@@ -169,7 +185,12 @@ async def test_answers_without_an_outline_go_on_unchanged_or_by_position(
     old, edited = {"loop": "a", "system": "desk"}, {"loop": "a", "system": "friendly desk"}
     deploys = [[old], [old], [edited], [edited | {"byPosition": True}], [edited, {"loop": "b"}]]
     async with flowbus.connect(url) as bus:
-        await play_scene(bus, name, Stage(model_server, name), {"deploys": deploys, "stops": [2], "paid": 6})
+        await play_scene(
+            bus,
+            name,
+            Stage(model_server, name),
+            {"deploys": deploys, "stops": [2], "says": "by_position", "paid": 6},
+        )
 
 
 async def test_an_edited_call_keeps_its_answer_while_a_step_behind_it_waits(url, name, model_server, model):
@@ -247,3 +268,10 @@ async def test_a_failed_tool_whose_error_the_model_has_acted_on_does_not_run_aga
 
         await (await bus.task(capability(name), retry=True)).result()
     assert len(stage.tools) == 2
+
+
+def test_invented_handlers_keep_the_properties_of_replays():
+    """test/replays has the generator and the properties."""
+    command = ["node", CHECKOUT / "dist/test/replays/main.js", "--python", sys.executable, "--seeds", "100"]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+    assert ended.stdout.startswith("100 passed, 0 failed"), ended.stdout + ended.stderr

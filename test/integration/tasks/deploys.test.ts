@@ -3,7 +3,8 @@
  *
  * A scene has one program for each deploy. Each ends with a question, or else the scene lists it under `stops`, and the
  * next one gets a retry. `paid` counts the calls of all deploys. A `text` is one call and a step, a `loop` is three calls
- * and three tools, and the name that follows these words must get an answer of its own, the same in every run.
+ * and three tools, and the name that follows these words must get an answer of its own, the same in every run. The
+ * error of each stop must match `says`.
  */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -42,6 +43,8 @@ class Stage {
       if (move.all) await Promise.all(move.all.map((branch: Json[]) => this.play(task, branch)));
       else if (move.step) await task.step(move.step, () => this.play(task, move.do));
       else if (move.try) await this.play(task, move.try).catch(() => this.play(task, move.else));
+      else if (move.send) await task.tool('send', 'Sorry.', () => this.tools.push(move.send));
+      else if (move.embed) await this.embed(task, move);
       else {
         const name = move.text ?? move.loop;
         const answer = await this.talk(task, move);
@@ -52,6 +55,11 @@ class Stage {
     }
   }
 
+  async embed(task: RunningTask, { embed, byPosition }: Json): Promise<void> {
+    const init = { method: 'POST', body: JSON.stringify({ ...embed, input: 'Otters.' }) };
+    await (await task.fetchWith({ byPosition })(`${this.model.url}/embeddings`, init)).json();
+  }
+
   async talk(task: RunningTask, move: Json): Promise<string> {
     const { loop, system, more = '', user = 'My parcel is broken.', path = 'chat/completions' } = move;
     const fetch = task.fetchWith({ byPosition: move.byPosition });
@@ -59,11 +67,12 @@ class Stage {
     const messages: Json[] = [{ role: 'user', content: user }];
     if (system) messages.unshift({ role: 'system', content: prompts[system] + more });
     for (;;) {
-      const body = JSON.stringify({ model: move.model ?? 'm', messages, tools });
+      const body = JSON.stringify({ model: move.model ?? 'm', messages, tools, stream: move.stream });
       const { url } = move.down ? this.#unreliable : this.model;
       const response = await fetch(`${url}/${path}`, { method: 'POST', body });
       const text = await response.text();
       if (!response.ok) throw new Error(text);
+      if (move.stream) return /^data: .*(final answer \w+)/m.exec(text)![1];
       const { choices, output } = JSON.parse(text);
       const calls = output?.filter((item: Json) => item.call_id) ?? choices[0].message.tool_calls ?? [];
       if (calls.length === 0) return /final answer \w+/.exec(text)![0];
@@ -96,7 +105,7 @@ describe('After a deploy', function () {
       async () => (await task.refresh()).endedAt !== null || Boolean(task.question && task.suspended),
     );
 
-  async function run({ title, deploys, paid, stops = [] }: Json): Promise<Task> {
+  async function run({ title, deploys, paid, stops = [], says }: Json): Promise<Task> {
     const stage = new Stage(server);
     let task: Task | undefined;
     for (const [at, moves] of deploys.entries()) {
@@ -112,7 +121,9 @@ describe('After a deploy', function () {
         stops.includes(at) ? 'failed' : 'asking',
         `deploy ${at}: ${task.error?.message}`,
       );
-      if (task.error) assert.match(task.error.message, /^REPLAY_DIVERGED: .*(byPosition|another input)/);
+      if (!task.error) continue;
+      assert.match(task.error.message, new RegExp(`^REPLAY_DIVERGED: .*${says}`, 'i'));
+      assert.equal(task.error.message.includes('byPosition'), says.includes('position'), task.error.message);
     }
     assert.deepEqual(stage.tools, [...new Set(stage.tools)]);
     for (const part of [0, 1])

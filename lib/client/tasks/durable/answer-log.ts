@@ -26,7 +26,7 @@ export class AnswerLog {
   /** By the name of the answer. */
   readonly contested = new Map<string, Contest>();
   readonly waived = new Set<string>();
-  /** The outages after which the handler began a tool or a subtask, by the `keyOf` of their requests. */
+  /** The outages after which the handler went on, by the `keyOf` of their requests. */
   readonly outages = new Map<string, { readonly n: number; readonly status: number }>();
   readonly #stored = new Map<string, Step>();
   readonly #reuses = new Map<string, string>();

@@ -9,7 +9,7 @@ import { encodeValue } from './values.js';
 type Store = (checkpoint: Checkpoint, value: Payload) => Promise<void>;
 
 export class Bookkeeping {
-  /** By name: the calls whose latest try has met an outage. Most are repeated at once, so only an effect stores them. */
+  /** By name: the calls whose latest try has met an outage. Most are repeated at once, so only an action stores them. */
   readonly outages = new Map<string, Finding>();
   readonly #findings: Finding[] = [];
   readonly #replay: Replay;
@@ -25,7 +25,10 @@ export class Bookkeeping {
 
   /** Whether the order of some waits, or a finding, is not safe yet. */
   get isDue(): boolean {
-    return this.#flushing !== undefined || this.#replay.ends.unstored.length + this.#findings.length > 0;
+    return (
+      this.#flushing !== undefined ||
+      this.#replay.ends.unstored.length + this.#findings.length + this.outages.size > 0
+    );
   }
 
   /** The finding is stored before the handler begins anything new. */

@@ -1,7 +1,7 @@
 /** The steps and sleeps of one run of a durable handler. replay.ts has those of earlier runs. */
 import { FlowbusError } from '../../../errors.js';
 import { backoff, jittered, sleep } from '../../../repeating.js';
-import { TEXT, USED } from '../../../wire/checkpoint-names.js';
+import { TEXT, TOOL_STEP, USED } from '../../../wire/checkpoint-names.js';
 import { Encoding } from '../../../wire/frame.js';
 import type { Retry } from '../../../wire/retry.js';
 import {
@@ -61,7 +61,7 @@ export class Durable {
     this.#isLeaving = isLeaving;
     const isFirstRun = attempt.record!.steps === 1;
     this.#isFirstRun = isFirstRun;
-    this.guard = new ReplayGuard(attempt);
+    this.guard = new ReplayGuard(attempt, this.scopes);
     this.replay = new Replay(attempt, this.guard);
     this.bookkeeping = new Bookkeeping(this.replay, this.guard, (checkpoint, value) =>
       this.store(checkpoint, value),
@@ -69,6 +69,7 @@ export class Durable {
     this.repeats = new Repeats(attempt, this);
     this.stops = new ReplayStops(attempt, this.guard, this.replay, this.bookkeeping);
     const beforeSuspension = (): void => {
+      this.bookkeeping.noteOutages();
       void this.bookkeeping.flush();
       // A resumed run takes it that followers have the text of all stored steps.
       void attempt.writer.write([...this.replay.missingText.values()].join(''));
@@ -136,15 +137,16 @@ export class Durable {
   /**
    * A wait has ended at this time. Resolves when the handler may see that. `key` tells the wait from the others of its
    * kind, and is stored if other things were open, because the handler may then depend on which has ended first.
+   * `began` is the number of its question or subtask.
    */
-  async ended(wait: Wait, key: string | number, time: number): Promise<void> {
+  async ended(wait: Wait, key: string | number, time: number, began?: number): Promise<void> {
     const { idleness, order, replay, guard } = this;
     const name = `${wait.for} ${key}`;
     if (!this.scopes.isInStep && (!this.#isFirstRun || this.#hasOtherWork(0)))
       await idleness.work(async () => {
         const place = replay.ends.places.get(name);
         await order.turn(place ?? UNPLACED + time);
-        if (wait.for === 'answer' && !this.#hasOtherWork(1)) guard.leave(wait.n!);
+        if (began !== undefined && !this.#hasOtherWork(1)) guard.leave(began);
         if (place !== undefined) return;
         guard.lastNewAt = Math.max(guard.lastNewAt, time);
         if (this.#hasOtherWork(1)) replay.ends.add(name, order.last);
@@ -173,6 +175,7 @@ export class Durable {
       await this.order.turn(NEW);
       await (action === undefined ? this.stops.checkCall() : this.stops.checkAction(action));
       this.guard.lastNewAt = Date.now();
+      if (action !== undefined) this.bookkeeping.noteOutages();
       await this.bookkeeping.flush();
       const outer = this.scopes.around.find(({ step }) => step !== null);
       if (outer && action && this.scopes.hasCalledModel) await this.bookkeeping.enter(outer.step!);
@@ -183,7 +186,6 @@ export class Durable {
   async addChild<T>(kind: ChildKind, to: string, id: string, submit: () => Promise<T>): Promise<T> {
     const known = this.replay.children[kind].get(id);
     if (known === undefined) {
-      this.bookkeeping.noteOutages();
       await this.repeats.check(effectOfChild(kind, to));
       await this.beforeNew(`a new ${kind}`);
     } else this.guard.reach(known);
@@ -227,17 +229,24 @@ export class Durable {
   async awaitChild<T>(child: TaskRecord, result: Promise<T>): Promise<T> {
     const wait: OpenWait = { for: 'subtask', name: child.address, child };
     const value = await this.idleness.wait(wait, hasEnded(child.state) ? this.fetching(result) : result);
+    const began = this.replay.children.subtask.get(child.id);
     // A subtask that is run again ends a second time.
-    await this.ended(wait, `${child.address.slice(0, ADDRESS_DIGITS)} ${child.endedAt}`, child.endedAt ?? 0);
-    if (child.state === 'done') this.#checkRecovery(child);
+    await this.ended(
+      wait,
+      `${child.address.slice(0, ADDRESS_DIGITS)} ${child.endedAt}`,
+      child.endedAt ?? 0,
+      began,
+    );
+    if (child.state === 'done' && began !== undefined) this.#checkRecovery(child, began);
     return value;
   }
 
   /** The parent stores no failure of a subtask. One that has ended in a later attempt may have failed in an earlier one. */
-  #checkRecovery({ id, address, endedAt }: TaskRecord): void {
+  #checkRecovery({ address, endedAt }: TaskRecord, began: number): void {
     const begin = this.guard.runs.findLast(({ kind, at }) => kind === 'begin' && at <= endedAt!);
-    if (begin && begin.n > this.replay.children.subtask.get(id)!)
-      this.replay.recoveries.meet(address, this.scopes, begin.n + 1);
+    if (begin === undefined || begin.n < began) return;
+    this.replay.recoveries.add(address, began);
+    this.replay.recoveries.meet(address, this.scopes, begin.n + 1);
   }
 
   /** The handler has thrown. Its running steps are stored first, or the next attempt would repeat their effects. */
@@ -326,7 +335,7 @@ export class Durable {
       try {
         if (idleness.back !== undefined) await idleness.back;
         if (this.replay.entered.has(name)) this.guard.reach(this.replay.entered.get(name)!);
-        if (this.#holdsNewBack) await this.beforeNew(`the step ${name}`);
+        if (this.#holdsNewBack) await this.beforeNew(`the step ${name.replace(TOOL_STEP, '$1')}`);
         if (this.replay.isBehind) this.replay.passed({ for: 'worker', name });
         attempt.end.throwIfFired();
         for (const inner of scope.inner) this.#names.delete(inner);
@@ -341,6 +350,7 @@ export class Durable {
         const midText = this.scopes.isWriting || this.replay.missingText.size > 0 || undefined;
         await store({ midText }, value);
         this.replay.ranStep();
+        if (failedAt !== undefined && !this.#hasOtherWork(1)) this.guard.leave(failedAt);
         // Nobody can change a string, so it needs no copy.
         if (typeof result === 'string') return () => result;
         return () => decodeValue(value.bytes, value.encoding === Encoding.json);

@@ -1,6 +1,7 @@
 /** Knows how far a replay has followed the earlier runs, and doubts it where changed code may have left their path. */
 import type { Step } from '../../../wire/task.js';
 import type { Host } from './host.js';
+import type { Scopes } from './scopes.js';
 
 /**
  * Why a stored answer is in doubt. Nothing new may begin meanwhile.
@@ -20,8 +21,11 @@ export interface Change {
 
 /** How long (ms) the handler's other branches get to end a doubt. */
 const PATIENCE = 2000;
-/** A branch may wait for a timer of its own first. It gets as long as it took in its first run, up to this limit (ms). */
-const MAX_TIMER_PATIENCE = 60_000;
+/**
+ * They get at most this much more (ms). A step that runs must end, or the retry would repeat it. A branch that may be
+ * waiting for a timer of its own gets as long as it took in its first run.
+ */
+const MAX_EXTRA_PATIENCE = 60_000;
 const CHECK_PAUSE = 20;
 
 export class ReplayGuard {
@@ -38,13 +42,15 @@ export class ReplayGuard {
   /** The numbers of the stored steps, questions, subtasks and clean-ups that this run has not come to, ascending. */
   readonly unmet = new Set<number>();
   readonly #attempt: Host;
+  readonly #scopes: Scopes;
   /** By run: the number of its latest step that this run has met again. */
   readonly #reached = new Map<Step | undefined, number>();
   /** Likewise, while the handler had no other branch. */
   readonly #left = new Map<Step | undefined, number>();
   #furthest = 0;
 
-  constructor(attempt: Host) {
+  constructor(attempt: Host, scopes: Scopes) {
+    this.#scopes = scopes;
     this.#attempt = attempt;
   }
 
@@ -95,13 +101,21 @@ export class ReplayGuard {
   /** Gives the handler's other branches the time to use the step that `open` returns. Resolves with one that is left. */
   async waitFor(open: () => Step | undefined): Promise<Step | undefined> {
     const began = Date.now();
-    for (let step = open(); step !== undefined; step = open()) {
-      // A branch can be overtaken only if this run has had something new.
-      const timer = this.lastNewAt > step.at ? step.at - (this.runOf(step.n)?.at ?? step.at) : 0;
-      if (Date.now() - began > PATIENCE + Math.min(timer, MAX_TIMER_PATIENCE)) return step;
-      await this.#attempt.pauseUntil(Date.now() + CHECK_PAUSE);
+    const { steps } = this.#scopes;
+    for (const scope of steps) scope.doubts++;
+    try {
+      for (let step = open(), busyFor = 0; step !== undefined; step = open()) {
+        const waited = Date.now() - began;
+        if (this.#scopes.hasBusyStep) busyFor = waited;
+        // A branch can be overtaken only if this run has had something new.
+        const timer = this.lastNewAt > step.at ? step.at - (this.runOf(step.n)?.at ?? step.at) : 0;
+        if (waited > PATIENCE + Math.min(Math.max(timer, busyFor), MAX_EXTRA_PATIENCE)) return step;
+        await this.#attempt.pauseUntil(Date.now() + CHECK_PAUSE);
+      }
+      return undefined;
+    } finally {
+      for (const scope of steps) scope.doubts--;
     }
-    return undefined;
   }
 
   /** The step with which the run of step `n` began. */

@@ -7,16 +7,23 @@ import type { ReplayGuard } from './guard.js';
 import type { Scopes } from './scopes.js';
 
 export class Recoveries {
-  /** The failures that are tried again: the numbers of their events, by the name of what has failed. */
+  /** The failures that are tried again: the numbers of their latest events, by the name of what has failed. */
   readonly failures = new Map<string, number>();
   /** By the number of an answer: the last event that has shown it to lie on the new path too. */
   readonly kept = new Map<number, number>();
+  readonly #firstFailures = new Map<string, number>();
   readonly #guard: ReplayGuard;
   /** The recoveries that this run has met, each with its enclosing steps and the run in which it happened. */
   readonly #met = new Map<string, { readonly steps: readonly string[]; readonly run: number }>();
 
   constructor(guard: ReplayGuard) {
     this.#guard = guard;
+  }
+
+  /** Event `n` is a failure that is tried again. */
+  add(name: string, n: number): void {
+    this.failures.set(name, n);
+    if (!this.#firstFailures.has(name)) this.#firstFailures.set(name, n);
   }
 
   /** The handler has come to a recovery, whose success is event `n`, or is about to be tried. */
@@ -43,13 +50,18 @@ export class Recoveries {
   }
 
   /**
-   * Whether a recovery has happened since the handler last had this answer. An answer inside a step belongs to that step
+   * Whether the handler last had this answer between a failure and its recovery. An answer inside a step belongs to that step
    * on every path, so for it only a recovery inside that step counts.
    */
   precede(answer: number, step = ''): boolean {
     const lastHad = this.kept.get(answer) ?? answer;
-    for (const { steps, run } of this.#met.values())
-      if (run > lastHad && (step === '' || steps.includes(step))) return true;
+    for (const [name, { steps, run }] of this.#met)
+      if (
+        (this.#firstFailures.get(name) ?? 0) < lastHad &&
+        lastHad < run &&
+        (step === '' || steps.includes(step))
+      )
+        return true;
     return false;
   }
 }

@@ -211,7 +211,7 @@ export class Replay {
     else if (kind === 'uncaught') this.#redo(subject, n);
     else if (kind === 'outage') this.modelAnswers.outages.set(subject, { n, status: detail });
     else if (kind === 'kept') this.recoveries.kept.set(subject, n);
-    else if (kind === 'resent') this.recoveries.failures.set(subject, n);
+    else if (kind === 'resent') this.recoveries.add(subject, 0);
   }
 
   #applyChild(kind: ChildKind, step: Step): void {
@@ -310,9 +310,9 @@ export class Replay {
   /** If the step has failed, it runs again after event `n`. */
   #redo(name: string, n: number): void {
     const step = this.checkpoints.get(name);
-    if (!step?.checkpoint!.threw) return;
+    if (!step?.checkpoint?.threw) return;
     this.checkpoints.delete(name);
-    this.recoveries.failures.set(name, step.n);
+    this.recoveries.add(name, step.n);
     this.modelAnswers.redoneAt = n;
   }
 
@@ -320,7 +320,7 @@ export class Replay {
     const log = this.modelAnswers;
     for (const { content } of this.#questions.filter(isMeant)) {
       log.redoneAt = Math.max(log.redoneAt, log.failedAt, content.n);
-      this.recoveries.failures.set(nameOfQuestion(content.payload), content.n);
+      this.recoveries.add(nameOfQuestion(content.payload), content.n);
     }
     this.#questions = this.#questions.filter((question) => !isMeant(question));
   }

@@ -16,6 +16,8 @@ export class Scope {
   isRefused = false;
   /** Its open waits, those of the steps inside it included. */
   waits = 0;
+  /** Likewise, its calls that wait for the end of a doubt. */
+  doubts = 0;
   /** How many tool calls of this try had each tool and input. */
   tools: Map<string, number> | undefined;
 
@@ -74,6 +76,10 @@ export class Scopes {
     let count = 0;
     for (const { step, waits } of this.#open) if (step !== null && waits > 0) count++;
     return count;
+  }
+
+  get hasBusyStep(): boolean {
+    return [...this.#open].some(({ step, waits, doubts }) => step !== null && waits + doubts === 0);
   }
 
   get hasStep(): boolean {

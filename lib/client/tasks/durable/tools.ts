@@ -39,7 +39,7 @@ export class Tools {
 
   /** May throw at once. */
   call(tool: string, input: unknown, id: string | undefined, run: Run): Promise<unknown> {
-    const { bookkeeping, replay, scopes } = this.#durable;
+    const { replay, scopes } = this.#durable;
     const scope = scopes.steps.at(-1);
     const text = textOf(tool, input);
     const stems = this.#stemsOf(tool, text, scope?.step ?? '');
@@ -64,7 +64,6 @@ export class Tools {
     const known = this.#names.get(key) ?? (replay.checkpoints.has(id!) ? id : undefined);
     if (known !== undefined) return start(known);
     const idPart = id === undefined ? '' : ` ${digestOf(id).slice(0, 8)}`;
-    bookkeeping.noteOutages();
     if (replay.checkpoints.size === 0) return start(key + idPart);
     return this.#findChanged(tool, text, idPart).then((step) => start(step ?? key + idPart));
   }

@@ -9,7 +9,7 @@ import type { Durable } from '../durable/durable.js';
 import type { Host } from '../durable/host.js';
 import { asStream, canStream } from './as-stream.js';
 import { ChangedCalls, type Verdict } from './changed-calls.js';
-import { keyOf, ON_QUESTION, outlineOf } from './outline.js';
+import { keyOf, ON_QUESTION, type Outline, outlineOf } from './outline.js';
 import { repeatOutage } from './refusals.js';
 import type { Identity, ModelRequest } from './request.js';
 import { RequestHasher } from './request-hasher.js';
@@ -78,13 +78,14 @@ export class AnswerStore {
   failed(name: string, outage: number): void {
     this.#taken.delete(name);
     const sent = this.#sent.get(name);
-    if (sent === undefined) return;
     this.#sent.delete(name);
-    this.#unanswered.set(name, {
-      [requestOf(name)]: outage,
-      ...(outage > 0 && { [keyOf(sent.outline)]: outage }),
-    });
-    if (outage > 0) this.#durable.bookkeeping.outages.set(name, ['outage', keyOf(sent.outline), outage]);
+    if (sent === undefined || outage === 0) return;
+    this.#metOutage(name, sent.outline, outage);
+    this.#durable.bookkeeping.outages.set(name, ['outage', keyOf(sent.outline), outage]);
+  }
+
+  #metOutage(name: string, outline: Outline, status: number): void {
+    this.#unanswered.set(name, { [requestOf(name)]: status, [keyOf(outline)]: status });
   }
 
   /** Null if the call must be sent. `request` is read only if no answer has this name. Rejects with REPLAY_DIVERGED. */
@@ -104,7 +105,10 @@ export class AnswerStore {
         log.unused.size + log.outages.size === 0
           ? { replaces: [] }
           : await this.#changed.judge(name, now, byPosition);
-      if ('failsWith' in verdict) return repeatOutage(verdict.failsWith);
+      if ('failsWith' in verdict) {
+        this.#metOutage(name, now.outline, verdict.failsWith);
+        return repeatOutage(verdict.failsWith);
+      }
       if ('reuses' in verdict) {
         log.reuse(name, verdict.reuses);
         return this.#respond(verdict.reuses, request());

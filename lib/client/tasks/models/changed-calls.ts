@@ -100,9 +100,9 @@ export class ChangedCalls {
     const fallback = this.#answers.open().find((answer) => statusIn(answer) && isBinding(answer));
     if (fallback !== undefined) return { failsWith: statusIn(fallback)! };
     this.#continued.add(conversation);
+    if (wasSent) guard.confirm(NEW);
     if (wasSent && this.#answers.open(ahead).length > 0) {
       replay.recoveries.meet(name, scopes);
-      guard.confirm(NEW);
       bookkeeping.note(['resent', name]);
     }
     return { replaces: [] };
@@ -156,7 +156,8 @@ export class ChangedCalls {
     const rivals = closestOf(now, byPosition ? all.filter((one) => !cameAfter(one, all[0])) : all);
     const chosen = firstOf(rivals);
     const meant = chosen ? [chosen] : rivals;
-    if (meant.every((answer) => this.#mayAskAgain(answer, byPosition))) {
+    const isOwn = byPosition || hasSameTexts(now.outline, chosen?.outline);
+    if (meant.every((answer) => this.#mayAskAgain(answer, isOwn))) {
       this.#contests.add(name, now, meant);
       return { replaces: meant.map(({ step }) => step.n) };
     }
@@ -165,8 +166,7 @@ export class ChangedCalls {
     if (chosen === undefined) throw stops.diverge(step, 'Several answers fit the request.');
     replay.modelAnswers.unused.delete(step);
     guard.doubts.delete(step);
-    const isSure =
-      byPosition || (step.n < replay.modelAnswers.redoneAt && hasSameTexts(now.outline, outline));
+    const isSure = byPosition || (isOwn && step.n < replay.modelAnswers.redoneAt);
     if (!isSure && guard.hasActionAhead(step)) guard.doubts.set(step, callsTool ? 'reused-tools' : 'reused');
     return { reuses: step };
   }
@@ -211,17 +211,17 @@ export class ChangedCalls {
     return { replaces, skipsAnswer: step === '' && answers.open(ahead).length > 0 };
   }
 
-  /** An edit may be meant to mend a bad answer: one after which the handler did nothing but fail. */
-  #mayAskAgain(answer: Answer, byPosition = false): boolean {
+  /**
+   * An edit may be meant to mend a bad answer: one after which the handler did nothing but fail. A retry after a stop asks
+   * again too, unless the answer is surely the call's own.
+   */
+  #mayAskAgain(answer: Answer, isOwn = false): boolean {
     const { guard, repeats, replay } = this.#durable;
     const { failedAt, overruled } = replay.modelAnswers;
     const { n } = answer.step;
     if (n > guard.lastAction && n < failedAt) return true;
     return (
-      !byPosition &&
-      overruled.at > guard.lastAction &&
-      this.#isOverruled(answer) &&
-      !repeats.hasEffectAhead(n)
+      !isOwn && overruled.at > guard.lastAction && this.#isOverruled(answer) && !repeats.hasEffectAhead(n)
     );
   }
 

@@ -48,14 +48,17 @@ export class Contests {
   changeOf(now: FullOutline, answer: Answer): Change {
     const { outline: then, called } = answer;
     const [next, ...later] = this.#answers.open().filter(({ step }) => !this.#durable.guard.hasLeft(step.n));
-    const canRead =
-      !then || (canServe(now.outline, then) && called.every((tool) => now.outline.tools.includes(tool)));
+    const isReworded =
+      !then ||
+      (canServe(now.outline, then) &&
+        hasAlikeInstructions(now, then) &&
+        called.every((tool) => now.outline.tools.includes(tool)));
     const isLookAlike = (other: Answer): boolean =>
       other !== answer && other.outline?.turn === now.outline.turn && mayReplace(now, other.outline);
     const hasPosition = next === answer && later.every((other) => cameAfter(other, answer));
     return {
       parts: changedParts(now.outline, then),
-      suitsPosition: canRead && hasPosition && !this.#answers.all.some(isLookAlike),
+      suitsPosition: isReworded && hasPosition && !this.#answers.all.some(isLookAlike),
     };
   }
 }
