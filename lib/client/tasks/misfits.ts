@@ -1,10 +1,9 @@
 /** In a rolling deploy, an input that does not fit this worker's schema may fit another's. _misfits.py has the same rules. */
+import { MISFIT_PAUSES } from '../../wire/misfits.js';
 import type { Step } from '../../wire/task.js';
 import type { AgentRecord } from '../requests/directory.js';
 import type { Host } from './durable/host.js';
 
-/** The pauses grow (ms). Their odd lengths tell a misfit's step `later` from those of handlers. */
-const PAUSES = [53, 101, 211, 503, 1009, 2003];
 /** How long (ms) a misfit waits for a worker that shows another JSON Schema in the directory. */
 const PATIENCE = 300_000;
 /** How long it waits for other workers. They may still differ in a rule that no JSON Schema shows. */
@@ -20,9 +19,10 @@ export async function refusalsOf(attempt: Host): Promise<Refusal[]> {
   for (let after = 1; after < steps; ) {
     const page = await attempt.read(['later', 'interrupted', 'suspended', 'retry'], after, 0);
     for (const step of page.steps) {
-      if (step.kind === 'later' && PAUSES.includes(JSON.parse(new TextDecoder().decode(step.data)).ms))
+      if (step.kind === 'later' && MISFIT_PAUSES.includes(JSON.parse(new TextDecoder().decode(step.data)).ms))
         refusals.push(step);
-      else refusals = [];
+      // The bus puts off a task that a worker has given back unseen.
+      else if (step.kind !== 'later' || step.from !== 'flowbus') refusals = [];
     }
     after = page.after;
   }
@@ -47,6 +47,6 @@ export function pauseFor(
     !refusers.includes(worker) &&
     own.at - refusals[0].at < (refused.has(schemaOf(worker)) ? SHORT_PATIENCE : PATIENCE);
   // With equal pauses, tasks would keep their order, and each would meet the same worker again.
-  const pauses = PAUSES.slice(0, refusals.length).slice(-3);
+  const pauses = MISFIT_PAUSES.slice(0, refusals.length).slice(-3);
   return workers.some(mayTake) ? pauses[Math.floor(Math.random() * pauses.length)] : null;
 }

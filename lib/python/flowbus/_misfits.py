@@ -41,7 +41,7 @@ async def _refusals_of(attempt: Attempt) -> list[Refusal]:
         for step in page["steps"]:
             if step["kind"] == "later" and step["data"]["ms"] in _PAUSES:
                 refusals.append((step["from"], step["at"]))
-            else:
+            elif (step["kind"], step["from"]) != ("later", "flowbus"):  # That task was given back unseen.
                 refusals = []
         after = page["after"]
     return [*refusals, (record["worker"], record["updatedAt"])]

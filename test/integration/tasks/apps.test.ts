@@ -293,7 +293,9 @@ describe('An application', function () {
       const newer = await (await agent()).work(notify('mail', 'sms'), () => 'new', DURABLE);
       const tasks = await Promise.all(Array.from({ length: 12 }, () => asker.task(job, 'sms')));
       for (const task of tasks) assert.deepEqual([await answerOf(task), task.attempts], ['new', 1]);
-      await assert.rejects(answerOf(asker.task(job, 'fax')), /does not fit the schema/);
+      // If these opened a breaker, the later ones would wait for its worker.
+      for (let n = 0; n < 24; n++)
+        await assert.rejects(answerOf(asker.task(job, 'fax', { deadline: 8000 })), /does not fit the schema/);
       await newer.stop();
       assert.equal(await answerOf(asker.task(job, 'mail')), 'old');
     });
