@@ -393,7 +393,7 @@ describe('the calls of tasks in the SDK', () => {
     refuse(call, 'NO_QUESTION');
     await assert.rejects(answering, { code: 'NO_QUESTION' });
     void start(task.answer('yes'));
-    assert.equal((await sent<StepCall>())[0].question, undefined);
+    assert.equal((await sent<StepCall>())[0].question, 5);
   });
 
   it('sign a step for its sender, its task and its kind alone', async () => {
