@@ -422,7 +422,7 @@ export const ERRORS = {
   ),
   REPLAY_DIVERGED: client.permanent(
     'A request has changed, and a replay cannot tell which stored answer belongs to it. The task has stopped before it acted.',
-    'Deploy the earlier code, or use byPosition, or put a new LLM call into a step. Then retry the task.',
+    'Deploy the earlier code, and retry the task. A cancel gives it up.',
   ),
   SCHEMA_MISMATCH: client.permanent(
     'An input or a result does not fit the schema of its capability.',

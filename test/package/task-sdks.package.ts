@@ -8,6 +8,7 @@ import { wake } from '../../ops/testing/wake.js';
 import { ALL_KINDS, FIRST_KINDS, type Kind, TaskLoad } from '../chaos/task-load.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
+import { assertSeedsPass } from '../replays/sample.js';
 import { ModelServer } from '../support/model-server.js';
 import { tempDir } from '../support/temp-dir.js';
 import { firstReleaseWithArchive, firstReleaseWithTasks, lastRelease } from './first-release.js';
@@ -46,6 +47,9 @@ describe('the SDKs of releases with tasks', function () {
     await broker.start();
     return broker;
   }
+
+  it('continue invented handlers that a worker of 0.3.0 has begun', () =>
+    assertSeedsPass(200, '--begun-by', last.tree));
 
   it('declare an ambiguous schedule of 0.2.0 again after the upgrade, but no new one', async () => {
     const broker = await start('0.2.0');

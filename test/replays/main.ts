@@ -1,9 +1,11 @@
 /**
  * The property test of replays. It prints the story of each seed that breaks a property, and then exits with 1.
  *
- *     node dist/test/replays/main.js [--first 1] [--seeds 100] [--python PROGRAM] [--sdk CHECKOUT] [--all]
+ *     node dist/test/replays/main.js [--first 1] [--seeds 100] [--python PROGRAM] [--all]
+ *                                    [--sdk CHECKOUT] [--begun-by CHECKOUT]
  *
- * `--sdk` tests the SDK of another built checkout, and `--all` prints every story.
+ * `--all` prints every story. `--sdk` tests the SDK of another built checkout, and `--begun-by` gives it only the first
+ * run of each task.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -16,6 +18,7 @@ import type { Move } from './handlers.js';
 import { typeScriptWorkers } from './interpreter.js';
 import { pythonWorkers } from './python.js';
 import { Trial } from './trial.js';
+import type { StartWorker } from './world.js';
 
 const { values: flags } = parseArgs({
   options: {
@@ -23,6 +26,7 @@ const { values: flags } = parseArgs({
     seeds: { type: 'string', default: '100' },
     python: { type: 'string' },
     sdk: { type: 'string', default: fileURLToPath(new URL('../../..', import.meta.url)) },
+    'begun-by': { type: 'string' },
     all: { type: 'boolean' },
   },
 });
@@ -47,17 +51,26 @@ function storyOf({ seed, stops, world }: Trial): string {
 
 const dataDir = mkdtempSync(join(tmpdir(), 'flowbus-replays-'));
 const node = await startBroker({ shards: 1, dataDir, maxAttempts: 100, breakerFailures: 0 });
-const python = flags.python ? pythonWorkers(node.url, flags.python, resolve(flags.sdk)) : undefined;
 const asker = await connect(node.url);
+const toClose: { close(): Promise<void> }[] = [asker];
+
+async function workersOf(checkout: string): Promise<StartWorker> {
+  if (flags.python === undefined)
+    return typeScriptWorkers(node.url, (await import(resolve(checkout, 'dist/lib/client/index.js'))).connect);
+  const python = pythonWorkers(node.url, flags.python, resolve(checkout));
+  toClose.push(python);
+  return python.startWorker;
+}
+
 try {
-  const sdk = await import(resolve(flags.sdk, 'dist/lib/client/index.js'));
-  const startWorker = python?.startWorker ?? typeScriptWorkers(node.url, sdk.connect);
+  const startWorker = await workersOf(flags.sdk);
+  const startFirst = flags['begun-by'] ? await workersOf(flags['begun-by']) : startWorker;
   const seeds = Array.from({ length: Number(flags.seeds) }, (_, n) => Number(flags.first) + n).values();
   const counts: Record<string, number> = { passed: 0, failed: 0 };
   const runTrials = async (): Promise<void> => {
     for (const seed of seeds) {
       const trial = new Trial(seed);
-      await trial.run(node.url, asker, startWorker);
+      await trial.run(node.url, asker, startWorker, startFirst);
       const { breaches, exceptions } = trial.world;
       if (flags.all || breaches.length > 0) console.log(storyOf(trial));
       const marks = [...exceptions].map((name) => `excused by ${name}`);
@@ -73,7 +86,7 @@ try {
   );
   process.exitCode = Number(counts.failed > 0);
 } finally {
-  await Promise.all([asker.close(), python?.close()]);
+  await Promise.all(toClose.map((each) => each.close()));
   await node.stop();
   rmSync(dataDir, { recursive: true, force: true });
 }

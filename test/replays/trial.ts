@@ -26,13 +26,18 @@ export class Trial {
     this.#triesSameCode = this.world.random.chance(0.3);
   }
 
-  async run(url: string, asker: Agent, startWorker: StartWorker): Promise<void> {
+  /** If `startFirst` is another function, its worker is replaced when it gets the task a second time. */
+  async run(url: string, asker: Agent, startWorker: StartWorker, startFirst: StartWorker): Promise<void> {
     const { world } = this;
     const id = `seed-${this.seed}`;
     const retry = world.random.chance(0.6) && { base: 1, cap: 1, maxAttempts: 3 };
     const names = new Set(world.moves.flatMap((move) => (move.kind === 'subtask' ? move.name : [])));
     const helpers = await Promise.all([...names].map((name) => this.#serveSubtasks(url, `${id}-${name}`)));
-    let worker = startWorker(id, world.tell);
+    let worker = startFirst(id, (event) => {
+      if (event.kind !== 'begin' || world.log.length === 0 || startFirst === startWorker)
+        return world.tell(event);
+      return new Promise(() => world.onCrash());
+    });
     world.onCrash = () => {
       worker = worker.then((end) => end()).then(() => startWorker(id, world.tell));
     };

@@ -89,6 +89,12 @@ export class ModelServer {
       return res
         .writeHead(fault.status, { ...JSON_TYPE, ...fault.headers })
         .end(fault.body ?? JSON.stringify(ERROR));
+    if (path.endsWith('/embeddings')) {
+      const data = [{ object: 'embedding', index: 0, embedding: [++account.paid] }];
+      return res
+        .writeHead(200, JSON_TYPE)
+        .end(JSON.stringify({ object: 'list', data, usage: { prompt_tokens: 2 } }));
+    }
     const format = Object.keys(FORMATS).find((end) => path.endsWith(end));
     if (format === undefined) return res.writeHead(404).end();
 

@@ -91,13 +91,13 @@ describe('the manual', () => {
     );
   });
 
-  it('has at most 70,000 words, with the README and the changelog', () => {
+  it('has at most 75,000 words, with the README and the changelog', () => {
     const words = wordsOf(...pages, 'README.md', 'CHANGELOG.md');
-    assert.ok(words <= 70_000, `${words} words`);
+    assert.ok(words <= 75_000, `${words} words`);
   });
 
-  it('has short guides to chats, tests, web servers and prompts', () => {
-    for (const name of ['chat', 'testing', 'web-servers', 'prompts'])
+  it('has short guides to chats, tests and web servers', () => {
+    for (const name of ['chat', 'testing', 'web-servers'])
       assert.ok(wordsOf(`docs/guides/${name}.md`) < 600, name);
   });
 

@@ -133,8 +133,8 @@ class ChangedCalls:
         if not self._repeats.may_be_replaced(answer.n, answer.step):
             return False
         next_action = min((n for n in self._guard.unmet if n > answer.n), default=0)
-        leads_to_effect = answer.calls_tool or next_action in self._history.effects
-        return now.outline.system == then.system or (leads_to_effect and only_adds_to(now, then))
+        has_effect = answer.calls_tool or then.turn > 0 or next_action in self._history.effects
+        return now.outline.system == then.system or (has_effect and only_adds_to(now, then))
 
     def _fitting(self, now: FullOutline, ahead: list[Answer], by_position: bool) -> list[Answer]:
         if by_position:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 _NOT_SENT = "The request was not sent, because the LLM could call the same tools again."
 _ROLL_BACK = "Deploy the earlier code, and retry the task."
+_ROLL_BACK_OR_CANCEL = "After a deploy, roll back and retry. Otherwise cancel the task."
 _IF_REWORDED = "If only its wording is new, and not its data, by_position works too."
 _RECOVERED = "Something that had failed has now succeeded, which may have changed its data."
 
@@ -89,14 +90,14 @@ class ReplayStops:
             attempt.fail(error, error)
         return error.copy()
 
-    def _error_for(self, answer: Event, effect: str, remedy: str = _ROLL_BACK) -> FlowbusError:
+    def _error_for(self, answer: Event, effect: str, remedy: str = "") -> FlowbusError:
         """A task's record keeps only the start of the message, so the remedy comes before the effect."""
         n, contest = answer["n"], self._history.answers.contested.get(answer["checkpoint"]["name"])
         change = self._guard.changes.get(n) or Change(contest["parts"] if contest else [])
         parts = f" in its {' and '.join(change.parts)}" if change.parts else ""
-        sentences = [f"A request differs from LLM call {self._guard.call_of(n)}{parts}.", remedy]
+        sentences = [f"A request differs from LLM call {self._guard.call_of(n)}{parts}."]
         if self._history.recoveries.precede(n):
-            sentences.append(_RECOVERED)
-        elif change.suits_position:
-            sentences.append(_IF_REWORDED)
+            sentences += [remedy or _ROLL_BACK_OR_CANCEL, _RECOVERED]
+        else:
+            sentences += [_ROLL_BACK, _IF_REWORDED] if change.suits_position else [_ROLL_BACK]
         return FlowbusError("REPLAY_DIVERGED", " ".join([*sentences, effect]))

@@ -24,7 +24,12 @@ class Stage:
     def __init__(self, server, name):
         self.model, self.unreliable = Model(server, name), Model(server, f"{name}-unreliable")
         self.unreliable.control(faults=[{"status": 503}])
-        self.tools, self.saved = [], set()
+        self.tools, self.saved, self.failed = [], set(), set()
+
+    def fail_once(self, step):
+        if step not in self.failed:
+            self.failed.add(step)
+            raise RuntimeError("503")
 
     async def play(self, task, moves):
         for move in moves:
@@ -35,8 +40,16 @@ class Stage:
             elif "try" in move:
                 try:
                     await self.play(task, move["try"])
-                except RuntimeError:
+                except (RuntimeError, flowbus.Timeout):
                     await self.play(task, move["else"])
+            elif "flaky" in move:
+                await task.step(move["flaky"], self.fail_once, move["flaky"])
+            elif "ask" in move:
+                await task.ask(move["ask"], timeout=move.get("timeout", 60_000) / 1000)
+            elif "slow" in move:
+                await task.tool(
+                    "slow", "", lambda name: asyncio.sleep(3, self.tools.append(name)), move["slow"]
+                )
             elif "send" in move:
                 await task.tool("send", "Sorry.", self.tools.append, move["send"])
             elif "embed" in move:
@@ -46,6 +59,8 @@ class Stage:
                 name, answer = move.get("text") or move["loop"], await self.talk(task, move)
                 if "tool" in move:
                     await task.tool("send", answer, self.tools.append, name)
+                if "subtask" in move:
+                    await (await task.subtask(capability("check"), f"{move['subtask']} {answer}")).result()
                 await task.step(f"save {name}", int)
                 self.saved.add((name, answer))
 
@@ -94,17 +109,18 @@ class Stage:
 
 async def play_scene(bus, name, stage, scene):
     stops, handle = scene.get("stops", []), None
+    failures = stops + scene.get("fails", [])
 
     @bus.work(name, **DURABLE)
     async def work(task):
         await stage.play(task, scene["deploys"][at])
         for n in range(at + 1):
-            if n not in stops:
+            if n not in failures:
                 await task.ask(f"Round {n}?")
 
     async def rests():
         record = await handle.refresh()
-        return record.ended_at or (record.question and record.suspended)
+        return record.ended_at or (record.question and record.suspended and at not in scene.get("fails", []))
 
     for at in range(len(scene["deploys"])):
         if handle is None:
@@ -112,7 +128,10 @@ async def play_scene(bus, name, stage, scene):
         else:
             await (handle.retry() if handle.state == "failed" else handle.answer("yes"))
         await until(rests)
-        assert handle.state == ("failed" if at in stops else "asking"), (at, handle.record.error)
+        if handle.record.question and "ask" in scene["deploys"][at][0].get("try", [{}])[0]:
+            await handle.answer("yes")
+            await until(rests)
+        assert handle.state == ("failed" if at in failures else "asking"), (at, handle.record.error)
         if at in stops:
             with pytest.raises(FlowbusError, match=f"REPLAY_DIVERGED.*{scene['says']}") as stop:
                 await handle.result()
@@ -127,6 +146,11 @@ async def play_scene(bus, name, stage, scene):
 async def test_all_scenes(url, name, model_server, model):
     """A stop takes two seconds, so the scenes run together."""
     async with flowbus.connect(url) as bus:
+
+        @bus.work("check")
+        async def check(task):
+            assert task.text().startswith("ok")
+
         plays = [
             play_scene(bus, f"{name}-{n}", Stage(model_server, f"{name}-{n}"), scene)
             for n, scene in enumerate(FILE["scenes"])
@@ -268,6 +292,20 @@ async def test_a_failed_tool_whose_error_the_model_has_acted_on_does_not_run_aga
 
         await (await bus.task(capability(name), retry=True)).result()
     assert len(stage.tools) == 2
+
+
+async def test_a_tool_whose_error_has_ended_the_attempt_runs_again(url, name, model_server, model):
+    stage = Stage(model_server, name)
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def work(task):
+            refund = asyncio.ensure_future(task.tool("refund", 17, stage.fail_once, "refund"))
+            await asyncio.wait([refund])
+            await stage.play(task, [{"text": "a", "tool": True}])
+            await refund
+
+        await (await bus.task(capability(name), retry=2, wait_for_worker=True)).result()
 
 
 def test_invented_handlers_keep_the_properties_of_replays():

@@ -1,10 +1,11 @@
 /**
  * Changes the code of durable tasks while they wait. The scenes of support/deploys.json also serve the Python client.
  *
- * A scene has one program for each deploy. Each ends with a question, or else the scene lists it under `stops`, and the
- * next one gets a retry. `paid` counts the calls of all deploys. A `text` is one call and a step, a `loop` is three calls
- * and three tools, and the name that follows these words must get an answer of its own, the same in every run. The
- * error of each stop must match `says`.
+ * A scene has one program for each deploy. Each ends with a question, or else the scene lists it under `stops` or `fails`,
+ * and the next one gets a retry. The error of a stop must match `says`, and `paid` counts the calls of all deploys.
+ *
+ * A `text` is one call and a step, a `loop` is three calls and three tools, and the name that follows these words must get
+ * an answer of its own, the same in every run. A `flaky` step fails once. A `slow` tool outlasts the patience of a stop.
  */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -32,6 +33,7 @@ class Stage {
   readonly saved = new Set<string>();
   /** It answers its first request with 503. */
   readonly #unreliable: Account;
+  readonly #failed = new Set<string>();
 
   constructor(server: ModelServer) {
     this.model = server.account();
@@ -43,16 +45,27 @@ class Stage {
       if (move.all) await Promise.all(move.all.map((branch: Json[]) => this.play(task, branch)));
       else if (move.step) await task.step(move.step, () => this.play(task, move.do));
       else if (move.try) await this.play(task, move.try).catch(() => this.play(task, move.else));
+      else if (move.flaky) await task.step(move.flaky, () => this.#failOnce(move.flaky));
+      else if (move.ask) await task.ask(move.ask, { timeout: move.timeout });
+      else if (move.slow) await task.tool('slow', '', () => pause(3000, this.tools.push(move.slow)));
       else if (move.send) await task.tool('send', 'Sorry.', () => this.tools.push(move.send));
       else if (move.embed) await this.embed(task, move);
       else {
         const name = move.text ?? move.loop;
         const answer = await this.talk(task, move);
         if (move.tool) await task.tool('send', answer, () => this.tools.push(name));
+        if (move.subtask)
+          await (await task.subtask({ capability: 'check' }, `${move.subtask} ${answer}`)).result();
         await task.step(`save ${name}`, () => {});
         this.saved.add(`${name}=${answer}`);
       }
     }
+  }
+
+  #failOnce(step: string): void {
+    if (this.#failed.has(step)) return;
+    this.#failed.add(step);
+    throw new Error('503');
   }
 
   async embed(task: RunningTask, { embed, byPosition }: Json): Promise<void> {
@@ -105,23 +118,26 @@ describe('After a deploy', function () {
       async () => (await task.refresh()).endedAt !== null || Boolean(task.question && task.suspended),
     );
 
-  async function run({ title, deploys, paid, stops = [], says }: Json): Promise<Task> {
+  async function run({ title, deploys, paid, stops = [], fails = [], says }: Json): Promise<Task> {
+    const failures = [...stops, ...fails];
     const stage = new Stage(server);
     let task: Task | undefined;
     for (const [at, moves] of deploys.entries()) {
       handlers.set(title, async (task) => {
         await stage.play(task, moves);
-        for (let n = 0; n <= at; n++) if (!stops.includes(n)) await task.ask(`Round ${n}?`);
+        for (let n = 0; n <= at; n++) if (!failures.includes(n)) await task.ask(`Round ${n}?`);
       });
       await (task?.state === 'failed' ? task.retry() : task?.answer('yes'));
       task ??= await submit(title);
+      if (fails.includes(at)) await assert.rejects(task.result());
       await rests(task);
+      if (task.question && moves[0].try?.[0].ask) await task.answer('yes').then(() => rests(task!));
       assert.equal(
         task.state,
-        stops.includes(at) ? 'failed' : 'asking',
+        failures.includes(at) ? 'failed' : 'asking',
         `deploy ${at}: ${task.error?.message}`,
       );
-      if (!task.error) continue;
+      if (!task.error || fails.includes(at)) continue;
       assert.match(task.error.message, new RegExp(`^REPLAY_DIVERGED: .*${says}`, 'i'));
       assert.equal(task.error.message.includes('byPosition'), says.includes('position'), task.error.message);
     }
@@ -140,6 +156,7 @@ describe('After a deploy', function () {
     agent = (await join(node.url)).on('error', () => {}).on('warning', () => {});
     const options = { durable: true, suspendAfter: 0, concurrency: 50 };
     await agent.work('desk', (task) => handlers.get(task.id)!(task), options);
+    await agent.work('check', (task) => assert.match(task.text(), /^ok/));
     // A stop takes two seconds, so the scenes run together.
     for (const scene of scenes) ends.set(scene.title, run(scene));
     await Promise.allSettled(ends.values());
@@ -259,6 +276,18 @@ describe('After a deploy', function () {
     const task = await agent.task({ capability: 'desk' }, '', { id: 'busy', retry: { base: 1 } });
     await task.result();
     assert.deepEqual([stage.tools.length, task.attempts], [2, 2]);
+  });
+
+  it('the next attempt runs a tool again whose error has ended the attempt, although another branch has acted since', async () => {
+    const stage = new Stage(server);
+    handlers.set('branch', async (task) => {
+      const refund = task.tool('refund', 17, () => assert.ok(task.attempt > 1));
+      await refund.catch(() => undefined);
+      await stage.play(task, [{ text: 'a', tool: true }]);
+      await refund;
+    });
+    const retry = { base: 1, maxAttempts: 2 };
+    await (await agent.task({ capability: 'desk' }, '', { id: 'branch', retry })).result();
   });
 
   it('unchanged code does not stop at the answers that its onQuestion has had', async () => {

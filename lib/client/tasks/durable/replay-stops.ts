@@ -10,6 +10,7 @@ import type { Replay } from './replay.js';
 
 const NOT_SENT = 'The request was not sent, because the LLM could call the same tools again.';
 const ROLL_BACK = 'Deploy the earlier code, and retry the task.';
+const ROLL_BACK_OR_CANCEL = 'After a deploy, roll back and retry. Otherwise cancel the task.';
 const IF_REWORDED = 'If only its wording is new, and not its data, byPosition works too.';
 const RECOVERED = 'Something that had failed has now succeeded, which may have changed its data.';
 
@@ -107,7 +108,7 @@ export class ReplayStops {
     const isRecovered = recoveries.precede(answer.n);
     const sentences = [
       `A request differs from LLM call ${this.#guard.callOf(answer)}${parts}.`,
-      remedy ?? ROLL_BACK,
+      remedy ?? (isRecovered ? ROLL_BACK_OR_CANCEL : ROLL_BACK),
       isRecovered ? RECOVERED : change?.suitsPosition && IF_REWORDED,
       effect,
     ];

@@ -127,8 +127,9 @@ export class ChangedCalls {
     const then = outline!;
     if (keyOf(now.outline) === keyOf(then)) return true;
     if (!repeats.mayBeReplaced(step, then.step)) return false;
-    const leadsToEffect = callsTool || replay.effects.has([...guard.unmet].find((n) => n > step.n)!);
-    return now.outline.system === then.system || (leadsToEffect && onlyAddsTo(now, then));
+    const hasEffect =
+      callsTool || then.turn > 0 || replay.effects.has([...guard.unmet].find((n) => n > step.n)!);
+    return now.outline.system === then.system || (hasEffect && onlyAddsTo(now, then));
   }
 
   #fitting({ now, ahead }: Call, byPosition: boolean): Answer[] {
