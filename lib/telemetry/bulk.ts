@@ -47,7 +47,7 @@ const MAX_TRIES = 10;
 
 /**
  * The states among `chosen` that the action applies to. Cancelled tasks are retried only if `chosen` names them, and
- * stopped tasks are cancelled only if the filter `error` names them.
+ * the state `failed` applies to a cancel only if the filter `error` names stopped tasks.
  */
 export function statesFor(action: BulkAction, chosen?: string, error = ''): TaskState[] {
   if (action === 'retry' && !chosen) return ['failed'];
@@ -101,7 +101,13 @@ export async function planBulk(
   const matches = new Map<string, TaskRecord>();
   const missing = new Set<string>();
   const state = statesFor(action, filter.state?.toString(), filter.error?.toString()).join();
-  for await (const page of state ? pagesOf(api, { ...filter, state }) : []) {
+  async function* pages(): ReturnType<typeof pagesOf> {
+    if (state) yield* pagesOf(api, { ...filter, state });
+    // A cancel that left the stopped tasks of a tree would let a later retry revive them.
+    if (action === 'cancel' && !filter.state && !filter.error)
+      yield* pagesOf(api, { ...filter, state: 'failed', error: 'REPLAY_DIVERGED' });
+  }
+  for await (const page of pages()) {
     for (const task of page.tasks)
       if (action === 'retry' || !hasEnded(task.state) || isStopped(task)) matches.set(task.address, task);
     for (const name of page.missing) missing.add(name);

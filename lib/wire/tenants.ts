@@ -5,7 +5,7 @@ interface OfTenant {
   readonly tenant?: string | undefined;
 }
 
-/** Work without a tenant counts as one more tenant. The error names neither, because it may be shown to a user. */
+/** The error names neither tenant, because it may be shown to a user. */
 export function checkTenant(
   kind: 'task' | 'clean-up' | 'schedule',
   name: string,
@@ -13,6 +13,8 @@ export function checkTenant(
   given: OfTenant,
 ): void {
   if (known.tenant === given.tenant) return;
+  // An asker finds its task again by submitting the id alone.
+  if (kind === 'task' && given.tenant === undefined) return;
   const how = known.tenant === undefined ? 'without a tenant' : 'for another tenant';
   const remedy = kind === 'schedule' ? 'name, or remove that schedule first' : 'id';
   throw new FlowbusError(

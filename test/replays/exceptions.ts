@@ -16,6 +16,8 @@ const MOVED = 'a call that is moved and rewritten';
 /** The earlier code could repeat those tools, so the rollback is a deploy like any other. */
 const ACTED = 'new code that has run tools';
 
+/** Release 0.3.0 did not note a failed call in a way that survives a time stamp. */
+const lacksOutage = ({ isUpgraded, hasSkippedCall }: World): boolean => isUpgraded && hasSkippedCall;
 /** White space is no change. */
 const hasChanged = ({ deployed }: World): boolean => [...deployed].some((change) => change !== 'pad');
 
@@ -24,8 +26,11 @@ function lookAlikes({ moves }: World): string[] {
   return moves.flatMap((move) => (move.kind === 'call' && /\n[A-Z]/.test(move.system) ? move.id : []));
 }
 
-function excuseOtherPath({ hasRecovered, inventor }: World): string | undefined {
-  return hasRecovered && (inventor.hasOptionalData || inventor.sharesNames) ? OTHER_PATH : undefined;
+function excuseOtherPath(world: World): string | undefined {
+  const { hasOptionalData, sharesNames } = world.inventor;
+  return (world.hasRecovered && (hasOptionalData || sharesNames)) || lacksOutage(world)
+    ? OTHER_PATH
+    : undefined;
 }
 
 export function excuseStop(world: World): string | undefined {
@@ -39,7 +44,8 @@ export function excuseLastStop(world: World): string | undefined {
 }
 
 export function excuseMixUp(world: World, call: string, owner: string): string | undefined {
-  return hasChanged(world) && [call, owner].every((id) => lookAlikes(world).includes(id))
+  return (hasChanged(world) || lacksOutage(world)) &&
+    [call, owner].every((id) => lookAlikes(world).includes(id))
     ? DOCUMENT
     : undefined;
 }

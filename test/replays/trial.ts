@@ -33,9 +33,9 @@ export class Trial {
     const retry = world.random.chance(0.6) && { base: 1, cap: 1, maxAttempts: 3 };
     const names = new Set(world.moves.flatMap((move) => (move.kind === 'subtask' ? move.name : [])));
     const helpers = await Promise.all([...names].map((name) => this.#serveSubtasks(url, `${id}-${name}`)));
+    world.isUpgraded = startFirst !== startWorker;
     let worker = startFirst(id, (event) => {
-      if (event.kind !== 'begin' || world.log.length === 0 || startFirst === startWorker)
-        return world.tell(event);
+      if (event.kind !== 'begin' || world.log.length === 0 || !world.isUpgraded) return world.tell(event);
       return new Promise(() => world.onCrash());
     });
     world.onCrash = () => {
@@ -100,9 +100,9 @@ export class Trial {
     if ([...deployed].every((change) => HARMLESS.includes(change)))
       world.breach(`the task has stopped after ${[...deployed].join() || 'no deploy'}`, excuseStop(world));
     // The operator reads the error, and would not retry the deployed code against this warning.
-    const isWaived = message.includes('A retry takes it for another call');
-    if (this.#triesSameCode && !isWaived) this.#triesSameCode = false;
-    else if (!world.rollBack() && !isWaived) {
+    const isDecided = message.includes('A retry takes it for');
+    if (this.#triesSameCode && !isDecided) this.#triesSameCode = false;
+    else if (!world.rollBack() && !isDecided) {
       world.breach('the earlier code stops too', excuseLastStop(world));
       return false;
     }

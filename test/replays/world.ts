@@ -35,6 +35,8 @@ export class World {
   hasRecovered = false;
   /** Whether deployed code has run a tool or a subtask. */
   hasActedSinceDeploy = false;
+  /** Whether the SDK of an earlier release has begun the task. */
+  isUpgraded = false;
   onCrash = (): void => {};
   #version = 0;
   /** By version: the run that is the first to get it. */

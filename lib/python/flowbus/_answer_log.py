@@ -12,9 +12,8 @@ class Contest(TypedDict):
 
     steps: list[str]
     parts: list[str]
-    """The parts in which the other request differed."""
-    isWaivable: bool
-    """Whether a retry may take the other request for another call, if it follows a recovery."""
+    onRetry: str | None
+    """Both as in the `Change` of the other request."""
 
 
 class Outage(NamedTuple):

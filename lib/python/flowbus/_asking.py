@@ -161,8 +161,8 @@ async def task(
     answer = await submit(
         to, lambda: scope.submit("subtask", _mailbox(to), op["id"], lambda: scope.calls.ask(op, content))
     )
-    # A broker of 0.3.0 does not check this. A subtask may inherit its tenant.
-    if (scope.parent is None or tenant is not None) and answer["task"].get("tenant") != tenant:
+    # A broker of 0.3.0 does not check this.
+    if tenant is not None and answer["task"].get("tenant") != tenant:
         problem = f"The task {op['id']} exists for another tenant."
         raise FlowbusError("BAD_OPTION", f"{problem} Put the tenant into the id.")
     return TaskHandle(scope, answer["task"], handler, schema=None if isinstance(to, str) else to._result)

@@ -55,13 +55,16 @@ class Bookkeeping:
 
     def flush(self) -> None:
         """Stores what the next replay needs in order to come to the same point."""
-        if findings := self._findings:
-            self._findings = []
-            self.store_soon(FINDINGS, findings)
+        self.store_findings()
         if ends := self._history.ends.unstored:
             self._history.ends.unstored = []
             self.store_soon(ENDED, [list(end) for end in ends])
         self.store_reuses()
+
+    def store_findings(self) -> None:
+        if self._findings and self._durable.attempt.ended is None:
+            self.store_soon(FINDINGS, self._findings)
+            self._findings = []
 
     def store_reuses(self) -> None:
         if (reuses := self._history.answers.unstored_reuses) and not self._durable.guard.doubts:

@@ -18,7 +18,6 @@ from ._likeness import (
     is_edit_of,
     may_repeat_tools,
     may_replace,
-    only_adds_to,
 )
 from ._line import Event
 from ._order import NEW
@@ -81,7 +80,8 @@ class ChangedCalls:
     ) -> Verdict | None:
         """An earlier run has sent this very request, and has got no answer."""
         outline, key, failed_at = now.outline, key_of(now.outline), self._history.answers.failed_at
-        is_answered = any(each.outline and key_of(each.outline) == key for each in self._answers.open())
+        alike = (each.outline for each in self._answers.open() if has_same_texts(outline, each.outline))
+        is_answered = any(then and key_of(then) == key for then in alike)
 
         def status_in(answer: Answer) -> int | None:
             return answer.unanswered.get(
@@ -118,23 +118,26 @@ class ChangedCalls:
             return False
         if answer in self._answers.dated and then.user_with_dates != now.outline.user_with_dates:
             return False
-        if self._is_behind_recovery(answer) and not self._fits_on_new_path(now, answer, then):
+        if self._is_on_old_path(answer) and not self._fits_on_new_path(now, answer, then):
             return False
         has_tools = set(answer.called) <= set(now.outline.tools)
         return has_tools and not any(has_better_claim(other, now, then) for other in self._undecided)
 
-    def _is_behind_recovery(self, answer: Answer) -> bool:
-        return self._history.recoveries.precede(answer.n, answer.step)
+    def _is_on_old_path(self, answer: Answer) -> bool:
+        """A retry after a stop says that the doubted conversation lies on the new path too."""
+        recoveries, log, then = self._history.recoveries, self._history.answers, answer.outline
+        if not recoveries.is_on_old_path(answer.n, answer.step):
+            return False
+        doubted = next((each.outline for each in self._answers.all if each.n == log.overruled_answer), None)
+        is_doubted = then is not None and has_same_texts(then, doubted)
+        return not is_doubted or recoveries.is_on_old_path(log.overruled_at, answer.step)
 
     def _fits_on_new_path(self, now: FullOutline, answer: Answer, then: Outline) -> bool:
-        """Other instructions may hold another document. They fit if extended, with an effect at stake."""
-        if key_of(now.outline) == key_of(then):
-            return True
-        if not self._repeats.may_be_replaced(answer.n, answer.step):
+        """Other instructions may hold another document, and another date may be another item of a loop."""
+        if now.outline.system != then.system:
             return False
-        next_action = min((n for n in self._guard.unmet if n > answer.n), default=0)
-        has_effect = answer.calls_tool or then.turn > 0 or next_action in self._history.effects
-        return now.outline.system == then.system or (has_effect and only_adds_to(now, then))
+        is_same = now.has_clock or has_same_texts(now.outline, then)
+        return is_same or self._repeats.may_be_replaced(answer.n, answer.step)
 
     def _fitting(self, now: FullOutline, ahead: list[Answer], by_position: bool) -> list[Answer]:
         if by_position:
@@ -177,7 +180,9 @@ class ChangedCalls:
             raise self._durable.stops.diverge(meant[0].event, "Several answers fit the request.")
         log.unused.discard(chosen.n)
         self._guard.doubts.pop(chosen.n, None)
-        is_sure = by_position or (is_own and chosen.n < log.redone_at)
+        has_same_model = chosen.outline is not None and chosen.outline.model == now.outline.model
+        has_only_new_time = is_own and now.has_clock and has_same_model and not chosen.calls_tool
+        is_sure = by_position or has_only_new_time or (is_own and chosen.n < log.redone_at)
         if not is_sure and self._guard.has_action_ahead(chosen.n):
             self._guard.doubts[chosen.n] = (chosen.event, "reused-tools" if chosen.calls_tool else "reused")
         return Verdict(reuses=chosen.event)
@@ -191,7 +196,7 @@ class ChangedCalls:
         await self._refuse_repeat_of_tools(now, ahead)
         self._contests.add(name, now, answers.all)
         similar = [
-            a for a in answers.open(ahead) if may_replace(now, a.outline) and not self._is_behind_recovery(a)
+            a for a in answers.open(ahead) if may_replace(now, a.outline) and not self._is_on_old_path(a)
         ]
         for each in similar:
             is_given_up = each.n < self._history.answers.redone_at or self._is_overruled(each)

@@ -6,7 +6,14 @@ from ._answer_log import Contest
 from ._durable import Durable
 from ._earlier_answers import Answer, EarlierAnswers
 from ._guard import Change
-from ._likeness import can_serve, changed_parts, has_alike_instructions, may_replace
+from ._likeness import (
+    can_serve,
+    changed_parts,
+    has_alike_instructions,
+    has_same_texts,
+    is_edit_of,
+    may_replace,
+)
 from ._outline import ON_QUESTION, FullOutline
 
 
@@ -16,31 +23,32 @@ class Contests:
 
     def add(self, name: str, now: FullOutline, candidates: list[Answer]) -> None:
         """The request of this name is about to be sent, perhaps in place of one of these answers."""
-        # All are chosen before any is noted, so that behind a recovery a request contests only the next one.
+        # All are chosen before any is noted, so that after a recovery a request contests only the next one.
         if not (rivals := [each for each in candidates if self._is_rival(now, each)]):
             return
         change = self._guard.changes[rivals[0].n] = self.change_of(now, rivals[0])
         for rival in rivals:
-            if rival.name in self._durable.history.answers.contested:
-                continue
-            then = rival.outline
-            is_edit = then is not None and then.user == now.outline.user and has_alike_instructions(now, then)
-            parts, is_waivable = changed_parts(now.outline, then), not (rival.calls_tool or is_edit)
-            self._note(rival.name, {"steps": _steps_of(rival), "parts": parts, "isWaivable": is_waivable})
+            if rival.name not in self._durable.history.answers.contested:
+                self._note(rival.name, _steps_of(rival), _compare(now, rival))
         # After a rollback, the earlier answers take the place of this one.
-        self._note(name, {"steps": self._durable.step_names, "parts": change.parts, "isWaivable": False})
+        self._note(name, self._durable.step_names, Change(change.parts))
 
     def _is_rival(self, now: FullOutline, answer: Answer) -> bool:
         repeats, n, then = self._durable.repeats, answer.n, answer.outline
         if answer.step == ON_QUESTION or not repeats.is_unused(n, _steps_of(answer)):
             return False
-        # Earlier releases did not store all enclosing steps, so the handler may have had an outer one.
-        if answer.steps is None and n in self._answers.obsolete and self._guard.has_passed(n):
-            return False
+        if n in self._answers.obsolete:
+            # Earlier releases did not store all enclosing steps, so the handler may have had an outer one.
+            if answer.steps is None and self._guard.has_passed(n):
+                return False
+            # A recovery cannot change the request of a finished step.
+            if self._durable.history.recoveries.is_on_old_path(n) and not has_same_texts(now.outline, then):
+                return False
         is_removed = self._guard.has_left(n) and not (then and has_alike_instructions(now, then))
         return not is_removed and repeats.may_be_replaced(n, answer.step)
 
-    def _note(self, name: str, contest: Contest) -> None:
+    def _note(self, name: str, steps: list[str], change: Change) -> None:
+        contest = Contest(steps=steps, parts=change.parts, onRetry=change.on_retry)
         self._durable.history.answers.contested[name] = contest
         self._durable.bookkeeping.note("contested", name, contest)
 
@@ -55,7 +63,16 @@ class Contests:
         has_look_alike = any(
             each and each.turn == now.outline.turn and may_replace(now, each) for each in others
         )
-        return Change(changed_parts(now.outline, then), is_reworded and has_position and not has_look_alike)
+        return _compare(now, answer)._replace(
+            suits_position=is_reworded and has_position and not has_look_alike
+        )
+
+
+def _compare(now: FullOutline, answer: Answer) -> Change:
+    then, parts = answer.outline, changed_parts(now.outline, answer.outline)
+    if then and is_edit_of(now, then):
+        return Change(parts, "same")
+    return Change(parts, None if answer.calls_tool or has_same_texts(now.outline, then) else "other")
 
 
 def _steps_of(answer: Answer) -> list[str]:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import math
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 # How long (s) a handler that has raised waits for its running steps.
 _LAST_STEPS_WAIT = 60
+_MOST_TOOL_ERRORS = 100
 
 
 class Durable:
@@ -44,7 +46,7 @@ class Durable:
         self.bookkeeping = Bookkeeping(self)
         self.stops = ReplayStops(self)
         self.repeats = Repeats(self)
-        self.tool_errors: list[tuple[Exception, str]] = []
+        self.tool_errors: deque[tuple[Exception, str]] = deque(maxlen=_MOST_TOOL_ERRORS)
         """Each with the name of its step."""
         self.last_note_used = 0
         """The last note that a replayed step had taken."""
@@ -210,9 +212,10 @@ class Durable:
         self.stops.check_failure(raised)
         causes = [raised, raised.__cause__, *getattr(raised, "exceptions", ())]
         for error, step in self.tool_errors:
-            if error in causes and self.attempt.ended is None:
+            if error in causes:
                 self.bookkeeping.note("uncaught", step)
-                self.bookkeeping.flush()
+        self.bookkeeping.note_outages()
+        self.bookkeeping.store_findings()
 
     async def finish_steps(self, *, skips_waiting: bool = False) -> None:
         """The handler has raised. Running steps are stored first, or the next attempt would repeat them."""

@@ -23,6 +23,8 @@ class Change(NamedTuple):
     """How a request differs from that of a stored answer."""
 
     parts: list[str]
+    on_retry: str | None = None
+    """After a recovery: whether the retry of a stop takes it for the "same" call or an "other" one."""
     suits_position: bool = False
     """Whether `by_position` would give it this answer, and no other call resembles it."""
 

@@ -31,10 +31,6 @@ def has_same_texts(now: Outline, then: Outline | None) -> bool:
     return then is not None and (now.system, now.user_with_dates) == (then.system, then.user_with_dates)
 
 
-def only_adds_to(request: FullOutline, then: Outline) -> bool:
-    return request.outline.word_count > then.word_count and request.words.issuperset(then.sample)
-
-
 def can_serve(now: Outline, then: Outline) -> bool:
     """Whether the answer to `then` is of any use to `now`, whatever their texts are."""
     can_read = now.format == then.format or can_stream(then.format, now.format)

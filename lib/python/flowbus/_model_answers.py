@@ -75,7 +75,7 @@ class AnswerStore:
         if (event := self._history.answers.find(name)) is None:
             return None
         if event["n"] not in self._history.answers.unused:
-            raise self._durable.stops.diverge(event, "Two calls have asked for it.")
+            raise self._durable.stops.diverge(event, "Two calls have asked for the same stored answer.")
         self._durable.guard.doubts.pop(event["n"], None)
         return await self._give(event, None if event["checkpoint"]["name"] == name else request())
 
@@ -128,7 +128,7 @@ class AnswerStore:
             raise
         self._replayed.append(event["checkpoint"]["name"])
         self._history.passed_checkpoint(event)
-        if self._history.recoveries.precede(event["n"]):
+        if self._history.recoveries.is_on_old_path(event["n"]):
             self._durable.bookkeeping.note("kept", event["n"])
         self._history.recoveries.succeeded(event["checkpoint"]["name"], self._durable.step_names, event["n"])
         kind, body = decode_answer(content.payload)

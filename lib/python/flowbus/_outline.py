@@ -80,7 +80,8 @@ class FullOutline:
             by_author["system"],
             fields.get("dimensions") if is_embedding(request.format) else None,
         ]
-        text = _TIMES.sub("", text_of([instructions, list(_fields_of_answer(fields))]))
+        system = text_of([instructions, list(_fields_of_answer(fields))])
+        text, self._texts = _TIMES.sub("", system), (system, user)
         self.words, sample = _words_of(text)
         self.outline = Outline(
             step=step,
@@ -95,6 +96,11 @@ class FullOutline:
             word_count=len(self.words),
             sample=sample,
         )
+
+    @functools.cached_property
+    def has_clock(self) -> bool:
+        """Whether its texts name a time of day, so that each run may send another request."""
+        return any(re.search(r"\d:\d\d", text) for text in self._texts)
 
     @functools.cached_property
     def untrimmed(self) -> Outline:

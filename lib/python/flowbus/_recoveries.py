@@ -1,6 +1,6 @@
 """A recovery is a step, subtask, question or model call that has failed in one run, and succeeds later.
 
-If the handler had caught the failure, it now takes another path with unchanged code. So behind a recovery, a
+If the handler had caught the failure, it now takes another path with unchanged code. So after a recovery, a
 request that resembles a stored one may well be another call, such as that for an item that was skipped.
 """
 
@@ -44,7 +44,7 @@ class Recoveries:
         if has_failed:
             self._met.pop(name, None)
 
-    def precede(self, answer: int, step: str = "") -> bool:
+    def is_on_old_path(self, answer: int, step: str = "") -> bool:
         """Whether the handler last had this answer between a failure and its recovery.
 
         An answer inside a step belongs to that step on every path, so only a recovery inside it counts.

@@ -72,11 +72,13 @@ class Repeats:
     def may_be_replaced(self, answer: int, step: str, up_to: int = 0) -> bool:
         """Whether a request of this run may have taken the place of this answer.
 
-        Behind a recovery that holds only where the handler has caught up with the earlier path: with its
+        After a recovery that holds only where the handler has caught up with the earlier path: with its
         actions up to the answer, and its answers up to event `up_to`.
         """
         log = self._history.answers
-        if not self._history.recoveries.precede(answer, step if step in self._durable.step_names else ""):
+        if not self._history.recoveries.is_on_old_path(
+            answer, step if step in self._durable.step_names else ""
+        ):
             return True
         if any(n < answer and not self._guard.has_left(n) for n in self._guard.unmet):
             return False

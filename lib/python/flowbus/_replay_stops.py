@@ -15,9 +15,21 @@ if TYPE_CHECKING:
 
 _NOT_SENT = "The request was not sent, because the LLM could call the same tools again."
 _ROLL_BACK = "Deploy the earlier code, and retry the task."
-_ROLL_BACK_OR_CANCEL = "After a deploy, roll back and retry. Otherwise cancel the task."
-_IF_REWORDED = "If only its wording is new, and not its data, by_position works too."
-_RECOVERED = "Something that had failed has now succeeded, which may have changed its data."
+_IF_REWORDED = (
+    "Or use by_position, if you have only reworded requests, and their order, number and data are the same."
+)
+# The code may be unchanged then, so a rollback need not help. The keys are those of `Change.on_retry`.
+_AFTER_RECOVERY = {
+    "same": "A retry takes it for the same call, and gives it the stored answer. "
+    "If that is wrong, cancel the task.",
+    "other": "A retry takes it for another call, and runs its tools and subtasks. "
+    "If that is wrong, cancel the task.",
+    None: "Unless the code has changed, cancel the task.",
+}
+_RECOVERED = (
+    "A step or call that had failed has now succeeded, so the request may hold other data. "
+    "If the code has changed, deploy the earlier code before you retry."
+)
 
 
 class ReplayStops:
@@ -63,24 +75,21 @@ class ReplayStops:
 
     def before_repeat(self, answer: Event, effect: str) -> FlowbusError:
         """Stops the task before a tool, subtask or clean-up that may repeat one which followed the answer."""
-        name, history = answer["checkpoint"]["name"], self._history
         outcome = f"The task has stopped before {effect}, which could run a second time."
-        if not (history.recoveries.precede(answer["n"]) and history.answers.contested[name]["isWaivable"]):
+        if (
+            not self._history.recoveries.is_on_old_path(answer["n"])
+            or self._change_of(answer).on_retry != "other"
+        ):
             return self.diverge(answer, outcome)
-        # The code may be unchanged, so a rollback need not help. Only a person can tell which call this is.
-        if self._attempt.ended is None:
-            self._bookkeeping.note("waived", name)
-            self._bookkeeping.flush()
-        remedy = f"A retry takes it for another call, and runs {effect}."
-        return self.stop(
-            self._error_for(answer, outcome, f"{remedy} If a deploy has changed it, roll that back first.")
-        )
+        self._bookkeeping.note("waived", answer["checkpoint"]["name"])
+        self._bookkeeping.store_findings()
+        return self.stop(self._error_for(answer, outcome))
 
-    def diverge(self, answer: Event, effect: str) -> FlowbusError:
-        """Stops the task. `effect` says what has not happened because of the doubt."""
+    def diverge(self, answer: Event, outcome: str) -> FlowbusError:
+        """Stops the task. `outcome` says what has not happened because of the doubt."""
         if self._attempt.ended is None:
             self._bookkeeping.store_soon(DIVERGED, answer["n"])
-        return self.stop(self._error_for(answer, effect))
+        return self.stop(self._error_for(answer, outcome))
 
     def stop(self, error: FlowbusError) -> FlowbusError:
         """Fails the task for good, and returns the error."""
@@ -90,14 +99,18 @@ class ReplayStops:
             attempt.fail(error, error)
         return error.copy()
 
-    def _error_for(self, answer: Event, effect: str, remedy: str = "") -> FlowbusError:
-        """A task's record keeps only the start of the message, so the remedy comes before the effect."""
-        n, contest = answer["n"], self._history.answers.contested.get(answer["checkpoint"]["name"])
-        change = self._guard.changes.get(n) or Change(contest["parts"] if contest else [])
-        parts = f" in its {' and '.join(change.parts)}" if change.parts else ""
-        sentences = [f"A request differs from LLM call {self._guard.call_of(n)}{parts}."]
-        if self._history.recoveries.precede(n):
-            sentences += [remedy or _ROLL_BACK_OR_CANCEL, _RECOVERED]
+    def _change_of(self, answer: Event) -> Change:
+        contest = self._history.answers.contested.get(answer["checkpoint"]["name"])
+        stored = Change(contest["parts"], contest.get("onRetry")) if contest else Change([])
+        return self._guard.changes.get(answer["n"], stored)
+
+    def _error_for(self, answer: Event, outcome: str) -> FlowbusError:
+        """A task's record keeps only the start of the message, so the remedy comes before the outcome."""
+        change = self._change_of(answer)
+        where = f" in its {' and '.join(change.parts)}" if change.parts else ""
+        sentences = [f"A request differs from LLM call {self._guard.call_of(answer['n'])}{where}."]
+        if self._history.recoveries.is_on_old_path(answer["n"]):
+            sentences += [_AFTER_RECOVERY[change.on_retry], _RECOVERED]
         else:
             sentences += [_ROLL_BACK, _IF_REWORDED] if change.suits_position else [_ROLL_BACK]
-        return FlowbusError("REPLAY_DIVERGED", " ".join([*sentences, effect]))
+        return FlowbusError("REPLAY_DIVERGED", " ".join([*sentences, outcome]))

@@ -51,7 +51,7 @@ class Stage:
                     "slow", "", lambda name: asyncio.sleep(3, self.tools.append(name)), move["slow"]
                 )
             elif "send" in move:
-                await task.tool("send", "Sorry.", self.tools.append, move["send"])
+                await task.tool("send", move["send"], self.tools.append, move["send"])
             elif "embed" in move:
                 client = task.http_client(httpx, by_position="byPosition" in move)
                 await client.post(f"{self.model.url}/embeddings", json=move["embed"] | {"input": "Otters."})

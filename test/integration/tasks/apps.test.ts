@@ -169,7 +169,8 @@ describe('An application', function () {
       await worker.work(job, (task) => task.data);
       const submit = (tenant?: string) => asker.task(job, `of ${tenant}`, { id: 'invoice', tenant });
       await answerOf(submit('acme'));
-      for (const tenant of ['globex', undefined]) assert.equal(await outcomeOf(submit(tenant)), 'BAD_OPTION');
+      assert.equal(await outcomeOf(submit('globex')), 'BAD_OPTION');
+      assert.equal((await submit()).tenant, 'acme');
       const route = `POST /v1/tasks?capability=${job.capability}&id=invoice&tenant=globex`;
       const { body } = await call(node, await tokenFor(asker.agentId), route);
       assert.match(`${body.code} ${body.message}`, /^BAD_OPTION .*another tenant/);
@@ -264,7 +265,7 @@ describe('An application', function () {
         ['a random default', withRef, withRef, 2],
         ['a default that a stricter schema refuses', withRef, never, 2],
         ['an unchanged value that a stricter schema refuses', plain, never, 0],
-        ['an unchanged value that a later schema would fill in', plain, withRef, 0],
+        ['an unchanged value that a later schema would fill in', plain, withRef, 2],
         ['a value that no checkpoint can hold', asMap(plain), asMap(plain), 2],
       ] as const)
         it(`keeps ${what}`, async () => {
@@ -275,6 +276,15 @@ describe('An application', function () {
           for await (const step of task) if (step.checkpoint?.name.startsWith('@checked')) stored++;
           assert.equal(stored, checkpoints);
         });
+
+      it('lets an open task read a field that a deploy adds with a default', async () => {
+        const { task, seen } = await deploy(plain, plain.extend({ tags: z.array(z.string()).default([]) }));
+        await task.result();
+        assert.deepEqual(
+          (seen[1] as { tags: string[] }[]).map(({ tags }) => tags),
+          [[], []],
+        );
+      });
 
       it('does not go on with a changing value that no checkpoint can hold', async () => {
         const { task, seen } = await deploy(asMap(plain), asMap(withRef));

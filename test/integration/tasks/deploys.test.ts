@@ -48,7 +48,7 @@ class Stage {
       else if (move.flaky) await task.step(move.flaky, () => this.#failOnce(move.flaky));
       else if (move.ask) await task.ask(move.ask, { timeout: move.timeout });
       else if (move.slow) await task.tool('slow', '', () => pause(3000, this.tools.push(move.slow)));
-      else if (move.send) await task.tool('send', 'Sorry.', () => this.tools.push(move.send));
+      else if (move.send) await task.tool('send', move.send, () => this.tools.push(move.send));
       else if (move.embed) await this.embed(task, move);
       else {
         const name = move.text ?? move.loop;

@@ -15,17 +15,12 @@ describe('A stopped task', function () {
   let agent: Agent;
   let trip: Trip;
 
-  async function changeAll(action: string, tenant: string): Promise<string> {
-    const run = new Run([
-      'task',
-      action,
-      '--error=REPLAY_DIVERGED',
-      '--tenant',
-      tenant,
-      '--yes',
-      '--url',
-      node.url,
-    ]);
+  async function changeAll(
+    action: string,
+    tenant: string,
+    filters = ['--error=REPLAY_DIVERGED'],
+  ): Promise<string> {
+    const run = new Run(['task', action, ...filters, '--tenant', tenant, '--yes', '--url', node.url]);
     await run.exit();
     return run.out + run.err;
   }
@@ -161,6 +156,12 @@ describe('A stopped task', function () {
   it('is given up by a cancel of all tasks with its error', async () => {
     await trip.start(trip.both, { tenant: 'bulk' });
     assert.match(await changeAll('cancel', 'bulk'), /3 tasks match/);
+    await trip.untilGivenUp();
+  });
+
+  it('is given up by a cancel of all tasks of its tenant', async () => {
+    await trip.start(trip.both, { tenant: 'whole' });
+    await changeAll('cancel', 'whole', []);
     await trip.untilGivenUp();
   });
 

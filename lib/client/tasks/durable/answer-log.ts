@@ -1,15 +1,13 @@
 /** The model answers that earlier runs have stored, and the rule by which a failing task forgets bad ones. */
 import type { Step } from '../../../wire/task.js';
+import type { Change } from './guard.js';
 
 /** The name of a changed request, and that of the answer which it has got. */
 export type Reuse = readonly [request: string, answer: string];
 
-/** The enclosing steps of a contested answer, and the parts in which the other request differed. See repeats.ts. */
-export interface Contest {
+/** The enclosing steps of a contested answer, and how the other request differed. See repeats.ts. */
+export interface Contest extends Change {
   readonly steps: readonly string[];
-  readonly parts: readonly string[];
-  /** Whether a retry may take the other request for another call, if it follows a recovery. */
-  readonly isWaivable?: boolean;
 }
 
 export class AnswerLog {

@@ -53,9 +53,8 @@ export class Bookkeeping {
   /** Stores what the next replay needs in order to come to the same point. */
   flush(): Promise<unknown> | undefined {
     const ends = this.#replay.ends.unstored.splice(0);
-    const findings = this.#findings.splice(0);
     const stores = [
-      findings.length > 0 && this.storeQuietly(FINDINGS, findings),
+      this.storeFindings(),
       ends.length > 0 && this.storeQuietly(ENDED, ends),
       this.storeReuses(),
     ];
@@ -66,6 +65,10 @@ export class Bookkeeping {
       this.#flushing = flushing;
     }
     return this.#flushing;
+  }
+
+  storeFindings(): Promise<void> | undefined {
+    return this.#findings.length > 0 ? this.storeQuietly(FINDINGS, this.#findings.splice(0)) : undefined;
   }
 
   storeReuses(): Promise<void> | undefined {

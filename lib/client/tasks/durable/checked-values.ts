@@ -9,11 +9,17 @@ import { type Capability, checkValue, type Part } from '../capability.js';
 import { digestOf } from '../digest.js';
 import type { Durable } from './durable.js';
 import type { Host } from './host.js';
+import { define } from './stored-errors.js';
 import { decodeValue, encodeValue } from './values.js';
 
 type Content = Pick<TaskContent, 'encoding' | 'payload'>;
 /** Only a digest is stored of a value that no checkpoint can hold. The schema must then give the same again. */
-type Stored = { readonly data?: unknown; readonly digest?: string };
+interface Stored {
+  readonly data?: unknown;
+  readonly digest?: string;
+  /** What later schemas have returned, if they added fields. */
+  readonly later?: readonly unknown[];
+}
 
 /** A place among the ends of waits that holds up no result. */
 const BEFORE_ALL = -1;
@@ -49,17 +55,16 @@ export class CheckedValues {
     const { replay, stops } = this.#durable;
     const raw = (): unknown => dataOf(content.encoding, content.payload);
     const check = async (): Promise<unknown> => checkValue(to, part, raw());
-    if (replay.ends.places.has(name)) return raw;
     const step = replay.checked.get(name);
-    if (step !== undefined && step.n > replay.freshAt) {
-      const { payload } = await this.#attempt.contentOf(step);
-      const { digest } = storedIn(payload);
-      if (digest === undefined) return () => storedIn(payload).data;
-      const data = await check().catch((error) => {
-        if (error?.code !== 'SCHEMA_MISMATCH') throw error;
-      });
-      if (digestOfValue(data) === digest) return () => data;
-      throw stops.stop(new FlowbusError('REPLAY_DIVERGED', `REPLAY_DIVERGED: ${unstable(to, part)}`));
+    const isStored = step !== undefined && step.n > replay.freshAt;
+    if (isStored || replay.ends.places.has(name)) {
+      const payload = isStored && (await this.#attempt.contentOf(step)).payload;
+      const stored = (): Stored => (payload ? storedIn(payload) : { data: raw() });
+      const now = await check().catch(() => undefined);
+      const { digest } = stored();
+      if (digest === undefined) return this.#withNewFields(name, stored, now);
+      if (digestOfValue(now) === digest) return () => now;
+      throw stops.stop(unstable(to, part));
     }
     const data = await check();
     if (isSame(data, raw())) {
@@ -79,6 +84,15 @@ export class CheckedValues {
     }
   }
 
+  /** A deploy may add a field with a default. The handler can read it, and it stays the same from now on. */
+  async #withNewFields(name: string, stored: () => Stored, now: unknown): Promise<() => unknown> {
+    if (!addHidden(restored(stored()), now)) return () => restored(stored());
+    const { data, later = [] } = stored();
+    const extended = { data, later: [...later, now] };
+    const payload = await this.#store(name, extended).catch(() => null);
+    return () => restored(payload ? storedIn(payload) : extended);
+  }
+
   async #store(name: string, stored: Stored): Promise<Uint8Array> {
     const value = encodeValue(name, stored);
     await this.#durable.store({ name, ms: 0, midText: true }, value);
@@ -88,6 +102,23 @@ export class CheckedValues {
 
 function storedIn(payload: Uint8Array): Stored {
   return decodeValue(payload, true) as Stored;
+}
+
+function restored({ data, later = [] }: Stored): unknown {
+  for (const value of later) addHidden(data, value);
+  return data;
+}
+
+/** Adds the fields that `to` lacks. They are not enumerable, or a tool that gets the whole value would run again. */
+function addHidden(to: unknown, from: unknown): boolean {
+  if (!(to instanceof Object && from instanceof Object) || ArrayBuffer.isView(from)) return false;
+  let hasAdded = false;
+  for (const [key, value] of Object.entries(from)) {
+    const isNew = !Object.hasOwn(to, key) && !Array.isArray(to);
+    if (isNew) define(to, key, value, false);
+    if (isNew || addHidden(Reflect.get(to, key), value)) hasAdded = true;
+  }
+  return hasAdded;
 }
 
 /** The order of keys counts, because it shows in prompts and in the ids of subtasks. */

@@ -45,7 +45,7 @@ export class Durable {
   readonly scopes = new Scopes();
   readonly order = new Order();
   /** The names of the steps of failed tools, by their errors. */
-  readonly toolErrors = new Map<unknown, string>();
+  readonly toolErrors = new WeakMap<object, string>();
   /** The last note that a replayed step had taken. */
   lastNoteUsed = 0;
   readonly #attempt: Host;
@@ -264,10 +264,11 @@ export class Durable {
   /** The handler has thrown. If that is a tool's error, no model has acted on it, so the next attempt runs the tool again. */
   noteFailure(thrown: unknown): void {
     this.stops.checkFailure(thrown);
-    const step = this.toolErrors.get(thrown) ?? this.toolErrors.get(Object(thrown).cause);
-    if (step === undefined) return;
-    this.bookkeeping.note(['uncaught', step]);
-    void this.bookkeeping.flush();
+    const { cause, errors } = Object(thrown);
+    for (const error of [thrown, cause, errors].flat())
+      if (this.toolErrors.has(error)) this.bookkeeping.note(['uncaught', this.toolErrors.get(error)!]);
+    this.bookkeeping.noteOutages();
+    void this.bookkeeping.storeFindings();
   }
 
   /** Runs the `onQuestion` of a subtask. */

@@ -15,6 +15,8 @@ export type Doubt = 'reused' | 'reused-tools' | 'skipped' | 'refused';
 /** How a request differs from that of a stored answer. */
 export interface Change {
   readonly parts: readonly string[];
+  /** After a recovery: whether the retry of a stop takes the request for the same call or for another. Else it stops again. */
+  readonly onRetry?: 'same' | 'other';
   /** Whether `byPosition` would give it this answer, and no other call resembles it. */
   readonly suitsPosition?: boolean;
 }
@@ -102,7 +104,7 @@ export class ReplayGuard {
   async waitFor(open: () => Step | undefined): Promise<Step | undefined> {
     const began = Date.now();
     const { steps } = this.#scopes;
-    for (const scope of steps) scope.doubts++;
+    for (const scope of steps) scope.heldCalls++;
     try {
       for (let step = open(), busyFor = 0; step !== undefined; step = open()) {
         const waited = Date.now() - began;
@@ -114,7 +116,7 @@ export class ReplayGuard {
       }
       return undefined;
     } finally {
-      for (const scope of steps) scope.doubts--;
+      for (const scope of steps) scope.heldCalls--;
     }
   }
 

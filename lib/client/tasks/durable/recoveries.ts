@@ -1,6 +1,6 @@
 /**
  * A recovery is a step, subtask, question or model call that has failed in one run, and succeeds in a later one. If the
- * handler had caught the failure, it now takes another path with unchanged code. So behind a recovery, a request that
+ * handler had caught the failure, it now takes another path with unchanged code. So after a recovery, a request that
  * resembles a stored one may well be another call, such as that for an item which a loop had skipped.
  */
 import type { ReplayGuard } from './guard.js';
@@ -53,7 +53,7 @@ export class Recoveries {
    * Whether the handler last had this answer between a failure and its recovery. An answer inside a step belongs to that step
    * on every path, so for it only a recovery inside that step counts.
    */
-  precede(answer: number, step = ''): boolean {
+  isOnOldPath(answer: number, step = ''): boolean {
     const lastHad = this.kept.get(answer) ?? answer;
     for (const [name, { steps, run }] of this.#met)
       if (

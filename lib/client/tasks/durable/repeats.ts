@@ -7,15 +7,28 @@
  */
 import { isStopped } from '../../../wire/stops.js';
 import { canRunAgain, type Step } from '../../../wire/task.js';
-import type { Durable } from './durable.js';
+import type { ReplayGuard } from './guard.js';
 import type { Host } from './host.js';
-import { NEW } from './order.js';
+import type { Idleness } from './idleness.js';
+import { NEW, type Order } from './order.js';
+import type { Replay } from './replay.js';
+import type { ReplayStops } from './replay-stops.js';
+import type { Scopes } from './scopes.js';
+
+interface DurableParts {
+  readonly guard: ReplayGuard;
+  readonly idleness: Idleness;
+  readonly order: Order;
+  readonly replay: Replay;
+  readonly scopes: Scopes;
+  readonly stops: ReplayStops;
+}
 
 export class Repeats {
   readonly #attempt: Host;
-  readonly #durable: Durable;
+  readonly #durable: DurableParts;
 
-  constructor(attempt: Host, durable: Durable) {
+  constructor(attempt: Host, durable: DurableParts) {
     this.#attempt = attempt;
     this.#durable = durable;
   }
@@ -66,18 +79,19 @@ export class Repeats {
   }
 
   /**
-   * Whether a request of this run may have taken the place of this answer. Behind a recovery that holds only where the
+   * Whether a request of this run may have taken the place of this answer. After a recovery that holds only where the
    * handler has caught up with the earlier path: with its actions up to the answer, and its answers up to event `upTo`.
    */
   mayBeReplaced({ n }: Step, step = '', upTo = n): boolean {
     const { guard, replay, scopes } = this.#durable;
     const { contested, waived, unused } = replay.modelAnswers;
-    if (!replay.recoveries.precede(n, scopes.names.includes(step) ? step : '')) return true;
+    if (!replay.recoveries.isOnOldPath(n, scopes.names.includes(step) ? step : '')) return true;
     const isReplaced = ({ checkpoint }: Step): boolean =>
       contested.has(checkpoint!.name) && !waived.has(checkpoint!.name);
-    const answers = [...unused].filter((other) => other.n < upTo && !isReplaced(other));
-    const actions = [...guard.unmet].filter((action) => action < n);
-    return [...answers.map((other) => other.n), ...actions].every((before) => guard.hasLeft(before));
+    for (const action of guard.unmet) if (action < n && !guard.hasLeft(action)) return false;
+    for (const other of unused)
+      if (other.n < upTo && !isReplaced(other) && !guard.hasLeft(other.n)) return false;
+    return true;
   }
 
   /** Whether an effect that followed event `n` is still to come. */

@@ -10,9 +10,17 @@ import type { Replay } from './replay.js';
 
 const NOT_SENT = 'The request was not sent, because the LLM could call the same tools again.';
 const ROLL_BACK = 'Deploy the earlier code, and retry the task.';
-const ROLL_BACK_OR_CANCEL = 'After a deploy, roll back and retry. Otherwise cancel the task.';
-const IF_REWORDED = 'If only its wording is new, and not its data, byPosition works too.';
-const RECOVERED = 'Something that had failed has now succeeded, which may have changed its data.';
+const IF_REWORDED =
+  'Or use byPosition, if you have only reworded requests, and their order, number and data are the same.';
+/** The code may be unchanged then, so a rollback need not help. The keys are those of `Change.onRetry`. */
+const AFTER_RECOVERY = {
+  same: 'A retry takes it for the same call, and gives it the stored answer. If that is wrong, cancel the task.',
+  other:
+    'A retry takes it for another call, and runs its tools and subtasks. If that is wrong, cancel the task.',
+  none: 'Unless the code has changed, cancel the task.',
+};
+const RECOVERED =
+  'A step or call that had failed has now succeeded, so the request may hold other data. If the code has changed, deploy the earlier code before you retry.';
 
 export class ReplayStops {
   /** The task has failed because of its code, so no stored answer is to blame. */
@@ -69,49 +77,50 @@ export class ReplayStops {
   /** The error for a request that is not sent. The task goes on, because the handler may fall back to this answer. */
   refuse(answer: Step): FlowbusError {
     this.#guard.doubts.set(answer, 'refused');
-    return this.#errorFor(answer, NOT_SENT);
+    return diverged(this.#messageFor(answer, NOT_SENT));
   }
 
   /** Stops the task before a tool, a subtask or a clean-up that may repeat one which followed this answer. */
   beforeRepeat(answer: Step, effect: string): FlowbusError {
-    const { name } = answer.checkpoint!;
-    const { modelAnswers, recoveries } = this.#replay;
     const outcome = `The task has stopped before ${effect}, which could run a second time.`;
-    if (!recoveries.precede(answer.n) || !modelAnswers.contested.get(name)!.isWaivable)
+    if (!this.#replay.recoveries.isOnOldPath(answer.n) || this.#changeOf(answer).onRetry !== 'other')
       return this.diverge(answer, outcome);
-    // The code may be unchanged, so a rollback need not help. Only a person can tell whether this is another call.
-    this.#bookkeeping.note(['waived', name]);
-    void this.#bookkeeping.flush();
-    const remedy = `A retry takes it for another call, and runs ${effect}. If a deploy has changed it, roll that back first.`;
-    return this.stop(this.#errorFor(answer, outcome, remedy));
+    this.#bookkeeping.note(['waived', answer.checkpoint!.name]);
+    void this.#bookkeeping.storeFindings();
+    return this.stop(this.#messageFor(answer, outcome));
   }
 
-  /** Stops the task. `effect` says what has not happened because of the doubt. */
-  diverge(answer: Step, effect: string): FlowbusError {
+  /** Stops the task. `outcome` says what has not happened because of the doubt. */
+  diverge(answer: Step, outcome: string): FlowbusError {
     void this.#bookkeeping.storeQuietly(DIVERGED, answer.n);
-    return this.stop(this.#errorFor(answer, effect));
+    return this.stop(this.#messageFor(answer, outcome));
   }
 
-  /** Fails the task for good, and returns the error. */
-  stop(error: FlowbusError): FlowbusError {
+  /** Fails the task without an automatic retry, and returns the error. */
+  stop(message: string): FlowbusError {
+    const error = diverged(message);
     this.hasStopped = true;
     this.#attempt.finish({ ...this.#attempt.failure('error', error), final: true }, error);
     return error;
   }
 
-  /** A task's record keeps only the start of the message, so the remedy comes before the effect. */
-  #errorFor(answer: Step, effect: string, remedy?: string): FlowbusError {
-    const { modelAnswers, recoveries } = this.#replay;
-    const change: Change | undefined =
-      this.#guard.changes.get(answer) ?? modelAnswers.contested.get(answer.checkpoint!.name);
-    const parts = change?.parts.length ? ` in its ${change.parts.join(' and ')}` : '';
-    const isRecovered = recoveries.precede(answer.n);
-    const sentences = [
-      `A request differs from LLM call ${this.#guard.callOf(answer)}${parts}.`,
-      remedy ?? (isRecovered ? ROLL_BACK_OR_CANCEL : ROLL_BACK),
-      isRecovered ? RECOVERED : change?.suitsPosition && IF_REWORDED,
-      effect,
-    ];
-    return new FlowbusError('REPLAY_DIVERGED', STOP_PREFIX + sentences.filter(Boolean).join(' '));
+  #changeOf(answer: Step): Change {
+    const { contested } = this.#replay.modelAnswers;
+    return this.#guard.changes.get(answer) ?? contested.get(answer.checkpoint!.name) ?? { parts: [] };
   }
+
+  /** A task's record keeps only the start of the message, so the remedy comes before the outcome. */
+  #messageFor(answer: Step, outcome: string): string {
+    const { parts, onRetry, suitsPosition } = this.#changeOf(answer);
+    const where = parts.length > 0 ? ` in its ${parts.join(' and ')}` : '';
+    const sentences = [`A request differs from LLM call ${this.#guard.callOf(answer)}${where}.`];
+    if (this.#replay.recoveries.isOnOldPath(answer.n))
+      sentences.push(AFTER_RECOVERY[onRetry ?? 'none'], RECOVERED);
+    else sentences.push(suitsPosition ? `${ROLL_BACK} ${IF_REWORDED}` : ROLL_BACK);
+    return [...sentences, outcome].join(' ');
+  }
+}
+
+function diverged(message: string): FlowbusError {
+  return new FlowbusError('REPLAY_DIVERGED', STOP_PREFIX + message);
 }

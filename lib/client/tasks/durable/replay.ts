@@ -50,7 +50,7 @@ export type Finding =
   | readonly ['outage', key: string, status: number]
   /** The request of this name has had no answer, and is sent again. */
   | readonly ['resent', name: string]
-  /** The handler has had this answer again, behind a recovery. */
+  /** The handler has had this answer again, after a recovery. */
   | readonly ['kept', answer: number]
   /** The error of this tool has ended the attempt. */
   | readonly ['uncaught', step: string];
@@ -65,7 +65,9 @@ export interface Effect {
 export const effectOfTool = (tool: string): string => `the tool ${tool}`;
 export const effectOfChild = (kind: ChildKind, to: string): string => `a ${kind} for ${to}`;
 /** The name of a question among `Recoveries.failures`. */
-export const nameOfQuestion = (payload: Uint8Array): string => `@question ${digestOf(payload)}`;
+export function nameOfQuestion(payload: Uint8Array): string {
+  return `@question ${digestOf(payload)}`;
+}
 
 export interface StoredQuestion {
   readonly content: TaskContent;

@@ -17,7 +17,7 @@ export class Scope {
   /** Its open waits, those of the steps inside it included. */
   waits = 0;
   /** Likewise, its calls that wait for the end of a doubt. */
-  doubts = 0;
+  heldCalls = 0;
   /** How many tool calls of this try had each tool and input. */
   tools: Map<string, number> | undefined;
 
@@ -79,7 +79,7 @@ export class Scopes {
   }
 
   get hasBusyStep(): boolean {
-    return [...this.#open].some(({ step, waits, doubts }) => step !== null && waits + doubts === 0);
+    return [...this.#open].some(({ step, waits, heldCalls }) => step !== null && waits + heldCalls === 0);
   }
 
   get hasStep(): boolean {

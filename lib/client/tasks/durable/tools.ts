@@ -4,7 +4,6 @@
  */
 import { describe, FlowbusError } from '../../../errors.js';
 import { TOOL_STEP } from '../../../wire/checkpoint-names.js';
-import { STOP_PREFIX } from '../../../wire/stops.js';
 import { ADDRESS_DIGITS, type Step } from '../../../wire/task.js';
 import { utf8 } from '../../../wire/text.js';
 import { digestOf } from '../digest.js';
@@ -56,7 +55,7 @@ export class Tools {
       // The next try of the enclosing step must find the call, perhaps under another id.
       if (scope !== undefined) this.#names.set(key, step);
       return run(step, unique).catch((error) => {
-        this.#durable.toolErrors.set(error, step);
+        this.#durable.toolErrors.set(Object(error), step);
         throw error;
       });
     };
@@ -111,8 +110,8 @@ export class Tools {
   }
 
   #stop(tool: string, change: string): FlowbusError {
-    const message = `${STOP_PREFIX}The tool ${tool} has ${change} than when it ran, so it could run twice. Deploy the earlier code, and retry the task.`;
-    return this.#durable.stops.stop(new FlowbusError('REPLAY_DIVERGED', message));
+    const message = `The tool ${tool} has ${change} than when it ran, so it could run twice. Deploy the earlier code, and retry the task.`;
+    return this.#durable.stops.stop(message);
   }
 }
 

@@ -95,7 +95,8 @@ export class AnswerStore {
     return durable.idleness.work(async () => {
       const stored = log.find(name);
       if (stored !== undefined) {
-        if (!log.unused.delete(stored)) throw durable.stops.diverge(stored, 'Two calls have asked for it.');
+        if (!log.unused.delete(stored))
+          throw durable.stops.diverge(stored, 'Two calls have asked for the same stored answer.');
         durable.guard.doubts.delete(stored);
         return this.#respond(stored, stored.checkpoint!.name === name ? undefined : request());
       }
@@ -142,7 +143,7 @@ export class AnswerStore {
     this.#log.replayed(step);
     durable.replay.passedCheckpoint(step);
     const { recoveries } = durable.replay;
-    if (recoveries.precede(step.n)) durable.bookkeeping.note(['kept', step.n]);
+    if (recoveries.isOnOldPath(step.n)) durable.bookkeeping.note(['kept', step.n]);
     recoveries.succeeded(step.checkpoint!.name, durable.scopes, step.n);
     return response;
   }

@@ -14,7 +14,7 @@ import {
   isEditOf,
   mayRepeatTools,
   mayReplace,
-  onlyAddsTo,
+  offersAll,
 } from './likeness.js';
 import { type FullOutline, keyOf } from './outline.js';
 import { requestOf } from './stored-answer.js';
@@ -82,7 +82,9 @@ export class ChangedCalls {
     const { bookkeeping, guard, order, repeats, replay, scopes } = this.#durable;
     const { failedAt } = replay.modelAnswers;
     const key = keyOf(outline);
-    const isAnswered = this.#answers.open().some((answer) => answer.outline && keyOf(answer.outline) === key);
+    const isAnswered = this.#answers
+      .open()
+      .some((answer) => hasSameTexts(outline, answer.outline) && keyOf(answer.outline!) === key);
     const statusIn = ({ unanswered }: Answer): number | undefined =>
       unanswered[requestOf(name)] ?? (isAnswered ? undefined : unanswered[key]);
     const wasSent = (outage && !isAnswered) || this.#answers.all.some((one) => statusIn(one) !== undefined);
@@ -109,27 +111,27 @@ export class ChangedCalls {
   }
 
   #fits(now: FullOutline, answer: Answer): boolean {
-    const { outline: then, called } = answer;
+    const then = answer.outline;
     if (then === undefined || !isEditOf(now, then)) return false;
     if (this.#answers.dated.has(answer) && then.userWithDates !== now.outline.userWithDates) return false;
-    if (!called.every((tool) => now.outline.tools.includes(tool))) return false;
-    if (this.#isBehindRecovery(answer) && !this.#fitsOnNewPath(now, answer)) return false;
+    if (!offersAll(now.outline, answer.called)) return false;
+    if (this.#isOnOldPath(answer) && !this.#fitsOnNewPath(now, answer)) return false;
     return ![...this.#undecided].some((other) => hasBetterClaim(other, now, then));
   }
 
-  #isBehindRecovery({ step, outline }: Answer): boolean {
-    return this.#durable.replay.recoveries.precede(step.n, outline?.step);
+  /** A retry after a stop says that the doubted conversation lies on the new path too. */
+  #isOnOldPath({ step, outline }: Answer): boolean {
+    const { recoveries, modelAnswers } = this.#durable.replay;
+    if (!recoveries.isOnOldPath(step.n, outline?.step)) return false;
+    const { at, answer } = modelAnswers.overruled;
+    const doubted = this.#answers.all.find((one) => one.step.n === answer);
+    return !(outline && hasSameTexts(outline, doubted?.outline)) || recoveries.isOnOldPath(at, outline.step);
   }
 
-  /** Other instructions may hold another document. They fit only if they add to the earlier ones, and an effect is at stake. */
-  #fitsOnNewPath(now: FullOutline, { step, outline, callsTool }: Answer): boolean {
-    const { guard, repeats, replay } = this.#durable;
-    const then = outline!;
-    if (keyOf(now.outline) === keyOf(then)) return true;
-    if (!repeats.mayBeReplaced(step, then.step)) return false;
-    const hasEffect =
-      callsTool || then.turn > 0 || replay.effects.has([...guard.unmet].find((n) => n > step.n)!);
-    return now.outline.system === then.system || (hasEffect && onlyAddsTo(now, then));
+  /** Other instructions may hold another document, and another date may be another item of a loop. */
+  #fitsOnNewPath({ outline, hasClock }: FullOutline, { step, outline: then }: Answer): boolean {
+    if (outline.system !== then!.system) return false;
+    return hasClock || hasSameTexts(outline, then) || this.#durable.repeats.mayBeReplaced(step, then!.step);
   }
 
   #fitting({ now, ahead }: Call, byPosition: boolean): Answer[] {
@@ -167,7 +169,8 @@ export class ChangedCalls {
     if (chosen === undefined) throw stops.diverge(step, 'Several answers fit the request.');
     replay.modelAnswers.unused.delete(step);
     guard.doubts.delete(step);
-    const isSure = byPosition || (isOwn && step.n < replay.modelAnswers.redoneAt);
+    const hasOnlyNewTime = isOwn && now.hasClock && !callsTool && outline?.model === now.outline.model;
+    const isSure = byPosition || hasOnlyNewTime || (isOwn && step.n < replay.modelAnswers.redoneAt);
     if (!isSure && guard.hasActionAhead(step)) guard.doubts.set(step, callsTool ? 'reused-tools' : 'reused');
     return { reuses: step };
   }
@@ -198,7 +201,7 @@ export class ChangedCalls {
     this.#contests.add(name, now, answers.all);
     const similar = answers
       .open(ahead)
-      .filter((answer) => mayReplace(now, answer.outline) && !this.#isBehindRecovery(answer));
+      .filter((answer) => mayReplace(now, answer.outline) && !this.#isOnOldPath(answer));
     const skipped = similar.find((answer) => {
       const isExcused =
         !answer.callsTool && (answer.step.n < replay.modelAnswers.redoneAt || this.#isOverruled(answer));

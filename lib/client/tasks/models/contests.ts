@@ -3,7 +3,15 @@ import type { Contest } from '../durable/answer-log.js';
 import type { Durable } from '../durable/durable.js';
 import type { Change } from '../durable/guard.js';
 import { type Answer, cameAfter, type EarlierAnswers } from './earlier-answers.js';
-import { canServe, changedParts, hasAlikeInstructions, mayReplace } from './likeness.js';
+import {
+  canServe,
+  changedParts,
+  hasAlikeInstructions,
+  hasSameTexts,
+  isEditOf,
+  mayReplace,
+  offersAll,
+} from './likeness.js';
 import { type FullOutline, ON_QUESTION } from './outline.js';
 
 export class Contests {
@@ -17,27 +25,31 @@ export class Contests {
 
   /** The request of this name is about to be sent, perhaps in place of one of these answers. */
   add(name: string, now: FullOutline, candidates: readonly Answer[]): void {
-    const { guard, repeats, replay, scopes } = this.#durable;
-    // All are chosen before any is noted, so that behind a recovery one request contests only the next answer.
-    const rivals = candidates.filter((answer) => {
-      const { step, outline } = answer;
-      if (outline?.step === ON_QUESTION || !repeats.isUnused(step, stepsOf(answer))) return false;
-      // Earlier releases did not store all enclosing steps, so the handler may have had the result of an outer one.
-      if (!answer.steps && this.#answers.obsolete.has(step.n) && guard.hasPassed(step)) return false;
-      const isRemoved = guard.hasLeft(step.n) && !(outline && hasAlikeInstructions(now, outline));
-      return !isRemoved && repeats.mayBeReplaced(step, outline?.step);
-    });
+    const { guard, replay, scopes } = this.#durable;
+    // All are chosen before any is noted, so that after a recovery one request contests only the next answer.
+    const rivals = candidates.filter((answer) => this.#isRival(now, answer));
     if (rivals.length === 0) return;
     const change = this.changeOf(now, rivals[0]);
     guard.changes.set(rivals[0].step, change);
-    for (const rival of rivals) {
-      const { outline: then, callsTool } = rival;
-      if (replay.modelAnswers.contested.has(rival.name)) continue;
-      const isWaivable = !callsTool && !(then?.user === now.outline.user && hasAlikeInstructions(now, then));
-      this.#note(rival.name, { steps: stepsOf(rival), parts: changedParts(now.outline, then), isWaivable });
-    }
+    for (const rival of rivals)
+      if (!replay.modelAnswers.contested.has(rival.name))
+        this.#note(rival.name, { steps: stepsOf(rival), ...compare(now, rival) });
     // After a rollback, the earlier answers take the place of this one.
     this.#note(name, { steps: scopes.names, parts: change.parts });
+  }
+
+  #isRival(now: FullOutline, answer: Answer): boolean {
+    const { guard, repeats, replay } = this.#durable;
+    const { step, outline } = answer;
+    if (outline?.step === ON_QUESTION || !repeats.isUnused(step, stepsOf(answer))) return false;
+    if (this.#answers.obsolete.has(step.n)) {
+      // Earlier releases did not store all enclosing steps, so the handler may have had the result of an outer one.
+      if (!answer.steps && guard.hasPassed(step)) return false;
+      // A recovery cannot change the request of a finished step.
+      if (replay.recoveries.isOnOldPath(step.n) && !hasSameTexts(now.outline, outline)) return false;
+    }
+    const isRemoved = guard.hasLeft(step.n) && !(outline && hasAlikeInstructions(now, outline));
+    return !isRemoved && repeats.mayBeReplaced(step, outline?.step);
   }
 
   #note(name: string, contest: Contest): void {
@@ -50,17 +62,21 @@ export class Contests {
     const [next, ...later] = this.#answers.open().filter(({ step }) => !this.#durable.guard.hasLeft(step.n));
     const isReworded =
       !then ||
-      (canServe(now.outline, then) &&
-        hasAlikeInstructions(now, then) &&
-        called.every((tool) => now.outline.tools.includes(tool)));
+      (canServe(now.outline, then) && hasAlikeInstructions(now, then) && offersAll(now.outline, called));
     const isLookAlike = (other: Answer): boolean =>
       other !== answer && other.outline?.turn === now.outline.turn && mayReplace(now, other.outline);
     const hasPosition = next === answer && later.every((other) => cameAfter(other, answer));
     return {
-      parts: changedParts(now.outline, then),
+      ...compare(now, answer),
       suitsPosition: isReworded && hasPosition && !this.#answers.all.some(isLookAlike),
     };
   }
+}
+
+function compare(now: FullOutline, { outline: then, callsTool }: Answer): Change {
+  const parts = changedParts(now.outline, then);
+  if (then && isEditOf(now, then)) return { parts, onRetry: 'same' };
+  return callsTool || hasSameTexts(now.outline, then) ? { parts } : { parts, onRetry: 'other' };
 }
 
 function stepsOf({ steps, outline }: Answer): readonly string[] {

@@ -47,8 +47,8 @@ export function hasSameTexts(now: Outline, then: Outline | undefined): boolean {
   return now.system === then?.system && now.userWithDates === then.userWithDates;
 }
 
-export function onlyAddsTo(now: FullOutline, then: Outline): boolean {
-  return now.outline.wordCount > then.wordCount && then.sample.every((word) => now.words.has(word));
+export function offersAll(now: Outline, tools: readonly string[]): boolean {
+  return tools.every((tool) => now.tools.includes(tool));
 }
 
 /** Vectors of two models, or of two sizes, cannot be compared. */

@@ -29,6 +29,8 @@ export interface FullOutline {
   readonly outline: Outline;
   /** The digests of all words of the instructions. */
   readonly words: ReadonlySet<string>;
+  /** Whether its texts name a time of day, so that each run may send another request. */
+  readonly hasClock: boolean;
   /** The outline that release 0.3.0 would have made. */
   untrimmed(): Outline;
 }
@@ -48,6 +50,7 @@ const TIMES = new RegExp(
   ].join('|'),
   'g',
 );
+const CLOCK = /\d:\d\d/;
 /** Short words are in every text. Chinese and Japanese have no spaces. */
 const WORDS = /[\u3040-\u9fff]|[^\P{L}\u3040-\u9fff]{4,}/gu;
 
@@ -83,7 +86,8 @@ export function outlineOf(request: ModelRequest, step: string, trims = true): Fu
   ]);
   const instructions = [json.system, json.instructions, json.systemInstruction, items.filter(isSystem)];
   if (isEmbedding(format)) instructions.push(json.dimensions);
-  const text = (textOf(instructions) + fieldsOfAnswer(json)).replace(TIMES, '');
+  const system = textOf(instructions);
+  const text = (system + fieldsOfAnswer(json)).replace(TIMES, '');
   if (text !== last.text) {
     const words = new Set(text.toLowerCase().match(WORDS)?.map(shortDigestOf));
     last = { text, words, sample: [...words].sort().slice(0, MAX_SAMPLE) };
@@ -105,7 +109,14 @@ export function outlineOf(request: ModelRequest, step: string, trims = true): Fu
     wordCount: last.words.size,
     sample: last.sample,
   };
-  return { outline, words: last.words, untrimmed: () => outlineOf(request, step, false).outline };
+  return {
+    outline,
+    words: last.words,
+    get hasClock() {
+      return CLOCK.test(system) || CLOCK.test(user);
+    },
+    untrimmed: () => outlineOf(request, step, false).outline,
+  };
 }
 
 export function isEmbedding(format: string): boolean {

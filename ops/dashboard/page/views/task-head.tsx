@@ -93,7 +93,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
       )}
       {asked === 'cancel' && (
         <Dialog title={`Cancel the task ${task.id}?`} onClose={close}>
-          <p>Its children are cancelled too. You can run it again later.</p>
+          <p>Its subtasks are cancelled too, and all clean-ups are submitted. You can run it again later.</p>
           <div class="tools">
             <ChangeButton class="primary danger last" onClick={() => change(() => cancel(task)).then(close)}>
               Cancel the task
