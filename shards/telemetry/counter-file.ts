@@ -57,7 +57,7 @@ export class CounterFile {
     this.onError = onError ?? ((): void => {});
     readSync(this.file, this.bytes, 0, TELEMETRY_BYTES, this.position);
     this.block = attachBlock(this.bytes.buffer);
-    this.writeOut();
+    this.writeNow();
     this.timer = setInterval(() => this.writeOut(), interval);
     this.timer.unref();
   }
@@ -67,13 +67,17 @@ export class CounterFile {
     if (this.closed) return;
     this.closed = true;
     clearInterval(this.timer);
+    this.writeNow();
+    // A pending write closes the descriptor when it finishes.
+    if (!this.writing) closeSync(this.file);
+  }
+
+  private writeNow(): void {
     try {
       writeSync(this.file, this.bytes, 0, TELEMETRY_BYTES, this.position);
     } catch (error) {
       this.fail(error as Error);
     }
-    // A pending write closes the descriptor when it finishes.
-    if (!this.writing) closeSync(this.file);
   }
 
   private writeOut(): void {
