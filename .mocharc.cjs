@@ -20,6 +20,7 @@ const MAIN_FAULTS = [
   'shutdown',
   'mesh-mailboxes',
   'partition',
+  'takeover-log',
   'tasks',
   'task-load',
   'task-workers',

@@ -148,6 +148,22 @@ groups:
           summary: '{{ $labels.instance }} drops finished tasks, because its archive cannot store them.'
           description: Its log says why. Check the disk of dataDir. Open tasks go on.
 
+      - alert: FlowbusCopiesMissing
+        expr: sum without (worker) (flowbus_mailboxes_uncopied) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} has mailboxes without a whole copy.'
+          description: They refuse tasks and assured messages. Run "flowbus cluster". The logs of the other nodes say if they refuse a copy.
+
+      - alert: FlowbusTakeoversRepeat
+        # A rolling restart causes takeovers too, but within few minutes.
+        expr: count_over_time((sum without (worker) (increase(flowbus_mailbox_takeovers_total[2m])) > 0)[30m:1m]) > 10
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} keeps taking over mailboxes.'
+          description: Another node or its link fails again and again. The log of this node names it.
+
       - alert: FlowbusArchiveUncopied
         # Copying takes minutes after a takeover or a move.
         expr: sum without (worker) (flowbus_archive_uncopied_mailboxes) > 0

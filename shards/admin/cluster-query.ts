@@ -34,6 +34,7 @@ import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
 import type { Payloads } from '../payloads/payloads.js';
 import type { Quotas } from '../quotas/quotas.js';
+import type { Relocation } from '../replication/relocation.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { Peer } from '../routing/peer.js';
@@ -68,7 +69,7 @@ export interface QueryParts {
   readonly interest: Interest;
   readonly sessions: Sessions;
   readonly table: MailboxTable;
-  readonly mailboxes: Mailboxes;
+  readonly mailboxes: Mailboxes<Relocation>;
   readonly cluster: ClusterView;
   readonly barrier: SubscriptionBarrier;
   readonly tasks: Tasks;
@@ -92,7 +93,7 @@ export class ClusterQuery {
   readonly #exchange: Exchange;
   readonly #sessions: Sessions;
   readonly #table: MailboxTable;
-  readonly #mailboxes: Mailboxes;
+  readonly #mailboxes: Mailboxes<Relocation>;
   readonly #cluster: ClusterView;
   readonly #barrier: SubscriptionBarrier;
   readonly #tasks: Tasks;

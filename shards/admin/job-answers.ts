@@ -67,7 +67,7 @@ export function* listJobs(
 export function removeJob(mailboxes: Mailboxes, home: Home, offset: number): Answer {
   const { name } = home.notice;
   // The copy is taking over, and would bring the job back.
-  if (home.isHandedOver)
+  if (home.role.hasSuccessor)
     throw new FlowbusError(
       'MAILBOX_UNAVAILABLE',
       `The mailbox ${name} is moving to another node. Try again.`,

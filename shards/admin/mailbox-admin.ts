@@ -20,6 +20,7 @@ import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
 import type { Steps } from '../queues/chores.js';
 import { partition } from '../queues/partition.js';
+import type { Relocation } from '../replication/relocation.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import { C } from '../telemetry/counters.js';
@@ -121,10 +122,10 @@ const MAX_NAMED = 3;
 export class MailboxAnswers {
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
-  readonly #mailboxes: Mailboxes;
+  readonly #mailboxes: Mailboxes<Relocation>;
   readonly #interest: Interest;
 
-  constructor(exchange: Exchange, interest: Interest, table: MailboxTable, mailboxes: Mailboxes) {
+  constructor(exchange: Exchange, interest: Interest, table: MailboxTable, mailboxes: Mailboxes<Relocation>) {
     this.#exchange = exchange;
     this.#interest = interest;
     this.#table = table;
@@ -254,7 +255,7 @@ export class MailboxAnswers {
         `The mailbox ${name} keeps share links, schedules or the results of finished tasks. Use force to purge them.`,
       );
     const purging = tasks.archive.purge(home);
-    relocation.shut(home);
+    relocation.shut(home, 'an admin has removed it');
     // The mailbox may hold the only copy of a dead letter. If so, it closes once the letters are on disk.
     const closes = letters.unsafe === 0;
     if (closes) relocation.movedAway(home);

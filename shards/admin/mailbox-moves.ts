@@ -1,7 +1,7 @@
 /**
  * Evens out the mailboxes of the cluster. Each call plans anew from this shard's table, asks for the first moves,
  * and waits a while for them. The caller repeats it until none are left. The homes do the moving, see
- * mailboxes/relocation/transfers.ts.
+ * replication/transfers.ts.
  */
 
 import { FlowbusError } from '../../lib/errors.js';

@@ -8,6 +8,7 @@ import type { WaitOf } from '../control/queries/work.js';
 import type { Answer, QueryTo } from '../control/query.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import { Role } from '../mailboxes/role.js';
 import type { Steps } from '../queues/chores.js';
 import type { Quotas } from '../quotas/quotas.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -90,8 +91,8 @@ function* summarize(
     if (home === null || !isInside(home.notice.pattern)) continue;
     const { name } = home.notice;
     const index = tasks.findIndex(home);
-    if (home.isRestoring) isComplete = false;
-    if (home.isRestoring || !(index || outcomes?.has(name))) continue;
+    if (home.role === Role.restoring) isComplete = false;
+    if (home.role === Role.restoring || !(index || outcomes?.has(name))) continue;
     const row = rowOf(parts, name, index, outcomes?.get(name) ?? noOutcomes());
     if (TASK_STATES.every((state) => row.counts[state] === 0)) continue;
     for (const state of TASK_STATES) totals[state] += row.counts[state];

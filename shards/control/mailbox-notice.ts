@@ -39,3 +39,8 @@ export function slotOfHandle(handle: number): number {
 export function numberOfHandle(handle: number): number {
   return handle & MAX_MAILBOX_NUMBER;
 }
+
+/** Whether the home was a copy, and has not won its vote yet. */
+export function isCandidate({ placement, store = '' }: MailboxNotice): boolean {
+  return placement !== undefined && placement.homeStore !== store;
+}

@@ -170,7 +170,11 @@ export class Delivery {
   /** Repeats an ack for the homes that the one with `handle` outranks. There are rarely any. */
   #ackOutranked(session: number, handle: number, offset: number, count: number): void {
     const { relocation } = this.#mailboxes;
-    for (let other = relocation.outrankedBy(handle); other !== null; other = relocation.outrankedBy(other)) {
+    for (
+      let other = relocation.nextLowerHome(handle);
+      other !== null;
+      other = relocation.nextLowerHome(other)
+    ) {
       const slot = slotOfHandle(other);
       if (slot === this.#slot) this.#mailboxes.ack(session, numberOfHandle(other), offset, count);
       else {
@@ -199,7 +203,7 @@ export class Delivery {
     const { number } = session.sender;
     const nack = copyOf(src, start, end);
     let handle: number | null = handleOfTag(session, readU32(src, start));
-    for (; handle !== null; handle = this.#mailboxes.relocation.outrankedBy(handle)) {
+    for (; handle !== null; handle = this.#mailboxes.relocation.nextLowerHome(handle)) {
       const slot = slotOfHandle(handle);
       writeU32(nack, 0, handle);
       if (slot === this.#slot) this.#nack(number, nack, 0, nack.length);

@@ -20,14 +20,16 @@ export function copyIsAway(mailbox: string): FlowbusError {
 }
 
 /** The error for a message that the mailbox's writer has refused with this code. */
-export function errorOfWrite({ notice, replica, isOutranked, isShut }: Home, code: ErrorCode): FlowbusError {
+export function errorOfWrite({ notice, replica, role }: Home, code: ErrorCode): FlowbusError {
   if (code === 'MAILBOX_FULL')
     return new FlowbusError(
       code,
       `The mailbox ${notice.name} is full. Try again when its workers have caught up.`,
     );
   if (code !== 'MAILBOX_UNAVAILABLE') return new FlowbusError(code);
-  return replica === null || isOutranked || isShut ? notServedHere(notice.name) : copyIsAway(notice.name);
+  return replica === null || role.isOutranked || role.isClosed
+    ? notServedHere(notice.name)
+    : copyIsAway(notice.name);
 }
 
 export function neverServed(mailbox: string): FlowbusError {

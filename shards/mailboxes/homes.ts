@@ -14,6 +14,7 @@ import { Home, type HomeResources } from './home.js';
 import { NO_SETTINGS } from './home-record.js';
 import { MAX_MAILBOXES, type MailboxTable } from './mailbox-table.js';
 import type { MailboxHost } from './mailboxes.js';
+import { closedRole } from './role.js';
 
 /** The record of a home without its epoch. */
 export type NewHome = Omit<HomeRecord, 'epoch' | 'copyOf'>;
@@ -143,10 +144,10 @@ export class Homes {
   }
 
   /** Unlists a home. It gets no more messages, and the next consumer creates a new mailbox. */
-  shut(home: Home): void {
-    if (home.isShut) return;
+  shut(home: Home, cause: string): void {
+    if (home.role.isClosed) return;
     const { notice, pressure } = home;
-    home.isShut = true;
+    home.become(closedRole(home.role), cause);
     this.#resources!.mailboxes.tasks.close(home);
     this.wake(home);
     // Release the publishers that it holds, because no later notice would.
@@ -163,7 +164,7 @@ export class Homes {
     updateGauges(home, this.#exchange.counters, true);
     recent.clear();
     this.#resources!.journal.closed(number);
-    this.shut(home);
+    this.shut(home, 'another home has its messages');
   }
 }
 

@@ -2,7 +2,7 @@
  * All mailboxes that this worker knows, by name and by handle. The table also keeps their routes up to date.
  *
  * A mailbox can briefly have several homes, for example after a partition. Only the highest-ranking home gets
- * messages, and the others move their messages there (see relocation/).
+ * messages, and the others move their messages there (see replication/).
  */
 
 import { LargeMap } from '../../lib/large-map.js';

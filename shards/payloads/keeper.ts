@@ -70,7 +70,7 @@ export class Keeper {
     const end = (): void => {
       all.delete(secret);
       if (release === undefined) return;
-      if (home.payloads === null || home.isShut) release();
+      if (home.payloads === null || home.role.isClosed) release();
       else home.payloads.takeOver(standIn, { from: from!, release });
     };
     const coming: Coming = {

@@ -2,6 +2,7 @@
 import { insideOf } from '../../lib/security/admin-rights.js';
 import type { SchedulePage, ScheduleRecord } from '../../lib/wire/schedule.js';
 import type { Query } from '../control/query.js';
+import { Role } from '../mailboxes/role.js';
 import type { Steps } from '../queues/chores.js';
 import { addToPage, cutPage } from '../queues/pages.js';
 import type { Tasks } from '../tasks/tasks.js';
@@ -39,8 +40,8 @@ export function* pageOfShard(
   const { name, to, owner, cursor, limit, scope } = query;
   const isInside = insideOf(scope);
   const first: Schedule[] = [];
-  for (const [{ notice, isRestoring }, schedules] of byHome) {
-    if (isRestoring || (to ?? notice.name) !== notice.name || !isInside(notice.pattern)) continue;
+  for (const [{ notice, role }, schedules] of byHome) {
+    if (role === Role.restoring || (to ?? notice.name) !== notice.name || !isInside(notice.pattern)) continue;
     for (const schedule of schedules.values()) {
       yield;
       const { state, key } = schedule;

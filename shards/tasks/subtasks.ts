@@ -58,7 +58,7 @@ export class Subtasks {
   async cancelOne(parent: Task, child: string): Promise<void> {
     const mailbox = mailboxOfTask(child)!;
     // This subtask is removed together with its parent.
-    if (parent.home.isShut && mailbox === parent.record.to) return;
+    if (parent.home.role.isClosed && mailbox === parent.record.to) return;
     const isLate = hasFailedBy(parent.record, 'deadline') || undefined;
     const query = (): TaskQuery => ({
       mailbox,
@@ -68,7 +68,7 @@ export class Subtasks {
     });
     // The next home of a mailbox that has moved takes this over.
     await repeat(async () => {
-      if (!hasGivenUp(parent) || parent.home.isOutranked) return true;
+      if (!hasGivenUp(parent) || parent.home.role.isOutranked) return true;
       // A full disk is worth the wait too, or the subtask would run on.
       const isOver = (error: unknown): boolean => ignoreRefusal(error) ?? !(error as FlowbusError).retriable;
       return answerOf(this.#forward, query()).then(() => true, isOver);
@@ -88,7 +88,7 @@ async function inBatches(addresses: string[], visit: (address: string) => Promis
 
 /** The task has failed other than by a stop, or was cancelled, or an admin has removed its mailbox. */
 function hasGivenUp({ safe, home }: Task): boolean {
-  return (safe !== null && canRunAgain(safe) && !isStopped(safe)) || home.isShut;
+  return (safe !== null && canRunAgain(safe) && !isStopped(safe)) || home.role.isClosed;
 }
 
 /** The caller of a command that the home of `parent` sends to a subtask. */

@@ -398,7 +398,7 @@ export class TaskIndex {
       return new Promise((resolve) => writer.storeOwn(home, BUS_NAME, frame, 0, resolve));
     };
     const code = (await Promise.all(frames.map(store))).find((one) => one !== null);
-    const isClosed = home.isOutranked || home.isShut;
+    const isClosed = home.role.isOutranked || home.role.isClosed;
     // The index learns of all steps in one turn, or a reader would see the task as open.
     for (let offset = first; offset < first + frames.length; offset++) {
       const entry = this.#returned.get(offset);

@@ -160,11 +160,13 @@ export const C = {
   tasksUnarchived: 140,
   budgetRefusals: 141,
   budgetFailures: 142,
+  mailboxTakeovers: 143,
+  mailboxesUncopied: 144,
 } as const;
 export type CounterName = keyof typeof C;
 
 /** Raise this in steps of eight, so that not every new counter moves the layout. */
-export const COUNTER_CELLS = 144;
+export const COUNTER_CELLS = 152;
 
 export interface MetricEntry {
   /** A gauge is reset when its process restarts. A counter continues. */
@@ -355,6 +357,14 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   archiveLimit: gauge(
     'archive_limit_bytes',
     'The size at which the archive stops growing: archiveSize, or less on a small disk.',
+  ),
+  mailboxTakeovers: counter(
+    'mailbox_takeovers',
+    'Copies that began to take over because their home was gone.',
+  ),
+  mailboxesUncopied: gauge(
+    'mailboxes_uncopied',
+    'Mailboxes that need a copy on another node, and have no whole one.',
   ),
   archiveUncopied: gauge(
     'archive_uncopied_mailboxes',

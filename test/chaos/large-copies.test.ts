@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import type { MailboxEntry } from '../../shards/mailbox-queue/mailbox-entry.js';
 import { Assured } from '../../shards/mailboxes/assured.js';
-import { MailboxReplica } from '../../shards/mailboxes/relocation/replica.js';
+import { MailboxReplica } from '../../shards/mailboxes/replica.js';
 import {
   ack,
   add,

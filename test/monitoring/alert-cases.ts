@@ -132,6 +132,14 @@ export const CASES: Record<string, AlertCase> = {
     fires: { 'flowbus_archive_lost_total{worker="1"}': '0x18 1x1' },
     quiet: { 'flowbus_archive_lost_total{worker="1"}': '0x4 9x15' },
   },
+  FlowbusCopiesMissing: {
+    fires: { 'flowbus_mailboxes_uncopied{worker="1"}': '0x15 2x4' },
+    quiet: { 'flowbus_mailboxes_uncopied{worker="1"}': '0x18 2x1' },
+  },
+  FlowbusTakeoversRepeat: {
+    fires: { 'flowbus_mailbox_takeovers_total{worker="1"}': '0+1x20' },
+    quiet: { 'flowbus_mailbox_takeovers_total{worker="1"}': '0x10 500x9' },
+  },
   FlowbusArchiveUncopied: {
     fires: { 'flowbus_archive_uncopied_mailboxes{worker="1"}': '0x3 1x16' },
     quiet: { 'flowbus_archive_uncopied_mailboxes{worker="1"}': '0x10 3x9' },

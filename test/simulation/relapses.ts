@@ -212,7 +212,7 @@ export const RELAPSES: Record<string, Relapse> = {
     finding: 'needless-repeat',
     scenario: 'retirements',
     seed: 1,
-    file: 'shards/mailboxes/relocation/replication.js',
+    file: 'shards/replication/replication.js',
     right: 'this.#passLeasesOf(replica, MAX_LEASE_REQUESTS);',
     wrong: '',
   },

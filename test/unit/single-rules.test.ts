@@ -51,8 +51,8 @@ describe('one file', () => {
 });
 
 describe('a mailbox that cannot serve a call', () => {
-  it('says why, except to the node that wants to copy it', () => {
+  it('says why', () => {
     const bare = /new FlowbusError\('MAILBOX_UNAVAILABLE'\)/;
-    assert.deepEqual(filesWith(bare, PRODUCT), ['shards/mailboxes/relocation/copies.ts']);
+    assert.deepEqual(filesWith(bare, PRODUCT), []);
   });
 });

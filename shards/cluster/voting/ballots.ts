@@ -2,7 +2,7 @@
  * Decides the next placement of a mailbox by single-decree Paxos (Lamport, 1998) among the members of its present one.
  * The proposer is an acceptor too, so one more member makes a majority.
  *
- * A proposal keeps every acked message, because of what the shard has done before: see relocation/placements.ts.
+ * A proposal keeps every acked message, because of what the shard has done before: see replication/placements.ts.
  */
 import { isAmong, type Member, membersOf, type Placement, quorumOf } from '../../control/placement.js';
 

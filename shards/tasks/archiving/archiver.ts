@@ -224,7 +224,7 @@ export class Archiver {
         break;
       }
       const copy = copyOf(home);
-      if (awaitsCopy(home) || home.isHandedOver) finished.leaveInMemory(task, 'delayed');
+      if (awaitsCopy(home) || home.role.hasSuccessor) finished.leaveInMemory(task, 'delayed');
       else {
         const row = rowOfTask(task);
         const size = sizeOf(row);

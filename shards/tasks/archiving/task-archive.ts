@@ -13,6 +13,7 @@ import { ignoreRefusal } from '../../control/task-query.js';
 import { Format } from '../../journal/lock.js';
 import type { Home } from '../../mailboxes/home.js';
 import type { MailboxWriter } from '../../mailboxes/mailbox-writer.js';
+import { Role } from '../../mailboxes/role.js';
 import type { ArchiveHooks } from '../../mailboxes/task-hooks.js';
 import type { Steps } from '../../queues/chores.js';
 import { C } from '../../telemetry/counters.js';
@@ -215,7 +216,7 @@ export class TaskArchive implements ArchiveHooks {
   }
 
   *#servedIndexes(): Generator<TaskIndex> {
-    for (const index of this.#indexes.values()) if (!index.home.isRestoring) yield index;
+    for (const index of this.#indexes.values()) if (index.home.role !== Role.restoring) yield index;
   }
 
   // Calls from the mailboxes.

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { mock } from 'node:test';
 import { ACK_SIZE, writeAck } from '../../../../lib/wire/delivery.js';
 import type { ConsumeSpec } from '../../../../shards/control/consume-spec.js';
-import { Placements } from '../../../../shards/mailboxes/relocation/placements.js';
+import { Placements } from '../../../../shards/replication/placements.js';
 import type { Session } from '../../../../shards/routing/session.js';
 import { C } from '../../../../shards/telemetry/counters.js';
 import { endSkipping, skipTime } from '../../../support/skip-time.js';

@@ -156,7 +156,7 @@ describe('mailboxes that move to another node', () => {
     // The consumer has ten messages in flight, and acks them during the move.
     await runUntil(() =>
       b.shards.some((shard) =>
-        noticesOf(shard).some(({ handle }) => shard.table.find(handle)?.home?.isSuspended),
+        noticesOf(shard).some(({ handle }) => shard.table.find(handle)?.home?.role.holdsJobs),
       ),
     );
     assert.equal(consumer.sink.got.length, 10);
@@ -181,7 +181,7 @@ describe('mailboxes that move to another node', () => {
     await assured(open(b, 0, 'p'), topic, '1', '2');
     b.shards[0].retire();
     const home = b.shards.flatMap(({ table }) => table.find(tag)?.home ?? [])[0];
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     cluster.drop(a.name);
     b.gateway.onNode(a.name, 'dead');
     await ack(consumer, tag, consumer.sink.got[0].offset);
@@ -197,7 +197,7 @@ describe('mailboxes that move to another node', () => {
     await assured(open(b, 0, 'p'), topic, '1', '2');
     b.shards[0].retire();
     const home = b.shards.flatMap(({ table }) => table.find(tag)?.home ?? [])[0];
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     cluster.cut('b', home.replica!.place!.notice.node);
     await ack(consumer, tag, consumer.sink.got[0].offset);
     await runUntil(() => consumer.sink.got.length === 2);

@@ -157,7 +157,7 @@ describe('a new task with a copy and an idle worker', () => {
     assert.equal(copiesOf(copy, MAILBOX)[0].byOffset.size, 1);
     await kill(home.name);
     const newHome = () => copy.shards[0].table.named(MAILBOX)?.home;
-    await skipUntil(() => newHome()?.replica?.isWhole === true && !newHome()!.isRestoring);
+    await skipUntil(() => newHome()?.replica?.isWhole === true && newHome()!.role.name === 'serving');
     const { task, isRepeat } = await answered(ask('one', copy));
     assert.deepEqual([task.id, task.state, isRepeat], ['one', 'waiting', undefined]);
   });

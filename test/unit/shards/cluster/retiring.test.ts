@@ -102,14 +102,14 @@ describe('a retirement (long)', () => {
     await assured(open(b, 0, 'publisher'), topic, 'first', 'second');
     const [home] = b.shards.flatMap(({ table }) => table.find(tag)?.home ?? []);
     b.shards[0].retire();
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     await consume(consumer, 'g', topic.replace(/x$/, '*'), { prefetch: 0 });
     await ack(consumer, tag, consumer.sink.got[0].offset);
     a.isFull = true;
     for (const shard of b.shards) shard.check(0);
     await cluster.run();
     const nodeOfHome = () => b.gateway.mailboxes.table.named(name)?.notice.node;
-    assert.deepEqual([nodeOfHome(), home.isHandedOver, home.mailbox.messages], ['b', false, 1]);
+    assert.deepEqual([nodeOfHome(), home.role.hasSuccessor, home.mailbox.messages], ['b', false, 1]);
     a.isFull = false;
     await runUntil(() => nodeOfHome() === 'a');
     assert.equal(total(), 1);
@@ -122,15 +122,15 @@ describe('a retirement (long)', () => {
     await assured(open(b, 0, 'publisher'), topic, 'first');
     const [home] = b.shards.flatMap(({ table }) => table.find(tag)?.home ?? []);
     b.shards[0].retire();
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     await ack(consumer, tag, consumer.sink.got[0].offset);
     cluster.way('a', 'b').stuck = true;
-    await runUntil(() => home.isHandedOver);
+    await runUntil(() => home.role.hasSuccessor);
     b.killGateway();
     await checkAfter(1000);
-    assert.equal(home.isHandedOver, true);
+    assert.equal(home.role.hasSuccessor, true);
     await checkAfter(5000);
-    assert.equal(home.isHandedOver, false);
+    assert.equal(home.role.hasSuccessor, false);
   });
 
   it('is refused with replicas 2 when only one node would remain', async () => {
@@ -146,7 +146,7 @@ describe('a retirement (long)', () => {
     const { name, home, assertWorks } = await busyGroup(b);
     await answered(b.shards[0].retirement('begin'));
     await assertAllShards(b, true);
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     assert.equal((await shown(a, 'b')).retiring, true);
     await answered(b.shards[2].retirement('cancel'));
     await assertAllShards(b, false);
@@ -157,14 +157,14 @@ describe('a retirement (long)', () => {
     for (let n = 0; n < 10; n++) await consume(late, `late${n}`, 'late.*');
     assert.ok((await shown(a, 'b')).mailboxes! > 1);
     b.shards[3].retire();
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
   });
 
   it('ends on a node that holds a copy from the cancelled retirement of another', async () => {
     const [a, b] = await begin('ab');
     const { name, home, assertWorks } = await busyGroup(b);
     b.shards[0].retire();
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     await answered(b.shards[0].retirement('cancel'));
     await cluster.run();
     await answered(a.shards[0].retirement('begin'));
@@ -187,7 +187,7 @@ describe('a retirement (long)', () => {
     await cluster.step();
     await cluster.step();
     const record = { ...copy.record, epoch: copy.record.epoch + 1 };
-    assert.throws(() => copies.begin({ record, keeps: [], avoid: null }, copy.home!), {
+    assert.throws(() => copies.serve({ record, keeps: [], avoid: null }, copy.home!), {
       code: 'MAILBOX_UNAVAILABLE',
     });
     await runUntil(() => copiesOf(holder, name).length === 0);
@@ -197,9 +197,9 @@ describe('a retirement (long)', () => {
     const [a, b] = await begin('abc', copiedSettingsOf);
     const { home, assertWorks } = await busyGroup(b);
     b.shards[0].retire();
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     await answered(b.shards[1].retirement('cancel'));
-    await runUntil(() => !home.isSuspended);
+    await runUntil(() => !home.role.holdsJobs);
     assert.ok(b.shards.every(({ mailboxes }) => !mailboxes.relocation.copies.isRetired));
     assert.equal((await shown(a, 'b')).uncopied, 0);
     assert.ok(home.replica?.isWhole);
@@ -226,7 +226,7 @@ describe('a retirement (long)', () => {
     const [, b] = await begin('ab');
     const { home, assertWorks } = await busyGroup(b);
     b.shards[0].retire();
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
     await kill('a');
     await assertAllShards(b, true, true);
     await shown(b, 'b');
@@ -234,7 +234,7 @@ describe('a retirement (long)', () => {
     await cluster.add('c', 1, settingsOf('c'));
     cluster.link('b', 'c');
     await assertAllShards(b, true);
-    await runUntil(() => home.isSuspended);
+    await runUntil(() => home.role.holdsJobs);
   });
 
   it('with replicas 2 keeps copies for the last other node while it pauses', async () => {

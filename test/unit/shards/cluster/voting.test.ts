@@ -364,7 +364,7 @@ describe('a mailbox with a witness (long)', () => {
     await kill(home, 'left');
     await pass(2);
     const { table, mailboxes } = cluster.named(copy).shards[0];
-    mailboxes.relocation.shut(table.named(GROUP)!.home!);
+    mailboxes.relocation.shut(table.named(GROUP)!.home!, 'a test removes it');
     await pass(2);
     await add(home);
     await pass(6);
@@ -376,7 +376,7 @@ describe('a mailbox with a witness (long)', () => {
     await kill(home, 'left');
     await pass(2);
     const { table, mailboxes } = cluster.named(copy).shards[0];
-    mailboxes.relocation.shut(table.named(GROUP)!.home!);
+    mailboxes.relocation.shut(table.named(GROUP)!.home!, 'a test removes it');
     await pass(2);
     await consume(agentOn(copy), 'g', 'job.0', { prefetch: 0 });
     await add(home);

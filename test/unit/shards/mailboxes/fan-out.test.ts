@@ -104,7 +104,7 @@ describe('a message for many mailboxes', () => {
   it('is acked although one of its mailboxes is removed meanwhile', async () => {
     for (const id of ['a', 'b']) assured(0, publisher.session, 'work.all', id);
     const late = homesOf(0).find(({ mailbox }) => mailbox.messages === 0)!;
-    shards[0].mailboxes.relocation.shut(late);
+    shards[0].mailboxes.relocation.shut(late, 'a test removes it');
     shards[0].mailboxes.relocation.movedAway(late);
     await idle();
     assert.deepEqual(publisher.subscriber.stored, [`a=${GROUPS}`, `b=${GROUPS}`]);

@@ -21,13 +21,13 @@ describe('the payloads of a mailbox', () => {
   const { now } = performance;
   let offset = 0;
   let removed: number;
-  let home: { isOutranked: boolean; remove(entry: MailboxEntry): void };
+  let home: { role: { isOutranked: boolean }; remove(entry: MailboxEntry): void };
   let payloads: KeptPayloads;
 
   beforeEach(() => {
     removed = 0;
     home = {
-      isOutranked: false,
+      role: { isOutranked: false },
       remove: (entry) => {
         removed++;
         payloads.left(entry);
@@ -98,7 +98,7 @@ describe('the payloads of a mailbox', () => {
 
   it('keeps the parts that have yet to follow their stand-in to another home', () => {
     addParts();
-    home.isOutranked = true;
+    home.role.isOutranked = true;
     payloads.left(addStandIn());
     assert.equal(removed, 0);
   });

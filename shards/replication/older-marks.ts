@@ -1,11 +1,11 @@
 /** Gives the messages of tasks whole JSON marks when they are copied or moved to a node before 0.3.0. */
-import { MarkForm } from '../../../lib/wire/task-mark.js';
-import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import { type Frame, formOf, type Head, isCompact, readMark } from '../../marks/mark.js';
-import { MarkWriter } from '../../marks/mark-writer.js';
-import type { Home } from '../home.js';
-import type { MailboxRef } from '../mailbox-ref.js';
-import type { Mailboxes } from '../mailboxes.js';
+import { MarkForm } from '../../lib/wire/task-mark.js';
+import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
+import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import { type Frame, formOf, type Head, isCompact, readMark } from '../marks/mark.js';
+import { MarkWriter } from '../marks/mark-writer.js';
 
 export class OlderMarks {
   readonly #mailboxes: Mailboxes;
@@ -22,7 +22,7 @@ export class OlderMarks {
     if (!isCompact(entry) || node === home.notice.node || this.#mailboxes.host.cluster.compactNodes.has(node))
       return entry;
     // The record of a task may leave before its steps do.
-    const heads = home.isOutranked ? this.#headsIn(home) : null;
+    const heads = home.role.isOutranked ? this.#headsIn(home) : null;
     const findHead = (address: string): Head | undefined =>
       heads?.get(address) ?? this.#mailboxes.tasks.headOf(home, address);
     const bytes = this.#writer.rewriteWhole(entry, MarkForm.json, home.notice.name, findHead);

@@ -1,10 +1,11 @@
 /** The state of a mailbox's copy on another node, as its home sees it. `Replication` drives these objects. */
 
-import { EntryState, type MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import { addRange, type OffsetRange } from '../../mailbox-queue/offset-index.js';
-import type { Home } from '../home.js';
-import type { MailboxRef } from '../mailbox-ref.js';
-import type { PendingWrite } from '../pending-write.js';
+import { EntryState, type MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import { addRange, type OffsetRange } from '../mailbox-queue/offset-index.js';
+import type { Home } from './home.js';
+import type { MailboxRef } from './mailbox-ref.js';
+import type { PendingWrite } from './pending-write.js';
+import { Role } from './role.js';
 
 /**
  * A node loses the copy if it leaves a request or message unanswered this long (ms). Each next node gets
@@ -113,7 +114,7 @@ export class MailboxReplica {
     this.rise = wasThere && placement === undefined ? 1 : 0;
     this.awaitsVote = wasThere && placement !== undefined;
     // A candidate wins only with a copy of all that it has.
-    this.hasUncopied = this.awaitsVote && !home.isRestoring;
+    this.hasUncopied = this.awaitsVote && home.role !== Role.restoring;
     this.isInDoubt = placement?.witness != null;
   }
 

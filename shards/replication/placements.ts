@@ -11,9 +11,9 @@
  * The journal does not say whether a home has stopped. So a restarted home acks nothing before the next vote.
  */
 
-import type { MailboxNotice } from '../../control/mailbox-notice.js';
-import { type ControlMessage, encodeControlMessage } from '../../control/messages.js';
-import { freshRef, PendingRequests } from '../../control/pending-requests.js';
+import type { MailboxNotice } from '../control/mailbox-notice.js';
+import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
+import { freshRef, PendingRequests } from '../control/pending-requests.js';
 import {
   hasQuorum,
   isAmong,
@@ -24,10 +24,10 @@ import {
   nodeOf,
   type Placement,
   type Reach,
-} from '../../control/placement.js';
-import type { Exchange } from '../../routing/exchange.js';
-import type { Home } from '../home.js';
-import type { MailboxReplica } from './replica.js';
+} from '../control/placement.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxReplica } from '../mailboxes/replica.js';
+import type { Exchange } from '../routing/exchange.js';
 
 /** About two seconds. */
 const CONFIRM_LIMIT = { checks: 8 };

@@ -1,4 +1,4 @@
-import { LargeMap } from '../../../lib/large-map.js';
+import { LargeMap } from '../../lib/large-map.js';
 
 /** The homes or copies of each mailbox. There is usually one. A list that `get` has returned never changes. */
 export class ByName<T> {

@@ -6,12 +6,13 @@
  * A stuck transfer must not stop publishing, so a mailbox drops a transfer that makes no progress.
  */
 
-import type { Steps } from '../../queues/chores.js';
-import type { Exchange } from '../../routing/exchange.js';
-import type { Home } from '../home.js';
-import type { Homes } from '../homes.js';
-import type { Mailboxes } from '../mailboxes.js';
-import { canPassLeases } from './passed-leases.js';
+import type { Home } from '../mailboxes/home.js';
+import type { Homes } from '../mailboxes/homes.js';
+import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import { canPassLeases } from '../mailboxes/passed-leases.js';
+import { Role } from '../mailboxes/role.js';
+import type { Steps } from '../queues/chores.js';
+import type { Exchange } from '../routing/exchange.js';
 import type { Replication } from './replication.js';
 
 /**
@@ -92,9 +93,9 @@ export class Transfers {
 
   *#moveSome(): Steps {
     for (const [home, { to, requestedAt }] of this.#transfers) {
-      const isLeaving = home.isOutranked || (home.isHandedOver && home.replica !== null);
+      const isLeaving = home.role.isOutranked || (home.role.hasSuccessor && home.replica !== null);
       const isRequested = to !== null && this.#exchange.clock - requestedAt < REQUEST_LIFE;
-      if (home.isShut) this.#transfers.delete(home);
+      if (home.role.isClosed) this.#transfers.delete(home);
       else if (!this.movesAll && !isRequested && !isLeaving) {
         this.#keep(home);
         this.#transfers.delete(home);
@@ -105,7 +106,7 @@ export class Transfers {
     let left = MAX_TRANSFERS;
     for (const home of movesAll ? this.#homes.all() : this.#transfers.keys()) {
       if (movesAll !== this.movesAll) return;
-      if (!home.isOutranked && !home.isRestoring && !home.isShut) {
+      if (home.role.takesWrites || home.role === Role.handingOver) {
         this.#step(home);
         if (--left === 0) return;
       }
@@ -119,15 +120,15 @@ export class Transfers {
     const transfer = this.#transferOf(home);
     const to = this.movesAll ? null : transfer.to;
     if (replica === null && clock >= transfer.retryAt) this.#replication.begin(home, false, to);
-    if (replica === null || home.isHandedOver) return;
+    if (replica === null || home.role.hasSuccessor) return;
     if (replica.isWhole && (to === null || replica.place?.notice.node === to)) {
       // The next home would run the id of an archived task again, if that task were still on its way.
       if (!this.#mailboxes.tasks.archive.mayHandOver(home)) {
-        this.#deliverAgain(home);
+        this.#deliverAgain(home, 'its copy lacks archived tasks');
         return;
       }
       transfer.suspendedSince ??= clock;
-      home.isSuspended = true;
+      home.become(Role.draining, to === null ? 'its node retires' : `a rebalance moves it to node ${to}`);
       const hasWaited = clock - transfer.suspendedSince > ACK_WAIT;
       if (mailbox.inFlight === 0 || (hasWaited && canPassLeases(mailbox))) {
         this.#mailboxes.writer.fanOut.finishFor(home.number);
@@ -136,7 +137,7 @@ export class Transfers {
       return;
     }
     transfer.suspendedSince = null;
-    this.#deliverAgain(home);
+    this.#deliverAgain(home, 'the next node has no whole copy');
     if (replica.isWhole && this.#isReplicated) {
       // The copy is on another node than `to`. If `to` does not take the next one, that also goes elsewhere.
       if (clock < transfer.retryAt) return;
@@ -150,13 +151,13 @@ export class Transfers {
 
   /** Cancels a transfer. The mailbox continues here as before. */
   #keep(home: Home): void {
-    home.isHandedOver = false;
-    this.#deliverAgain(home);
+    this.#deliverAgain(home, 'its move was called off');
     if (!this.#isReplicated) this.#replication.end(home);
   }
 
-  #deliverAgain(home: Home): void {
-    if (home.isSuspended) this.#mailboxes.touch(home);
-    home.isSuspended = false;
+  #deliverAgain(home: Home, cause: string): void {
+    if (!home.role.holdsJobs) return;
+    home.become(Role.serving, cause);
+    this.#mailboxes.touch(home);
   }
 }

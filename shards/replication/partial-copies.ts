@@ -2,9 +2,9 @@
  * A new copy gets the archived tasks of its mailbox in the background, which can take minutes. If it took over meanwhile, it
  * would run their ids again. So it waits for a home that is away, as in the second step of a rolling restart.
  */
-import { isAmong, memberOf, nodeOf } from '../../control/placement.js';
-import type { Steps } from '../../queues/chores.js';
-import type { Copy } from './copy.js';
+import { isAmong, memberOf, nodeOf } from '../control/placement.js';
+import type { Copy } from '../mailboxes/copy.js';
+import type { Steps } from '../queues/chores.js';
 import type { Relocation } from './relocation.js';
 
 /** A node that is away for longer (ms) is not just restarting, and open work must go on. */

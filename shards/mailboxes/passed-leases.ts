@@ -3,9 +3,9 @@
  * those jobs wait for their consumers. Otherwise they would start on a second consumer.
  */
 
-import type { Lease } from '../../control/consume-spec.js';
-import { Consumer } from '../../mailbox-queue/consumer.js';
-import type { Mailbox } from '../../mailbox-queue/mailbox.js';
+import type { Lease } from '../control/consume-spec.js';
+import { Consumer } from '../mailbox-queue/consumer.js';
+import type { Mailbox } from '../mailbox-queue/mailbox.js';
 
 /**
  * A copy takes at most this many requests, with this many leases each. A stopping shard sends no more than that

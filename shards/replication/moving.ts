@@ -8,15 +8,15 @@
  * second consumer. Later messages with its key stay too.
  */
 
-import { isOfTask } from '../../../lib/wire/task-mark.js';
-import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import { EntryState } from '../../mailbox-queue/mailbox-entry.js';
-import type { Chores, Steps } from '../../queues/chores.js';
-import { BUS_NAME } from '../../routing/sender-ids.js';
-import type { Assured } from '../assured.js';
-import type { Home } from '../home.js';
-import type { MailboxRef } from '../mailbox-ref.js';
-import type { MailboxTable } from '../mailbox-table.js';
+import { isOfTask } from '../../lib/wire/task-mark.js';
+import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import { EntryState } from '../mailbox-queue/mailbox-entry.js';
+import type { Assured } from '../mailboxes/assured.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Chores, Steps } from '../queues/chores.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import type { Relocation } from './relocation.js';
 
 /** Messages in transit: the limit for all mailboxes together, and the least that each may have. */
@@ -62,14 +62,14 @@ export class Mover {
   begin(home: Home): void {
     if (this.#moves.has(home)) return;
     home.mailbox.watch();
-    const lingers = home.notice.placement !== undefined && !home.isHandedOver ? LINGER_CHECKS : 0;
+    const lingers = home.notice.placement !== undefined && !home.role.hasSuccessor ? LINGER_CHECKS : 0;
     const move: Move = {
       home,
       ...startOf(home),
       inTransit: 0,
       waits: false,
       lingers,
-      movesJobs: home.isHandedOver,
+      movesJobs: home.role.hasSuccessor,
     };
     this.#moves.set(home, move);
     this.#goOn(move);

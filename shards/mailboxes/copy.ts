@@ -3,22 +3,22 @@
  * home sends each message with its offset, and reports which messages have left.
  */
 
-import { Fifo } from '../../../lib/queues/fifo.js';
-import { idOfFrame } from '../../../lib/wire/delivery.js';
-import { endOfExtension } from '../../../lib/wire/extensions.js';
-import type { HomeRecord } from '../../control/consume-spec.js';
-import type { MailboxNotice } from '../../control/mailbox-notice.js';
-import { appendWithAttempts, type MailboxKeeper } from '../../journal/compaction.js';
-import type { Journal } from '../../journal/journal.js';
-import { CopiedEntries } from '../../mailbox-queue/copied-entries.js';
-import { EntryState, type MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import type { OffsetRange } from '../../mailbox-queue/offset-index.js';
-import type { Steps } from '../../queues/chores.js';
-import type { RecentIds } from '../../queues/recent-ids.js';
-import type { Exchange } from '../../routing/exchange.js';
-import type { ClockChange } from '../../runtime/wall-clock.js';
-import type { Destination } from '../pending-write.js';
+import { Fifo } from '../../lib/queues/fifo.js';
+import { idOfFrame } from '../../lib/wire/delivery.js';
+import { endOfExtension } from '../../lib/wire/extensions.js';
+import type { HomeRecord } from '../control/consume-spec.js';
+import type { MailboxNotice } from '../control/mailbox-notice.js';
+import { appendWithAttempts, type MailboxKeeper } from '../journal/compaction.js';
+import type { Journal } from '../journal/journal.js';
+import { CopiedEntries } from '../mailbox-queue/copied-entries.js';
+import { EntryState, type MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import type { OffsetRange } from '../mailbox-queue/offset-index.js';
+import type { Steps } from '../queues/chores.js';
+import type { RecentIds } from '../queues/recent-ids.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { ClockChange } from '../runtime/wall-clock.js';
 import type { PassedLeases } from './passed-leases.js';
+import type { Destination } from './pending-write.js';
 
 /** Up to this many messages are removed at once. A chore removes more. */
 const FEW = 64;

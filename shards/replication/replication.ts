@@ -8,32 +8,34 @@
  * Once a mailbox has a placement, a new copy counts only after a vote: see placements.ts.
  */
 
-import { LargeMap, LargeSet } from '../../../lib/large-map.js';
-import { mailboxName } from '../../../lib/mailbox.js';
-import { backoff } from '../../../lib/repeating.js';
-import { ACK_SIZE, nackPayload, writeAck } from '../../../lib/wire/delivery.js';
-import { writeU32 } from '../../../lib/wire/frame.js';
-import { type CopyRequest, type HomeRecord, nameOfCopy, sourceOf } from '../../control/consume-spec.js';
-import { encodeControlMessage } from '../../control/messages.js';
-import { PendingRequests } from '../../control/pending-requests.js';
-import { nodeOf } from '../../control/placement.js';
-import { RecordKind } from '../../links/links.js';
-import { EntryState, type MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import { atOnce, type Steps } from '../../queues/chores.js';
-import type { Exchange } from '../../routing/exchange.js';
-import { BUS_NAME, type SenderId } from '../../routing/sender-ids.js';
-import type { Assured } from '../assured.js';
-import type { Home } from '../home.js';
-import { NO_SETTINGS } from '../home-record.js';
-import { SESSION_PREFIX } from '../mailbox-records.js';
-import type { MailboxRef } from '../mailbox-ref.js';
-import type { MailboxTable } from '../mailbox-table.js';
-import type { PendingWrite } from '../pending-write.js';
-import { LEASES_PER_REQUEST, leasesOf, MAX_LEASE_REQUESTS } from './passed-leases.js';
+import { LargeMap, LargeSet } from '../../lib/large-map.js';
+import { mailboxName } from '../../lib/mailbox.js';
+import { backoff } from '../../lib/repeating.js';
+import { ACK_SIZE, nackPayload, writeAck } from '../../lib/wire/delivery.js';
+import { writeU32 } from '../../lib/wire/frame.js';
+import { type HomeRecord, nameOfCopy, sourceOf } from '../control/consume-spec.js';
+import { isCandidate } from '../control/mailbox-notice.js';
+import { encodeControlMessage } from '../control/messages.js';
+import { PendingRequests } from '../control/pending-requests.js';
+import { nodeOf } from '../control/placement.js';
+import { RecordKind } from '../links/links.js';
+import { EntryState, type MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import type { Assured } from '../mailboxes/assured.js';
+import type { Home } from '../mailboxes/home.js';
+import { NO_SETTINGS } from '../mailboxes/home-record.js';
+import { SESSION_PREFIX } from '../mailboxes/mailbox-records.js';
+import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import { LEASES_PER_REQUEST, leasesOf, MAX_LEASE_REQUESTS } from '../mailboxes/passed-leases.js';
+import type { PendingWrite } from '../mailboxes/pending-write.js';
+import { CopyStream, MailboxReplica, SILENCE } from '../mailboxes/replica.js';
+import { Role } from '../mailboxes/role.js';
+import { atOnce, type Steps } from '../queues/chores.js';
+import type { Exchange } from '../routing/exchange.js';
+import { BUS_NAME, type SenderId } from '../routing/sender-ids.js';
 import type { Placements } from './placements.js';
 import type { Relocation } from './relocation.js';
-import { CopyStream, MailboxReplica, SILENCE } from './replica.js';
-import { isCandidate } from './succession.js';
+import { encodeRequest, type Request } from './requests.js';
 
 /** Messages in transit to copies that are not whole yet. All these copies share the window. */
 const WINDOW = 1024;
@@ -99,7 +101,7 @@ export class Replication {
     this.#placements = relocation.placements;
     this.#questions = new PendingRequests((replica) => {
       replica.asking = 0;
-      if (replica.home.isHandedOver) this.#unsettled.set(replica, exchange.clock + RELINK_WAIT);
+      if (replica.home.role.hasSuccessor) this.#unsettled.set(replica, exchange.clock + RELINK_WAIT);
     }, FIRST_COPY_REF);
     table.onRemoved = ({ name }) => {
       const replica = this.#replicas.get(name);
@@ -187,7 +189,7 @@ export class Replication {
   /** Asks a whole copy to become the mailbox. This home closes when the new one is announced. */
   handOver(replica: MailboxReplica): void {
     if (!replica.isWhole || replica.held.size !== 0 || replica.asking !== 0) return;
-    replica.home.isHandedOver = true;
+    replica.home.become(Role.handingOver, `node ${replica.place!.notice.node} has a whole copy`);
     this.#passLeasesOf(replica, MAX_LEASE_REQUESTS);
     this.#ask(replica);
   }
@@ -202,7 +204,7 @@ export class Replication {
   #passLeasesOf(replica: MailboxReplica, most: number): number {
     const { home, isWhole } = replica;
     if (!isWhole || home.mailbox.inFlight === 0) return 0;
-    const request = { record: this.#recordOf(home), keeps: replica.keeps(), avoid: null };
+    const request = { kind: 'passLeases', record: this.#recordOf(home), keeps: replica.keeps() } as const;
     let sent = 0;
     for (const leases = leasesOf(home.mailbox); leases.length > 0 && sent < most; sent++)
       this.#tell(0, { ...request, leases: leases.splice(0, LEASES_PER_REQUEST) });
@@ -249,7 +251,7 @@ export class Replication {
     }
     const { stream, home } = replica;
     // A candidate takes nothing from its old home. Live messages follow when it has won, see moving.ts.
-    if (stream === null || (home.isHandedOver && home.notice.placement)) return;
+    if (stream === null || (home.role.hasSuccessor && home.notice.placement)) return;
     // Otherwise the stream reaches the message later, which keeps the order.
     if (stream.part === 'over' || (stream.part === 'held' && pendingWrite === null))
       this.#send(replica, stream, entry, false);
@@ -269,8 +271,7 @@ export class Replication {
     const replica = this.#replicas.get(name);
     if (replica === undefined) this.#endStrayCopy(name);
     const ended = this.#ended.get(name);
-    if (ended !== undefined && !this.#livesBeside(ended))
-      this.#tell(0, { record: ended, keeps: null, avoid: null });
+    if (ended !== undefined && !this.#livesBeside(ended)) this.#tell(0, { kind: 'end', record: ended });
     if (replica === undefined || replica.asking !== 0 || replica.place?.notice.node !== node) return;
     if (this.#unsettled.has(replica)) return;
     this.#broken(replica);
@@ -284,7 +285,7 @@ export class Replication {
   #endStrayCopy(name: string): void {
     const prefix = mailboxName('copy', this.#exchange.settings.node, '');
     const home = name.startsWith(prefix) ? this.#table.named(name.slice(prefix.length))?.home : null;
-    if (home?.replica === null && !home.isOutranked && !this.#ended.has(name)) this.#endCopy(home);
+    if (home?.replica === null && !home.role.isOutranked && !this.#ended.has(name)) this.#endCopy(home);
   }
 
   /** Fails the requests that the lost gateway had not answered. */
@@ -297,10 +298,10 @@ export class Replication {
     const replica = this.#questions.take(ref);
     if (replica?.asking !== ref) return;
     replica.asking = 0;
-    if (replica.home.isHandedOver) {
+    if (replica.home.role.hasSuccessor) {
       const { notice, mailbox } = replica.home;
       // A copy that has taken over announces itself. A candidate may die or be cut off before that.
-      if (code !== null) this.#keep(replica);
+      if (code !== null) this.#keep(replica, `its handover was refused with ${code}`);
       else if (notice.placement !== undefined)
         this.#unsettled.set(replica, this.#exchange.clock + RELINK_WAIT + mailbox.bytes / SLOWEST_FILL);
       return;
@@ -324,7 +325,7 @@ export class Replication {
       before.notice.store === place.notice.store;
     replica.place = place;
     // A new copy would raise the epoch, and this home must not rank highest again.
-    if (home.isOutranked) return;
+    if (home.role.isOutranked) return;
     const { placement } = home.notice;
     // Even with the same copy, a new epoch ends those that unanswered requests have made.
     const isOtherCopy =
@@ -354,9 +355,9 @@ export class Replication {
   }
 
   /** Keeps the mailbox here after a handover that seems to have failed. */
-  #keep(replica: MailboxReplica): void {
+  #keep(replica: MailboxReplica, cause: string): void {
     const { home } = replica;
-    home.isHandedOver = false;
+    if (!home.role.isClosed) home.become(home.role.isOutranked ? Role.merging : Role.draining, cause);
     this.#unsettled.delete(replica);
     home.mailbox.markAllRepeated();
     this.#broken(replica);
@@ -386,7 +387,7 @@ export class Replication {
       const { placement } = home.notice;
       const hasLostCopy = placement !== undefined && placements.isGone(placement.copy);
       const needsRequest = isWhole ? hasLostCopy || placements.needsNew(home.notice) : stream === null;
-      if (needsRequest && !home.isHandedOver) {
+      if (needsRequest && !home.role.hasSuccessor) {
         this.#broken(replica);
         if (asking === 0) this.#askOrQueue(replica);
       }
@@ -404,7 +405,8 @@ export class Replication {
       const { placement } = replica.home.notice;
       if (clock < until && !(placement && this.#placements.isGone(placement.copy))) continue;
       this.#unsettled.delete(replica);
-      if (replica.home.isHandedOver && !replica.home.isOutranked && replica.asking === 0) this.#keep(replica);
+      if (replica.home.role === Role.handingOver && replica.asking === 0)
+        this.#keep(replica, 'its copy has not taken over in time');
     }
     chores.background('the check of copies', this.#checkAll(clock, heldUp));
   }
@@ -459,7 +461,7 @@ export class Replication {
     for (const replica of this.#withGone) {
       const { gone, place, isWhole, asking, home } = replica;
       // `answered` adds the replica again.
-      if (place === null || (!isWhole && asking !== 0) || home.isOutranked || home.replica !== replica) {
+      if (place === null || (!isWhole && asking !== 0) || home.role.isOutranked || home.replica !== replica) {
         this.#withGone.delete(replica);
         continue;
       }
@@ -525,27 +527,32 @@ export class Replication {
     replica.isWanted = false;
     this.#queued.delete(replica);
     this.#watched.add(replica);
-    if (!gateway?.up || (this.#placements.lacksMajority(replica.home) && !replica.home.isHandedOver)) return;
+    if (!gateway?.up || (this.#placements.lacksMajority(replica.home) && !replica.home.role.hasSuccessor))
+      return;
     const ref = this.#questions.add(gateway.slot, replica);
     replica.asking = ref;
     replica.unanswered++;
     const { home, avoid, place } = replica;
-    const takesOver = home.isHandedOver;
-    // The copy does not know which of its messages were delivered.
-    const isFresh = takesOver && !home.mailbox.hasHandedOut;
     // `keeps` already leaves out the finished messages.
     if (!replica.isWhole) replica.gone.length = 0;
     const record = { ...this.#recordOf(home), archived: this.#relocation.archive.positionOf(home) };
-    const whole = place?.notice.epoch;
-    const prefer = this.#preferredNode(replica);
-    this.#tell(ref, { record, keeps: replica.keeps(), avoid, prefer, takesOver, whole, isFresh });
+    const common = {
+      record,
+      keeps: replica.keeps(),
+      avoid,
+      prefer: this.#preferredNode(replica),
+      whole: place?.notice.epoch,
+    };
+    if (home.role.hasSuccessor)
+      this.#tell(ref, { kind: 'takeOver', ...common, isFresh: !home.mailbox.hasHandedOut });
+    else this.#tell(ref, { kind: 'sync', ...common });
   }
 
   #preferredNode({ home, place, prefer, unanswered }: MailboxReplica): string | undefined {
     const { placement } = home.notice;
     const { hosts } = this.#placements.reach;
     // For a moment the gateway may still know the copy that this one has replaced.
-    if (home.isHandedOver) return place?.notice.node;
+    if (home.role.hasSuccessor) return place?.notice.node;
     if (placement === undefined) return prefer ?? undefined;
     // The gateway would choose the same node again, although it refuses or stays silent.
     if (unanswered > TRIES_PER_NODE && hosts.length > 0) return nodeOf(hosts[unanswered % hosts.length]);
@@ -560,7 +567,7 @@ export class Replication {
     const record = this.#recordOf(home);
     this.#ended.set(name, record);
     if (this.#ended.size > MAX_ENDED) this.#ended.delete(this.#ended.keys().next().value!);
-    this.#tell(0, { record, keeps: null, avoid: null });
+    this.#tell(0, { kind: 'end', record });
   }
 
   /** Whether another shard of this node has a home of that name. The copy then belongs to that home. */
@@ -571,7 +578,8 @@ export class Replication {
     return false;
   }
 
-  #tell(ref: number, of: CopyRequest): void {
+  #tell(ref: number, request: Request): void {
+    const of = encodeRequest(request);
     const spec = {
       kind: 'copy' as const,
       name: sourceOf(this.#exchange.settings.node, of.record.store),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import type { Copy } from '../../../../shards/mailboxes/relocation/copy.js';
-import { PartialCopies } from '../../../../shards/mailboxes/relocation/partial-copies.js';
-import type { Relocation } from '../../../../shards/mailboxes/relocation/relocation.js';
+import type { Copy } from '../../../../shards/mailboxes/copy.js';
+import { PartialCopies } from '../../../../shards/replication/partial-copies.js';
+import type { Relocation } from '../../../../shards/replication/relocation.js';
 
 describe('a copy that lacks archived tasks', () => {
   const copy = {

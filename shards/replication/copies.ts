@@ -5,25 +5,28 @@
  * placement, as beside nodes of an earlier release, takes over by itself while its node hears a majority.
  */
 
-import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
-import { LargeMap } from '../../../lib/large-map.js';
-import { Fifo } from '../../../lib/queues/fifo.js';
-import { type CopyRequest, type HomeRecord, nameOfCopy } from '../../control/consume-spec.js';
-import { handleOf, type MailboxNotice, numberOfHandle } from '../../control/mailbox-notice.js';
-import { encodeControlMessage } from '../../control/messages.js';
-import { hasQuorum, memberOf, type Placement, supersedes } from '../../control/placement.js';
-import type { Journal } from '../../journal/journal.js';
-import { inPieces, LONG_STEP, type Steps } from '../../queues/chores.js';
-import { type IdBudget, RecentIds } from '../../queues/recent-ids.js';
-import type { Exchange } from '../../routing/exchange.js';
-import type { MailboxRef } from '../mailbox-ref.js';
-import type { RecoveredMailbox } from '../recovery.js';
+import type { ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { LargeMap } from '../../lib/large-map.js';
+import { Fifo } from '../../lib/queues/fifo.js';
+import { type CopyRequest, type HomeRecord, nameOfCopy } from '../control/consume-spec.js';
+import { handleOf, type MailboxNotice, numberOfHandle } from '../control/mailbox-notice.js';
+import { encodeControlMessage } from '../control/messages.js';
+import { hasQuorum, memberOf, type Placement, supersedes } from '../control/placement.js';
+import type { Journal } from '../journal/journal.js';
+import { Copy } from '../mailboxes/copy.js';
+import { unavailable } from '../mailboxes/errors.js';
+import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
+import { PassedLeases } from '../mailboxes/passed-leases.js';
+import type { RecoveredMailbox } from '../mailboxes/recovery.js';
+import { inPieces, LONG_STEP, type Steps } from '../queues/chores.js';
+import { type IdBudget, RecentIds } from '../queues/recent-ids.js';
+import type { Exchange } from '../routing/exchange.js';
+import { C } from '../telemetry/counters.js';
 import { ByName } from './by-name.js';
-import { Copy } from './copy.js';
 import { PartialCopies } from './partial-copies.js';
-import { PassedLeases } from './passed-leases.js';
 import { randomId } from './placements.js';
 import type { Relocation } from './relocation.js';
+import { decodeRequest, type Refusal, type Request, type Update } from './requests.js';
 
 /** A copy takes over if its home stays silent this long (ms) after this process or the gateway started. */
 const SILENCE = 60_000;
@@ -37,6 +40,7 @@ const IDLE_TIMES = [10_000, 300_000, Number.POSITIVE_INFINITY];
 export class Copies {
   /** Called for each copy that takes over because its home on `node` is lost. */
   onTakeover: (node: string) => void = () => {};
+  onRefusal: (refusal: Refusal) => void = () => {};
   readonly #exchange: Exchange;
   readonly #relocation: Relocation;
   readonly #ids: IdBudget;
@@ -124,65 +128,84 @@ export class Copies {
   }
 
   /**
-   * Handles a request from the sender `home` to create, update, promote or end a copy. Returns the handle, or
-   * null for an ended copy. Throws MAILBOX_UNAVAILABLE or LIMIT_REACHED.
+   * Handles a request from the sender `home`. Returns the handle of the copy, or null for an ended one. Throws
+   * MAILBOX_UNAVAILABLE or LIMIT_REACHED.
    */
-  begin(
-    { record, keeps, takesOver = false, whole, isFresh = false, leases }: CopyRequest,
-    home: number,
-  ): number | null {
-    const { placement } = record;
+  serve(encoded: CopyRequest, home: number): number | null {
+    const request = decodeRequest(encoded);
+    const { placement, disk } = request.record;
     if (placement !== undefined) this.placed(placement);
-    let copy = this.#copyOf(record);
-    if (copy?.isKnownOn(record.disk) === false) {
+    const copy = this.#copyOf(request.record);
+    if (copy?.isKnownOn(disk) === false) {
       // The node lost its disk unnoticed. Only this copy has the acked messages, so it takes over.
       this.#takeOver(copy);
-      throw new FlowbusError('MAILBOX_UNAVAILABLE');
+      throw this.#refuse(request, 'the copy was made from another data directory');
     }
-    if (supersedes(copy?.record.placement, placement) && keeps !== null)
-      throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    // The request may have reached a node that does not have the whole copy.
-    if (takesOver && copy?.notice.epoch !== whole) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    if (keeps === null) {
-      if (copy !== undefined) this.#end(copy);
-      return null;
+    if (request.kind !== 'end' && supersedes(copy?.record.placement, placement))
+      throw this.#refuse(request, 'the copy knows a later vote');
+    switch (request.kind) {
+      case 'sync':
+        return this.#sync(request, copy, home).notice.handle;
+      case 'passLeases':
+        if (copy === undefined) throw this.#refuse(request, 'this node has no copy');
+        copy.leases ??= new PassedLeases();
+        copy.leases.add(request.leases);
+        return copy.notice.handle;
+      case 'takeOver': {
+        if (copy?.notice.epoch !== request.whole)
+          throw this.#refuse(request, 'this node lacks the whole copy');
+        const whole = this.#update(request, copy, home);
+        whole.outcome = this.#acceptHandover(whole, request.isFresh);
+        return whole.notice.handle;
+      }
+      case 'end':
+        if (copy !== undefined) this.#end(copy);
+        return null;
     }
-    if (leases !== undefined) {
-      if (copy === undefined) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-      copy.leases ??= new PassedLeases();
-      copy.leases.add(leases);
-      return copy.notice.handle;
-    }
-    if (!takesOver && this.#relocation.isSuperseded(record)) throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    if (placement !== undefined && !this.#relocation.markFormat())
-      throw new FlowbusError('MAILBOX_UNAVAILABLE');
-    if (copy?.record.placement !== undefined && copy.record.placement.id !== placement?.id) {
+  }
+
+  #sync(request: Request & Update, known: Copy | undefined, home: number): Copy {
+    if (this.#relocation.isSuperseded(request.record))
+      throw this.#refuse(request, 'another home has taken over');
+    const copy = this.#update(request, known, home);
+    // A home that goes on serving has outdated the leases that it sent.
+    copy.leases = null;
+    // A vote may name this copy although no message has made the journal flush its record.
+    copy.outcome = copy.awaitsVote ? new Promise((resolve) => this.#relocation.secure(resolve)) : null;
+    return copy;
+  }
+
+  /** Creates the copy if need be, and gives it the home's record and offsets. */
+  #update(request: Request & Update, copy: Copy | undefined, home: number): Copy {
+    const { record, keeps } = request;
+    if (record.placement !== undefined && !this.#relocation.markFormat())
+      throw this.#refuse(request, 'this node runs without replicas 2, or cannot write to its data directory');
+    if (copy?.record.placement !== undefined && copy.record.placement.id !== record.placement?.id) {
       // The home has removed the mailbox, and created it again.
       this.#end(copy);
       copy = undefined;
     }
     if (copy === undefined) {
-      if (this.isRetired) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+      if (this.isRetired) throw this.#refuse(request, 'this node retires');
       copy = this.#add(this.#relocation.allot(), record, new RecentIds(this.#ids));
       this.#relocation.announce([copy.notice], []);
     }
     copy.lastQuestion = ++this.#questions;
     copy.isOrphan = false;
     // The home cannot use a hidden copy. With the epoch that is planned for the next one, it would never end.
-    if (this.isRetired && !takesOver) throw new FlowbusError('MAILBOX_UNAVAILABLE');
+    if (this.isRetired && request.kind === 'sync') throw this.#refuse(request, 'this node retires');
     // The tasks that were archived since the copy began have come here before they left the mailbox.
     copy.record = { ...record, archived: copy.record.archived };
     this.#partial.watch(copy);
     copy.home = home;
-    // A home that goes on serving has outdated the leases that it sent.
-    if (!takesOver) copy.leases = null;
     copy.keep(keeps);
     copy.write();
-    if (takesOver) copy.outcome = this.#acceptHandover(copy, isFresh);
-    // A vote may name this copy although no message has made the journal flush its record.
-    else if (copy.awaitsVote) copy.outcome = new Promise((resolve) => this.#relocation.secure(resolve));
-    else copy.outcome = null;
-    return copy.notice.handle;
+    return copy;
+  }
+
+  #refuse({ kind, record: { name, epoch, copyOf } }: Request, cause: string): FlowbusError {
+    this.onRefusal({ mailbox: name, epoch, peer: copyOf!, request: kind, cause });
+    return unavailable(`The request for the copy of ${name} was refused: ${cause}.`);
   }
 
   /**
@@ -195,7 +218,7 @@ export class Copies {
     return new Promise((resolve) =>
       this.#relocation.secure((isSafe) => {
         const isCurrent = !copy.isEnded && copy.lastQuestion === lastQuestion;
-        if (isCurrent && isSafe) this.#promote(copy, isFresh);
+        if (isCurrent && isSafe) this.#promote(copy, isFresh, `node ${copy.record.copyOf} hands it over`);
         else if (isCurrent) copy.write();
         this.#exchange.turn.unsettle();
         resolve(isCurrent && isSafe);
@@ -346,8 +369,7 @@ export class Copies {
         this.#undecided.add(copy);
         return;
       }
-      this.onTakeover(copy.record.copyOf!);
-      this.#promote(copy);
+      this.#replaceLostHome(copy);
     } else if (this.#isAbandoned(copy)) this.#end(copy);
     else {
       placements.askForSuccessor(placement);
@@ -396,8 +418,7 @@ export class Copies {
     }
     if (copy.lacksMessages && this.#relocation.isUnconfirmed(copy.record) && this.#waitsForOldCopy(copy))
       return;
-    this.onTakeover(copy.record.copyOf!);
-    this.#promote(copy);
+    this.#replaceLostHome(copy);
   }
 
   /**
@@ -418,11 +439,18 @@ export class Copies {
     return clock < until && this.#relocation.hasOtherCopy(copy);
   }
 
-  #promote(copy: Copy, isFresh = false): void {
+  #replaceLostHome(copy: Copy): void {
+    const node = copy.record.copyOf!;
+    this.#exchange.counters[C.mailboxTakeovers]++;
+    this.onTakeover(node);
+    this.#promote(copy, false, `its home on node ${node} is gone`);
+  }
+
+  #promote(copy: Copy, isFresh: boolean, cause: string): void {
     this.#unlist(copy);
     copy.writeClockChange();
     copy.isEnded = true;
-    this.#relocation.succession.promote(copy, isFresh);
+    this.#relocation.succession.promote(copy, isFresh, cause);
   }
 
   #end(copy: Copy): void {

@@ -1,37 +1,29 @@
-/**
- * The mailboxes of a slot as part of a cluster. This class connects these parts:
- *
- *   replication.ts  keeps a copy of each mailbox here on another node
- *   copies.ts       holds the copies of other nodes' mailboxes, which take over when their node is lost
- *   placements.ts   asks for the votes that decide each change of a home or a copy
- *   succession.ts   turns a copy into the home, and follows the outcome of a vote
- *   moving.ts       empties a home that another home of the same name outranks
- *   transfers.ts    hands mailboxes over to other nodes
- *   retiring.ts     has all of them handed over when this node leaves the cluster
- */
+/** The mailboxes of a slot as part of a cluster. This class connects the parts that README.md lists. */
 
-import type { ErrorCode } from '../../../lib/errors.js';
-import type { HomeRecord } from '../../control/consume-spec.js';
-import type { MailboxNotice } from '../../control/mailbox-notice.js';
-import { type ControlMessage, encodeControlMessage } from '../../control/messages.js';
-import { NO_REACH, type Placement, type Reach, supersedes } from '../../control/placement.js';
-import { Format } from '../../journal/lock.js';
-import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import type { IdBudget } from '../../queues/recent-ids.js';
-import type { Exchange } from '../../routing/exchange.js';
-import type { Peer } from '../../routing/peer.js';
-import { C } from '../../telemetry/counters.js';
-import type { Assured } from '../assured.js';
-import type { Home } from '../home.js';
-import type { Homes } from '../homes.js';
-import type { MailboxRef } from '../mailbox-ref.js';
-import type { MailboxTable } from '../mailbox-table.js';
-import type { Integrity } from '../mailbox-writer.js';
-import type { Mailboxes } from '../mailboxes.js';
-import type { PendingWrite } from '../pending-write.js';
-import type { ArchiveHooks } from '../task-hooks.js';
+import type { ErrorCode } from '../../lib/errors.js';
+import type { HomeRecord } from '../control/consume-spec.js';
+import type { MailboxNotice } from '../control/mailbox-notice.js';
+import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
+import { NO_REACH, type Placement, type Reach, supersedes } from '../control/placement.js';
+import { Format } from '../journal/lock.js';
+import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import type { Assured } from '../mailboxes/assured.js';
+import type { Copy } from '../mailboxes/copy.js';
+import type { Home } from '../mailboxes/home.js';
+import type { Homes } from '../mailboxes/homes.js';
+import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Integrity } from '../mailboxes/mailbox-writer.js';
+import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import type { PendingWrite } from '../mailboxes/pending-write.js';
+import type { ReplicationHooks } from '../mailboxes/replication-hooks.js';
+import { Role } from '../mailboxes/role.js';
+import type { ArchiveHooks } from '../mailboxes/task-hooks.js';
+import type { IdBudget } from '../queues/recent-ids.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { Peer } from '../routing/peer.js';
+import { C } from '../telemetry/counters.js';
 import { Copies } from './copies.js';
-import type { Copy } from './copy.js';
 import { Mover } from './moving.js';
 import { OlderMarks } from './older-marks.js';
 import { Placements } from './placements.js';
@@ -40,7 +32,7 @@ import { Retiring } from './retiring.js';
 import { Succession } from './succession.js';
 import { Transfers } from './transfers.js';
 
-export class Relocation {
+export class Relocation implements ReplicationHooks {
   readonly copies: Copies;
   readonly placements: Placements;
   readonly succession: Succession;
@@ -56,7 +48,7 @@ export class Relocation {
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #homes: Homes;
-  readonly #mailboxes: Mailboxes;
+  readonly #mailboxes: Mailboxes<Relocation>;
 
   constructor(
     exchange: Exchange,
@@ -64,7 +56,7 @@ export class Relocation {
     homes: Homes,
     integrity: Integrity,
     ids: IdBudget,
-    mailboxes: Mailboxes,
+    mailboxes: Mailboxes<Relocation>,
   ) {
     this.#exchange = exchange;
     this.#table = table;
@@ -119,6 +111,7 @@ export class Relocation {
       uncopied: this.#isReplicated ? this.replication!.lacking : 0,
       archiveUncopied: this.#exchange.counters[C.archiveUncopied],
     };
+    this.#exchange.counters[C.mailboxesUncopied] = counts.uncopied;
     const text = Object.values(counts).join();
     if (text === this.#toldCounts && !isForNewGateway) return;
     this.#toldCounts = text;
@@ -165,25 +158,29 @@ export class Relocation {
 
   /** Starts replication if this home ranks highest, or is a candidate. `wasThere`: an unknown copy from earlier may exist. */
   replicate(home: Home, wasThere = false): void {
-    if (home.isRestoring) this.succession.candidates.add(home.notice.name, home);
-    if (this.#isReplicated && (home.isRestoring || this.#table.named(home.notice.name)?.home === home))
+    if (home.role === Role.restoring) this.succession.candidates.add(home.notice.name, home);
+    if (
+      this.#isReplicated &&
+      (home.role === Role.restoring || this.#table.named(home.notice.name)?.home === home)
+    )
       this.replication?.begin(home, wasThere);
   }
 
   /** Whether the home accepts assured messages. */
-  takes({ isOutranked, isHandedOver, isRestoring, replica }: Home): boolean {
-    return (
-      !isOutranked && !isHandedOver && !isRestoring && (replica === null || this.replication!.takes(replica))
-    );
+  takes({ role, replica }: Home): boolean {
+    return role.takesWrites && (replica === null || this.replication!.takes(replica));
   }
 
   /** Handles the announcement of the highest-ranking home of a mailbox. */
   announced(first: MailboxRef): void {
-    if (first.home?.isOutranked) {
+    if (first.home?.role.isOutranked) {
       // Some messages that the copy took over may still be here.
       if (first.home.takenOverBy !== null) first.home.mailbox.markAllRepeated();
       first.home.takenOverBy = null;
-      first.home.isOutranked = false;
+      first.home.become(
+        first.home.role.hasSuccessor ? Role.handingOver : Role.serving,
+        'the higher home is gone',
+      );
       this.#mailboxes.tasks.reopen(first.home);
       this.replicate(first.home, true);
     }
@@ -192,14 +189,14 @@ export class Relocation {
     this.replication?.announced(first);
     this.copies.announced(first);
     for (let { rival } = first; rival !== null; rival = rival.rival)
-      if (rival.home?.isShut === false) this.#outranked(rival.home);
+      if (rival.home?.role.isClosed === false) this.#outranked(rival.home);
   }
 
   /**
    * The next home in rank below the one with this handle, or null. Consumers must send their acks there too,
    * because it may still have their running jobs. Its offsets differ from those of other messages.
    */
-  outrankedBy(handle: number): number | null {
+  nextLowerHome(handle: number): number | null {
     return this.#table.find(handle)?.rival?.notice.handle ?? null;
   }
 
@@ -266,34 +263,37 @@ export class Relocation {
   /** Moves the messages of an outranked home, unless a vote has given them to a successor. */
   #outranked(home: Home): void {
     const { placement } = home.notice;
-    if (placement !== undefined && !home.isHandedOver && this.#hasSuccessor(placement)) this.discard(home);
+    if (placement !== undefined && !home.role.hasSuccessor && this.#hasSuccessor(placement))
+      this.discard(home);
     else {
-      this.#stop(home);
+      const { node } = this.#table.named(home.notice.name)!.notice;
+      if (home.role.hasSuccessor) this.#stop(home, Role.superseded, `node ${node} has taken over`);
+      else this.#stop(home, Role.merging, `node ${node} has a higher home`);
       this.#mover?.begin(home);
     }
   }
 
   /** Deletes a home or candidate that has lost a vote. The winner has all its acked messages. */
   discard(home: Home): void {
-    this.#stop(home);
+    this.#stop(home, Role.superseded, 'it has lost a vote');
     // The announcement of the winner ends its copies. Without one, `movedAway` must do that.
     if (this.#hasSuccessor(home.notice.placement!)) home.replica = null;
-    // Consumers that hold jobs leave too.
-    home.isHandedOver = true;
+    // If it was merging, consumers may still hold jobs.
     this.#mailboxes.vacate(home);
     this.movedAway(home);
     this.#exchange.chores.start('deleting an outdated home', home.purge(true));
   }
 
   /** Stops deliveries and new messages. */
-  #stop(home: Home): void {
-    if (home.isOutranked) return;
-    home.isOutranked = true;
+  #stop(home: Home, role: Role, cause: string): void {
+    const before = home.role;
+    home.become(role, cause);
+    if (before.isOutranked) return;
     this.#mailboxes.tasks.close(home);
     // The copy stays until this home is empty.
     this.replication?.release(home);
     this.#mailboxes.vacate(home);
-    if (home.isHandedOver) {
+    if (before === Role.handingOver) {
       home.takenOverBy = home.replica?.copyId ?? null;
       home.replica = null;
     }
@@ -343,10 +343,10 @@ export class Relocation {
   }
 
   /** Unlists a home that is about to be closed. Its remaining messages need no copy. */
-  shut(home: Home): void {
+  shut(home: Home, cause: string): void {
     this.#mailboxes.writer.fanOut.finishFor(home.number);
     this.replication?.end(home);
-    this.#homes.shut(home);
+    this.#homes.shut(home, cause);
   }
 
   /** Removes a home that has no messages left. */

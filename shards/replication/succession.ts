@@ -1,36 +1,34 @@
 /** Turns a copy into the home of its mailbox, and lets homes follow the outcome of a vote. placements.ts has the rules. */
 
-import { MAX_PREFETCH } from '../../../lib/wire/control.js';
-import { isOfTask } from '../../../lib/wire/task-mark.js';
-import { nameOfCopy } from '../../control/consume-spec.js';
-import type { MailboxNotice } from '../../control/mailbox-notice.js';
-import { nodeOf, type Placement, supersedes } from '../../control/placement.js';
-import type { Steps } from '../../queues/chores.js';
-import type { Exchange } from '../../routing/exchange.js';
-import { BUS_NAME } from '../../routing/sender-ids.js';
-import type { Home } from '../home.js';
-import type { Homes } from '../homes.js';
-import type { MailboxTable } from '../mailbox-table.js';
-import type { Integrity } from '../mailbox-writer.js';
-import type { Mailboxes } from '../mailboxes.js';
+import { MAX_PREFETCH } from '../../lib/wire/control.js';
+import { isOfTask } from '../../lib/wire/task-mark.js';
+import { nameOfCopy } from '../control/consume-spec.js';
+import { isCandidate, type MailboxNotice } from '../control/mailbox-notice.js';
+import { nodeOf, type Placement, supersedes } from '../control/placement.js';
+import type { Copy } from '../mailboxes/copy.js';
+import type { Home } from '../mailboxes/home.js';
+import type { Homes } from '../mailboxes/homes.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Integrity } from '../mailboxes/mailbox-writer.js';
+import type { Mailboxes } from '../mailboxes/mailboxes.js';
+import { Role } from '../mailboxes/role.js';
+import type { Steps } from '../queues/chores.js';
+import type { Exchange } from '../routing/exchange.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import { ByName } from './by-name.js';
-import type { Copy } from './copy.js';
+import type { Relocation } from './relocation.js';
 
 /** If no node announces the successor of a home for this long (ms), the mailbox was removed. */
 const SUCCESSOR_WAIT = 60_000;
 /** If the winner's two nodes are present, and list neither it nor its copy, this wait (ms) is enough. */
 const REMOVAL_WAIT = 2000;
 
-export function isCandidate({ placement, store = '' }: MailboxNotice): boolean {
-  return placement !== undefined && placement.homeStore !== store;
-}
-
 export class Succession {
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #homes: Homes;
   readonly #integrity: Integrity;
-  readonly #mailboxes: Mailboxes;
+  readonly #mailboxes: Mailboxes<Relocation>;
   /** A partition can give two mailboxes one name. */
   readonly candidates = new ByName<Home>();
   readonly #formerCopies = new WeakMap<Home, Copy>();
@@ -45,7 +43,7 @@ export class Succession {
     table: MailboxTable,
     homes: Homes,
     integrity: Integrity,
-    mailboxes: Mailboxes,
+    mailboxes: Mailboxes<Relocation>,
   ) {
     this.#exchange = exchange;
     this.#table = table;
@@ -55,14 +53,14 @@ export class Succession {
   }
 
   /** `isFresh`: no consumer has seen any of the copy's messages. */
-  promote(copy: Copy, isFresh: boolean): void {
-    this.#exchange.chores.start('takeover of a mailbox', this.#restore(copy, isFresh));
+  promote(copy: Copy, isFresh: boolean, cause: string): void {
+    this.#exchange.chores.start('takeover of a mailbox', this.#restore(copy, isFresh, cause));
   }
 
-  *#restore(copy: Copy, isFresh: boolean): Steps {
+  *#restore(copy: Copy, isFresh: boolean, cause: string): Steps {
     const { number, recordAsHome: record, recent } = copy;
     const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
-    home.isRestoring = true;
+    home.become(Role.restoring, cause, 'copy');
     home.write();
     this.#formerCopies.set(home, copy);
     yield* copy.trim();
@@ -99,7 +97,7 @@ export class Succession {
     // After a crash, a candidate must not be a copy again, and a home must know the epoch in which it has stopped.
     home.write();
     this.#mailboxes.secure((isSafe) => {
-      if (isSafe && !home.isShut) relocation.placements.propose(placement, wish);
+      if (isSafe && !home.role.isClosed) relocation.placements.propose(placement, wish);
     });
   }
 
@@ -112,10 +110,10 @@ export class Succession {
     for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
       if (ref.home !== null) homes.push(ref.home);
     for (const home of homes) {
-      if (home.isShut || !supersedes(placement, home.notice.placement)) continue;
+      if (home.role.isClosed || !supersedes(placement, home.notice.placement)) continue;
       // The old home may have won with the copy that this candidate was. It then stands again.
       if ([homeStore, copyStore].includes(home.notice.store ?? '')) this.#adopt(home, placement);
-      else if (home.isRestoring) {
+      else if (home.role === Role.restoring) {
         this.candidates.delete(placement.name, home);
         relocation.discard(home);
       } else if (supersedes(placement, this.#outvoted.get(home)?.winner ?? home.notice.placement)) {
@@ -129,9 +127,9 @@ export class Succession {
     home.notice = { ...home.notice, placement, epoch: placement.epoch, copyOn: undefined };
     home.write();
     this.#exchange.turn.unsettle();
-    if (!home.isOutranked && home.replica !== null)
+    if (!home.role.isOutranked && home.replica !== null)
       this.#mailboxes.relocation.replication!.placed(home.replica);
-    if (!home.isRestoring) this.#announce(home);
+    if (home.role !== Role.restoring) this.#announce(home);
     else if (!isCandidate(home.notice)) {
       this.candidates.delete(placement.name, home);
       this.#exchange.chores.start('takeover of a mailbox', this.#open(home));
@@ -142,7 +140,7 @@ export class Succession {
   *#open(home: Home): Steps {
     const { relocation, tasks } = this.#mailboxes;
     yield* tasks.restore(home);
-    home.isRestoring = false;
+    home.become(Role.serving, home.notice.placement ? 'it has won the vote' : 'it has loaded its messages');
     this.#formerCopies.delete(home);
     home.awaitConsumers();
     this.#announce(home);
@@ -187,7 +185,7 @@ export class Succession {
       if (!relocation.placements.reach.hearsAll) wait.since = clock;
       if (!this.#isGone(wait.winner)) wait.goneSince = clock;
       const isOver = clock - wait.since > SUCCESSOR_WAIT || clock - wait.goneSince > REMOVAL_WAIT;
-      if (home.isShut || home.isOutranked) this.#outvoted.delete(home);
+      if (home.role.isClosed || home.role.isOutranked) this.#outvoted.delete(home);
       else if (isOver || this.#isCreatedAgain(home)) relocation.discard(home);
       yield;
     }

@@ -3,12 +3,12 @@
  * retirement must not stop publishing, so it pauses while too few nodes can take mailboxes.
  */
 
-import { FlowbusError } from '../../../lib/errors.js';
-import { encodeControlMessage, isRetiringIn } from '../../control/messages.js';
-import type { Reach } from '../../control/placement.js';
-import type { Exchange } from '../../routing/exchange.js';
-import type { Homes } from '../homes.js';
-import type { MailboxTable } from '../mailbox-table.js';
+import { FlowbusError } from '../../lib/errors.js';
+import { encodeControlMessage, isRetiringIn } from '../control/messages.js';
+import type { Reach } from '../control/placement.js';
+import type { Homes } from '../mailboxes/homes.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Exchange } from '../routing/exchange.js';
 import type { Copies } from './copies.js';
 import type { Transfers } from './transfers.js';
 
