@@ -133,8 +133,12 @@ export class Inventor {
       case 'add':
         moves.splice(this.#random.pick([at, moves.length]), 0, this.#job(document));
         break;
-      case 'remove':
-        (parent.kind === 'wrap' ? parentOf(parent) : parent).moves = [];
+      case 'remove': {
+        // The actions that need the call's answer go with it.
+        let job = parent;
+        while (job.id.startsWith('wrap')) job = parentOf(job);
+        job.moves = [];
+      }
     }
     return handler;
   }

@@ -11,6 +11,8 @@ class Contest(TypedDict):
     """What is known of an answer that a request may have replaced. See `_repeats`."""
 
     steps: list[str]
+    by: str
+    """The name of the request that has contested it first."""
     parts: list[str]
     onRetry: str | None
     """Both as in the `Change` of the other request."""

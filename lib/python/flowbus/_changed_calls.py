@@ -147,11 +147,16 @@ class ChangedCalls:
         if found := [each for each in self._answers.open(ahead) if self._fits(now, each)]:
             return found
         # A deploy may have moved the call behind a later step. But a passed text may be of a removed call.
+        # Other branches also pass the answers of one that waits for a recovery.
         return [
             each
             for each in self._answers.open()
             if each.outline
-            and (each.outline.tools or has_same_texts(now.outline, each.outline))
+            and (
+                each.outline.tools
+                or has_same_texts(now.outline, each.outline)
+                or self._history.recoveries.is_on_old_path(each.n, each.step)
+            )
             and self._fits(now, each)
         ]
 

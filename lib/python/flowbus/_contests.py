@@ -29,9 +29,9 @@ class Contests:
         change = self._guard.changes[rivals[0].n] = self.change_of(now, rivals[0])
         for rival in rivals:
             if rival.name not in self._durable.history.answers.contested:
-                self._note(rival.name, _steps_of(rival), _compare(now, rival))
+                self._note(rival.name, name, _steps_of(rival), _compare(now, rival))
         # After a rollback, the earlier answers take the place of this one.
-        self._note(name, self._durable.step_names, Change(change.parts))
+        self._note(name, rivals[0].name, self._durable.step_names, Change(change.parts))
 
     def _is_rival(self, now: FullOutline, answer: Answer) -> bool:
         repeats, n, then = self._durable.repeats, answer.n, answer.outline
@@ -47,8 +47,8 @@ class Contests:
         is_removed = self._guard.has_left(n) and not (then and has_alike_instructions(now, then))
         return not is_removed and repeats.may_be_replaced(n, answer.step)
 
-    def _note(self, name: str, steps: list[str], change: Change) -> None:
-        contest = Contest(steps=steps, parts=change.parts, onRetry=change.on_retry)
+    def _note(self, name: str, by: str, steps: list[str], change: Change) -> None:
+        contest = Contest(steps=steps, by=by, parts=change.parts, onRetry=change.on_retry)
         self._durable.history.answers.contested[name] = contest
         self._durable.bookkeeping.note("contested", name, contest)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ._checkpoint_names import DIVERGED
+from ._checkpoint_names import DIVERGED, FORGET
 from ._errors import FlowbusError, describe
 from ._guard import Change
 from ._line import Event
@@ -76,12 +76,14 @@ class ReplayStops:
     def before_repeat(self, answer: Event, effect: str) -> FlowbusError:
         """Stops the task before a tool, subtask or clean-up that may repeat one which followed the answer."""
         outcome = f"The task has stopped before {effect}, which could run a second time."
-        if (
-            not self._history.recoveries.is_on_old_path(answer["n"])
-            or self._change_of(answer).on_retry != "other"
-        ):
+        name, history = answer["checkpoint"]["name"], self._history
+        on_retry = history.recoveries.is_on_old_path(answer["n"]) and self._change_of(answer).on_retry
+        if on_retry == "same" and self._attempt.ended is None:
+            # The retry would find the new answer before the stored one.
+            self._bookkeeping.store_soon(FORGET, [history.answers.contested[name]["by"]])
+        if on_retry != "other":
             return self.diverge(answer, outcome)
-        self._bookkeeping.note("waived", answer["checkpoint"]["name"])
+        self._bookkeeping.note("waived", name)
         self._bookkeeping.store_findings()
         return self.stop(self._error_for(answer, outcome))
 

@@ -8,6 +8,8 @@ export type Reuse = readonly [request: string, answer: string];
 /** The enclosing steps of a contested answer, and how the other request differed. See repeats.ts. */
 export interface Contest extends Change {
   readonly steps: readonly string[];
+  /** The name of the request that has contested it first. */
+  readonly by: string;
 }
 
 export class AnswerLog {

@@ -1,6 +1,6 @@
 /** Fails a task with REPLAY_DIVERGED before it acts on a replay that is in doubt. guard.ts keeps the doubts. */
 import { describe, FlowbusError } from '../../../errors.js';
-import { DIVERGED } from '../../../wire/checkpoint-names.js';
+import { DIVERGED, FORGET } from '../../../wire/checkpoint-names.js';
 import { STOP_PREFIX } from '../../../wire/stops.js';
 import type { Step } from '../../../wire/task.js';
 import type { Bookkeeping } from './bookkeeping.js';
@@ -83,9 +83,14 @@ export class ReplayStops {
   /** Stops the task before a tool, a subtask or a clean-up that may repeat one which followed this answer. */
   beforeRepeat(answer: Step, effect: string): FlowbusError {
     const outcome = `The task has stopped before ${effect}, which could run a second time.`;
-    if (!this.#replay.recoveries.isOnOldPath(answer.n) || this.#changeOf(answer).onRetry !== 'other')
-      return this.diverge(answer, outcome);
-    this.#bookkeeping.note(['waived', answer.checkpoint!.name]);
+    const { name } = answer.checkpoint!;
+    const { modelAnswers, recoveries } = this.#replay;
+    const onRetry = recoveries.isOnOldPath(answer.n) && this.#changeOf(answer).onRetry;
+    // The retry would find the new answer before the stored one.
+    if (onRetry === 'same')
+      void this.#bookkeeping.storeQuietly(FORGET, [modelAnswers.contested.get(name)!.by]);
+    if (onRetry !== 'other') return this.diverge(answer, outcome);
+    this.#bookkeeping.note(['waived', name]);
     void this.#bookkeeping.storeFindings();
     return this.stop(this.#messageFor(answer, outcome));
   }

@@ -140,8 +140,12 @@ export class ChangedCalls {
     const found = open.filter((answer) => this.#fits(now, answer));
     if (found.length > 0) return found;
     // A deploy may have moved the call behind a step that followed it. But a passed answer without tools may be of a removed call.
-    const mayHaveMoved = ({ outline: then }: Answer): boolean =>
-      Boolean(then?.tools.length) || hasSameTexts(now.outline, then);
+    // Other branches also pass the answers of one that waits for a recovery.
+    const { recoveries } = this.#durable.replay;
+    const mayHaveMoved = ({ step, outline: then }: Answer): boolean =>
+      Boolean(then?.tools.length) ||
+      hasSameTexts(now.outline, then) ||
+      recoveries.isOnOldPath(step.n, then?.step);
     return this.#answers.open().filter((answer) => mayHaveMoved(answer) && this.#fits(now, answer));
   }
 

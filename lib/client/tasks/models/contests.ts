@@ -33,9 +33,9 @@ export class Contests {
     guard.changes.set(rivals[0].step, change);
     for (const rival of rivals)
       if (!replay.modelAnswers.contested.has(rival.name))
-        this.#note(rival.name, { steps: stepsOf(rival), ...compare(now, rival) });
+        this.#note(rival.name, { steps: stepsOf(rival), by: name, ...compare(now, rival) });
     // After a rollback, the earlier answers take the place of this one.
-    this.#note(name, { steps: scopes.names, parts: change.parts });
+    this.#note(name, { steps: scopes.names, by: rivals[0].name, parts: change.parts });
   }
 
   #isRival(now: FullOutline, answer: Answer): boolean {
