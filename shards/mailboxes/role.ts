@@ -65,8 +65,8 @@ export const Role: Readonly<Record<RoleName, Role>> = {
     ['isOutranked', 'holdsJobs', 'hasSuccessor'],
     ['handingOver', 'merging', 'replaced'],
   ),
-  /** The mailbox has ended with it. */
-  removed: role('removed', [], []),
+  /** The mailbox has ended with it. Messages that were on their way become dead letters, like all others. */
+  removed: role('removed', ['takesWrites'], []),
   merged: role('merged', ['isOutranked'], []),
   replaced: role('replaced', ['isOutranked', 'holdsJobs', 'hasSuccessor'], []),
 };

@@ -106,7 +106,7 @@ export class Transfers {
     let left = MAX_TRANSFERS;
     for (const home of movesAll ? this.#homes.all() : this.#transfers.keys()) {
       if (movesAll !== this.movesAll) return;
-      if (home.role.takesWrites || home.role === Role.handingOver) {
+      if (home.role === Role.serving || home.role === Role.draining || home.role === Role.handingOver) {
         this.#step(home);
         if (--left === 0) return;
       }

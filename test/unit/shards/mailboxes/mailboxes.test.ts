@@ -327,6 +327,9 @@ describe('mailboxes of two shards', () => {
     shards[1].consuming.leave(consumer.session, mailbox);
     run();
     const { refused, stored } = publisher.subscriber;
+    // The first of the next messages is on its way when the mailbox closes.
+    const { closesAt } = shards[0].table.find(mailbox)!.home!;
+    await runUntil(() => Date.now() > closesAt + 1);
     await runUntil(() => {
       assured(1, publisher.session, 'work.x', `${stored.length}`);
       for (const shard of shards) shard.mailboxes.check();
