@@ -15,6 +15,8 @@ const RENAMED = 'a renamed step';
 const MOVED = 'a call that is moved and rewritten';
 /** The earlier code could repeat those tools, so the rollback is a deploy like any other. */
 const ACTED = 'new code that has run tools';
+/** The new code has done it with another request or input, which looks like a fallback. */
+const MENDED = 'a rollback to a call or subtask that had failed';
 
 /** Release 0.3.0 did not note a failed call in a way that survives a time stamp. */
 const lacksOutage = ({ isUpgraded, hasSkippedCall }: World): boolean => isUpgraded && hasSkippedCall;
@@ -58,5 +60,7 @@ export function excuseRepeat(world: World, id: string): string | undefined {
     );
   if ((deployed.has('rename') || deployed.has('unwrap')) && versions.some(isInStep)) return RENAMED;
   if (deployed.has('move') && (deployed.has('rewrite') || deployed.has('merge'))) return MOVED;
+  const isBack = world.hasRolledBack || (deployed.has('wrap') && deployed.has('unwrap'));
+  if (isBack && world.hasMendedByDeploy) return MENDED;
   return hasRecovered && inventor.hasOptionalData ? OTHER_PATH : undefined;
 }

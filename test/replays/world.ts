@@ -35,6 +35,9 @@ export class World {
   hasRecovered = false;
   /** Whether deployed code has run a tool or a subtask. */
   hasActedSinceDeploy = false;
+  /** Whether a call or subtask has succeeded that had failed with earlier code. */
+  hasMendedByDeploy = false;
+  hasRolledBack = false;
   /** Whether the SDK of an earlier release has begun the task. */
   isUpgraded = false;
   onCrash = (): void => {};
@@ -46,7 +49,8 @@ export class World {
   #answers = 0;
   /** By the id of a move: the faults that its next tries meet. */
   readonly #faults = new Map<string, ('error' | 'crash')[]>();
-  readonly #failed = new Set<string>();
+  /** By the id of a move: the version with which it has failed. */
+  readonly #failed = new Map<string, number>();
   readonly #caught = new Set<string>();
   readonly #finished = new Set<string>();
 
@@ -97,6 +101,7 @@ export class World {
   rollBack(): boolean {
     if (this.#version === 0) return false;
     this.#version--;
+    this.hasRolledBack = true;
     return true;
   }
 
@@ -151,7 +156,7 @@ export class World {
 
   #noteCaught(): void {
     this.log.push('catches');
-    for (const id of this.#failed) this.#caught.add(id);
+    for (const id of this.#failed.keys()) this.#caught.add(id);
     this.hasSkippedCall = [...this.#caught].some((id) => id.startsWith('call'));
   }
 
@@ -176,8 +181,13 @@ export class World {
       this.#liveRun = 0;
       this.onCrash();
     }
-    if (fault === 'error') this.#failed.add(id);
-    else if (this.#failed.delete(id)) this.hasRecovered ||= this.#caught.has(id);
+    if (fault === 'error')
+      this.#failed.set(id, Math.min(this.#version, this.#failed.get(id) ?? this.#version));
+    else if (this.#failed.has(id)) {
+      this.hasRecovered ||= this.#caught.has(id);
+      this.hasMendedByDeploy ||= /^(call|subtask)/.test(id) && this.#failed.get(id)! < this.#version;
+      this.#failed.delete(id);
+    }
     return fault === 'error';
   }
 }

@@ -108,7 +108,7 @@ class ChangedCalls:
         self._continued.add(conversation)
         if was_sent:
             self._guard.confirm(NEW)
-        if was_sent and self._answers.open(ahead):
+        if was_sent and (self._guard.unmet or self._answers.open(ahead)):
             self._history.recoveries.meet(name, self._durable.step_names)
             self._durable.bookkeeping.note("resent", name)
         return Verdict()

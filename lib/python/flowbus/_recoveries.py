@@ -54,3 +54,12 @@ class Recoveries:
             self._first_failures.get(name, 0) < last_had < run and (not step or step in steps)
             for name, (steps, run) in self._met.items()
         )
+
+    def may_overtake(self, answer: int, n: int) -> bool:
+        """Whether a recovery has led to this answer after the handler had gone on to event `n`.
+
+        It may then come to the answer first.
+        """
+        return any(
+            self._first_failures.get(name, 0) < n < run < answer for name, (_, run) in self._met.items()
+        )

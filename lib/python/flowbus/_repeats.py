@@ -80,10 +80,14 @@ class Repeats:
             answer, step if step in self._durable.step_names else ""
         ):
             return True
-        if any(n < answer and not self._guard.has_left(n) for n in self._guard.unmet):
+
+        def comes_first(n: int) -> bool:
+            return not self._guard.has_left(n) and not self._history.recoveries.may_overtake(answer, n)
+
+        if any(n < answer and comes_first(n) for n in self._guard.unmet):
             return False
         return all(
-            (name in log.contested and name not in log.waived) or self._guard.has_left(event["n"])
+            (name in log.contested and name not in log.waived) or not comes_first(event["n"])
             for name, event in log.stored.items()
             if event["n"] in log.unused and event["n"] < (up_to or answer)
         )

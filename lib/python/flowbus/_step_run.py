@@ -88,8 +88,9 @@ class StepRun:
         self._working.close()  # A step counts once, in whichever try.
         self._working.enter_context(idleness.count("working"))
         await idleness.get_slot()
-        if self.name in durable.history.entered:
-            durable.guard.reach(durable.history.entered[self.name])
+        if entered_at := durable.history.entered.get(self.name):
+            await durable.attempt.act(durable.order.turn(entered_at))
+            durable.guard.reach(entered_at)
         if failed_at := durable.history.recoveries.failures.get(self.name):
             durable.guard.confirm(failed_at)
         await durable.before_new(self._action)

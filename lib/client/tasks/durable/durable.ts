@@ -335,7 +335,11 @@ export class Durable {
       const endWork = idleness.count('working');
       try {
         if (idleness.back !== undefined) await idleness.back;
-        if (this.replay.entered.has(name)) this.guard.reach(this.replay.entered.get(name)!);
+        const enteredAt = this.replay.entered.get(name);
+        if (enteredAt !== undefined) {
+          await this.order.turn(enteredAt);
+          this.guard.reach(enteredAt);
+        }
         if (this.#holdsNewBack) await this.beforeNew(`the step ${name.replace(TOOL_STEP, '$1')}`);
         if (this.replay.isBehind) this.replay.passed({ for: 'worker', name });
         attempt.end.throwIfFired();

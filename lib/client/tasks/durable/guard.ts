@@ -47,7 +47,7 @@ export class ReplayGuard {
   readonly #scopes: Scopes;
   /** By run: the number of its latest step that this run has met again. */
   readonly #reached = new Map<Step | undefined, number>();
-  /** Likewise, while the handler had no other branch. */
+  /** By run: the number of its latest step that this run has met while the handler had no other branch. */
   readonly #left = new Map<Step | undefined, number>();
   #furthest = 0;
 

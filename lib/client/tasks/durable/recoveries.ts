@@ -64,4 +64,11 @@ export class Recoveries {
         return true;
     return false;
   }
+
+  /** Whether a recovery has led to this answer after the handler had gone on to event `n`. It may then come to the answer first. */
+  mayOvertake(answer: number, n: number): boolean {
+    return [...this.#met].some(
+      ([name, { run }]) => (this.#firstFailures.get(name) ?? 0) < n && n < run && run < answer,
+    );
+  }
 }

@@ -88,9 +88,10 @@ export class Repeats {
     if (!replay.recoveries.isOnOldPath(n, scopes.names.includes(step) ? step : '')) return true;
     const isReplaced = ({ checkpoint }: Step): boolean =>
       contested.has(checkpoint!.name) && !waived.has(checkpoint!.name);
-    for (const action of guard.unmet) if (action < n && !guard.hasLeft(action)) return false;
-    for (const other of unused)
-      if (other.n < upTo && !isReplaced(other) && !guard.hasLeft(other.n)) return false;
+    const comesFirst = (event: number): boolean =>
+      !guard.hasLeft(event) && !replay.recoveries.mayOvertake(n, event);
+    for (const action of guard.unmet) if (action < n && comesFirst(action)) return false;
+    for (const other of unused) if (other.n < upTo && !isReplaced(other) && comesFirst(other.n)) return false;
     return true;
   }
 

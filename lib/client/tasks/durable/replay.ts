@@ -122,7 +122,7 @@ export class Replay {
   /** The checkpoints of `keepPrompts`. */
   readonly prompts: Step[] = [];
   /** The checkpoints `CHECKED` by name, also those before a fresh retry. */
-  readonly checked = new Map<string, Step>();
+  readonly checked: Map<string, Step> = new Map();
   readonly used = new Map<string, Used>();
   /** By step: the text of those that ended after the catch-up point, until this run has written it again. */
   readonly missingText = new Map<string, string>();

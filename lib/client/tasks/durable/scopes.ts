@@ -16,7 +16,7 @@ export class Scope {
   isRefused = false;
   /** Its open waits, those of the steps inside it included. */
   waits = 0;
-  /** Likewise, its calls that wait for the end of a doubt. */
+  /** Its calls that wait for the end of a doubt, those of the steps inside it included. */
   heldCalls = 0;
   /** How many tool calls of this try had each tool and input. */
   tools: Map<string, number> | undefined;

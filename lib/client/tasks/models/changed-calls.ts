@@ -103,7 +103,7 @@ export class ChangedCalls {
     if (fallback !== undefined) return { failsWith: statusIn(fallback)! };
     this.#continued.add(conversation);
     if (wasSent) guard.confirm(NEW);
-    if (wasSent && this.#answers.open(ahead).length > 0) {
+    if (wasSent && (guard.unmet.size > 0 || this.#answers.open(ahead).length > 0)) {
       replay.recoveries.meet(name, scopes);
       bookkeeping.note(['resent', name]);
     }
