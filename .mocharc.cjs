@@ -20,6 +20,7 @@ const MAIN_FAULTS = [
   'shutdown',
   'mesh-mailboxes',
   'partition',
+  'standby',
   'takeover-log',
   'tasks',
   'task-load',

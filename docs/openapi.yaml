@@ -3437,6 +3437,9 @@ components:
         archiveUncopied:
           type: integer
           description: Its mailboxes whose copy, or next home, may still lack archived tasks.
+        cold:
+          type: integer
+          description: Its large mailboxes whose standby is still to be filled. Absent if there are none.
         unreachable:
           type: array
           items: { type: string }

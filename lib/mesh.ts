@@ -35,6 +35,8 @@ export interface NodeStatus {
   readonly uncopied: number;
   /** Its mailboxes whose copy, or next home, may lack archived tasks. */
   readonly archiveUncopied?: number;
+  /** Its large mailboxes whose standby is still to be filled. Their failover would take longer. */
+  readonly cold?: number;
   /** Whether it has a data directory, and so can have mailboxes. */
   readonly journal?: boolean;
   readonly rights?: NodeRights;

@@ -84,11 +84,12 @@ function showState({ state, retiring, mailboxes, copies }: ClusterNode): string 
   return mailboxes === 0 && copies === 0 ? 'retired' : 'retiring';
 }
 
-function showCopies({ replicas, uncopied, archiveUncopied }: ClusterNode): string {
+function showCopies({ replicas, uncopied, archiveUncopied, cold }: ClusterNode): string {
   if (replicas === undefined) return '-';
   if (replicas === 1) return 'off';
   if (uncopied !== 0) return `${uncopied} missing`;
-  return archiveUncopied ? `${archiveUncopied} partial` : 'ok';
+  if (archiveUncopied) return `${archiveUncopied} partial`;
+  return cold ? `${cold} cold` : 'ok';
 }
 
 function row(one: ClusterNode): string[] {

@@ -29,6 +29,7 @@ import {
 import { packed } from '../dead-letters/dead-letter.js';
 import { MAX_RECORD } from '../links/links.js';
 import { notServedHere } from '../mailboxes/errors.js';
+import { HomeSlots } from '../mailboxes/home-slots.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { Mailboxes } from '../mailboxes/mailboxes.js';
@@ -107,6 +108,7 @@ export class ClusterQuery {
   readonly #mailboxAnswers: MailboxAnswers;
   #activityAnswers: Promise<ActivityAnswers> | undefined;
   readonly #pending: PendingRequests<(answer: Answer | null) => void>;
+  #standbySlots: HomeSlots | undefined;
   /** Loaded at the first poll of a tap. */
   #taps: Promise<Taps> | undefined;
 
@@ -280,6 +282,7 @@ export class ClusterQuery {
       if (isFor('archive', query)) return await this.#tasks.archive.answer(query);
       if (isFor('schedules', query)) return await this.#schedules.answer(query);
       if (isFor('shares', query)) return await this.#sharing.answer(query);
+      if (isFor('standbys', query)) return await this.#mailboxes.relocation.standbys.answer(query);
       if (isFor('mailboxes', query)) return await this.#mailboxAnswers.answer(query);
       return await this.#letterAnswers.answer(query);
     } catch (error) {
@@ -323,6 +326,12 @@ export class ClusterQuery {
     if (at === 'quotaShard') return this.#askShard(QUOTA_SHARD, query);
     const { settings, sleepers } = this.#exchange;
     const { shards, node } = settings;
+    if (isFor('standbys', query)) {
+      // A standby may become a copy and then a home, so standbys spread over all shards.
+      this.#standbySlots ??= new HomeSlots(shards);
+      const slot = sleepers.hostFor(this.#standbySlots.ofName(query.record.name));
+      return this.#askShard(await new Promise((resolve) => sleepers.whenAwake(slot, resolve)), query);
+    }
     const slots = Array.from({ length: shards }, (_, slot) => slot).filter(
       (slot) => !sleepers.has(slot) && this.#concerns(slot, query),
     );

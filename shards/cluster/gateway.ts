@@ -379,6 +379,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         copies,
         uncopied,
         ...(status.archiveUncopied !== undefined && { archiveUncopied: status.archiveUncopied }),
+        ...(status.cold && { cold: status.cold }),
         ...(journal !== undefined && { journal }),
         ...(rights && { rights }),
         ...(announce !== undefined && { announce }),

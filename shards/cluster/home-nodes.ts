@@ -93,12 +93,13 @@ export class OwnStatus {
 
   get status(): NodeStatus {
     const { version, replicas, dataDir, rights, announce } = this.#settings;
-    const sum = { mailboxes: 0, copies: 0, uncopied: 0, archiveUncopied: 0 };
-    for (const { mailboxes, copies, uncopied, archiveUncopied } of this.counts.values()) {
+    const sum = { mailboxes: 0, copies: 0, uncopied: 0, archiveUncopied: 0, cold: 0 };
+    for (const { mailboxes, copies, uncopied, archiveUncopied, cold } of this.counts.values()) {
       sum.mailboxes += mailboxes;
       sum.copies += copies;
       sum.uncopied += uncopied;
       sum.archiveUncopied += archiveUncopied;
+      sum.cold += cold;
     }
     const journal = dataDir !== undefined;
     return {

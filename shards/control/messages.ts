@@ -16,7 +16,7 @@ import type { QueryEnvelope } from './query.js';
 import { decodeWithPayload, encodeWithPayload } from './query-payload.js';
 
 export type MailboxCounts = Required<
-  Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied' | 'archiveUncopied'>
+  Pick<NodeStatus, 'mailboxes' | 'copies' | 'uncopied' | 'archiveUncopied' | 'cold'>
 >;
 
 /** A session that moves to shard `to`. */

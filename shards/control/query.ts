@@ -13,6 +13,7 @@ import * as recovery from './queries/recovery.js';
 import { scope } from './queries/rights.js';
 import * as schedules from './queries/schedules.js';
 import * as shares from './queries/shares.js';
+import * as standbys from './queries/standbys.js';
 import * as supervisors from './queries/supervisors.js';
 import * as tasks from './queries/tasks.js';
 import * as work from './queries/work.js';
@@ -47,13 +48,14 @@ interface Row {
     | 'quotas'
     | 'schedules'
     | 'shares'
+    | 'standbys'
     | 'tasks'
     | 'work';
   /**
    * Which shards of a node answer. `named` is the one in the field `shard` or `place`, or the home of `mailbox`. Without
    * such a field, it is all of them.
    */
-  readonly at: 'anyShard' | 'quotaShard' | 'named' | 'allShards';
+  readonly at: 'anyShard' | 'quotaShard' | 'standbyShard' | 'named' | 'allShards';
   /** How long another shard may take (ms). Another node gets twice as long, because it must ask its own shards. */
   readonly timeout?: number;
   /**
@@ -90,6 +92,7 @@ const QUERIES = {
   jobs: { ask: mailboxes.jobs, by: 'mailboxes', at: 'named' },
   'remove-job': { ask: object({ mailbox: text, offset: count }), by: 'mailboxes', at: 'named', needsMajority: true },
   workers: { ask: supervisors.workersQuery, by: 'mailboxes', at: 'named' },
+  standby: { ask: standbys.comparison, by: 'standbys', at: 'standbyShard' },
 
   // Agents. Slow ones are in shared memory, so one shard can answer for all. `tasks` lists the jobs that agents hold.
   slow: { ask: none, by: 'agents', at: 'anyShard', timeout: SHORT },
@@ -140,6 +143,7 @@ const ANSWERS = {
   jobs: mailboxes.jobsAnswer,
   'job-removed': mailboxes.jobRemovalAnswer,
   workers: supervisors.workersAnswer,
+  standby: standbys.answer,
   slow: agents.slowAnswer,
   activity: agents.activityAnswer,
   tasks: agents.heldJobsAnswer,

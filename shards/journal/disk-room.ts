@@ -63,6 +63,11 @@ export class DiskRoom {
     return this.#free < this.#space * CRAMPED;
   }
 
+  /** Whether this many more bytes would leave the disk before the first stage. */
+  canSpare(bytes: number): boolean {
+    return this.#free + this.#segments.garbage - bytes >= this.#space * SHORT;
+  }
+
   /** The size at which a new segment is due. */
   get segmentSize(): number {
     return Math.min(this.#segments.size, Math.max(MIN_SEGMENT, this.#space / SEGMENTS / this.#pool.shards));

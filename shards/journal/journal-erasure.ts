@@ -10,6 +10,8 @@ const CHECKS_BETWEEN = 40;
 export class JournalErasure {
   /** The segments with a lower number must go. */
   below = 0;
+  /** A standby may still have deleted tasks, which compaction would preserve. */
+  isHeld = false;
   readonly #dir: string;
   readonly #erasure: Erasure;
   #state: 'idle' | 'waiting' | 'compacting' = 'idle';
@@ -20,8 +22,12 @@ export class JournalErasure {
     this.#erasure = new Erasure(dir);
   }
 
+  get isWaiting(): boolean {
+    return this.#state === 'waiting';
+  }
+
   get needsSegment(): boolean {
-    return this.#state === 'waiting' && this.#checksLeft <= 0;
+    return this.isWaiting && this.#checksLeft <= 0 && !this.isHeld;
   }
 
   began(segment: number): void {

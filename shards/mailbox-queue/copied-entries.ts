@@ -4,7 +4,7 @@
  */
 import { EntryBlock, ROWS } from './entry-block.js';
 import { isPlain, type MailboxEntry, spareEntry } from './mailbox-entry.js';
-import { OffsetIndex } from './offset-index.js';
+import { OffsetIndex, type OffsetWindow } from './offset-index.js';
 
 /** A block with fewer messages turns back into objects, which then take less memory. */
 const LEAST_IN_BLOCK = 128;
@@ -42,6 +42,19 @@ export class CopiedEntries {
   /** See `OffsetIndex.keys`. */
   keys(): Iterable<number> {
     return this.#index.keys();
+  }
+
+  /** See `OffsetIndex.window`. */
+  window(from: number, to: number, most: number): OffsetWindow {
+    return this.#index.window(from, to, most);
+  }
+
+  /** In the order of their offsets, only to read. */
+  *entries(): Generator<MailboxEntry> {
+    for (const offset of this.#index.keys()) {
+      const found = this.#index.get(offset)!;
+      yield found instanceof EntryBlock ? found.get(found.rowOf(offset))! : found;
+    }
   }
 
   /** Adds a message at an offset that has none. */

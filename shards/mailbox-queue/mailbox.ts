@@ -56,7 +56,7 @@ import { EntryList } from './entry-list.js';
 import { OrderingKeys, Pauses } from './held-back.js';
 import { Leases } from './leases.js';
 import { EntryState, type MailboxEntry, spareEntry } from './mailbox-entry.js';
-import { OffsetIndex, type OffsetRange } from './offset-index.js';
+import { OffsetIndex, type OffsetRange, type OffsetWindow } from './offset-index.js';
 import type { EntryIndex } from './ready-lane.js';
 import { capacityOf, workersNeeded } from './workers-needed.js';
 
@@ -910,6 +910,11 @@ export class Mailbox {
   /** See `OffsetIndex.ranges`. */
   ranges(most: number): OffsetRange[] {
     return this.#index.ranges(most);
+  }
+
+  /** See `OffsetIndex.window`. */
+  window(from: number, to: number, most: number): OffsetWindow {
+    return this.#index.window(from, to, most);
   }
 
   /** A packed message gets a temporary object. With `pins`, the object stays. */

@@ -17,6 +17,13 @@ interface Page<T> {
 /** The offsets `[from, to)`. */
 export type OffsetRange = [from: number, to: number];
 
+/** The ranges of all offsets in `[from, to)` that have a value. */
+export interface OffsetWindow {
+  readonly from: number;
+  readonly to: number;
+  readonly ranges: readonly OffsetRange[];
+}
+
 export class OffsetIndex<T> {
   size = 0;
   /** One more than the highest offset ever set. */
@@ -80,18 +87,25 @@ export class OffsetIndex<T> {
 
   /** At most `most` ranges that cover all offsets. If that is too few, the last one includes gaps. */
   ranges(most: number): OffsetRange[] {
+    const { ranges, to } = this.window(0, this.end, most);
+    if (to < this.end) ranges[most - 1][1] = this.end;
+    return [...ranges];
+  }
+
+  /** The window ends before `to` if it would need more than `most` ranges. */
+  window(from: number, to: number, most: number): OffsetWindow {
     const ranges: OffsetRange[] = [];
-    for (const { first, values, count } of this.#pages) {
-      if (count === PAGE) addRange(ranges, first, first + PAGE);
+    for (let at = this.#search(from); at < this.#pages.length && this.#pages[at].first < to; at++) {
+      const { first, values, count } = this.#pages[at];
+      const start = Math.max(from, first);
+      const end = Math.min(to, first + values.length);
+      if (count === PAGE) addRange(ranges, start, end);
       else
-        for (let i = 0; i < values.length; i++)
-          if (values[i] !== undefined) addRange(ranges, first + i, first + i + 1);
-      if (ranges.length <= most) continue;
-      ranges.length = most;
-      ranges[most - 1][1] = this.end;
-      break;
+        for (let offset = start; offset < end; offset++)
+          if (values[offset - first] !== undefined) addRange(ranges, offset, offset + 1);
+      if (ranges.length > most) return { from, to: ranges[most][0], ranges: ranges.slice(0, most) };
     }
-    return ranges;
+    return { from, to, ranges };
   }
 
   #pageFor(offset: number): Page<T> {

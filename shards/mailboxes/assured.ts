@@ -253,6 +253,7 @@ export class Assured {
     to: MailboxRef,
     offset: number,
     onStored: OnStored,
+    isForStandby = false,
   ): void {
     const wall = this.#exchange.wall.now();
     const { from, topic, lane, deadline, storedAt, repeated } = entry.followClock(this.#exchange.wall.shift);
@@ -272,7 +273,13 @@ export class Assured {
     copyBytes(bytes, start, end, this.#record, at);
     const size = at + end - start;
     // The age tells the other home that this is no new message.
-    writeOrigin(this.#record, repeated, Math.min(0xffff_ffff, Math.max(1, wall - storedAt)), offset);
+    writeOrigin(
+      this.#record,
+      repeated,
+      Math.min(0xffff_ffff, Math.max(1, wall - storedAt)),
+      offset,
+      isForStandby,
+    );
     if (to.slot === this.#slot) {
       this.arrived(this.#slot, this.#record, 0, size);
       return;

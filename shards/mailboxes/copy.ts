@@ -29,7 +29,7 @@ const TAKEN_OVER = 2 ** 20;
 
 export class Copy implements MailboxKeeper, Destination {
   readonly number: number;
-  readonly notice: MailboxNotice;
+  notice: MailboxNotice;
   record: HomeRecord;
   segment = 0;
   readonly recent: RecentIds;
@@ -40,6 +40,8 @@ export class Copy implements MailboxKeeper, Destination {
   usedAt = Number.NEGATIVE_INFINITY;
   /** Its home seemed lost, and has sent no request since. It takes over as soon as it may. */
   isOrphan = false;
+  /** This process has checked the checksums of all its messages, when they arrived. */
+  isVerified = true;
   /** It is closed, or has become the mailbox. */
   isEnded = false;
   /** Resolves when all messages that have left the mailbox are removed here. */

@@ -3,7 +3,7 @@
  * control/messages.ts. The numbers below are byte offsets.
  *
  *   assured   0 token (u32) · 4 number of mailboxes (u8) · 5 sender length
- *             6 topic length (0: the topic is in the frame) · 7 repeat (u8; 1: a consumer may have got it)
+ *             6 topic length (0: the topic is in the frame) · 7 flags (1: a consumer may have got it, 2: for a standby)
  *             8 time to live (u32, ms; 0: none) · 12 time spent in another mailbox (u32, ms; 0: it was in none)
  *             16 offset to store it at (u64; 0: the next) · 24 mailbox numbers (u32 each) · sender · topic
  *             one or more frames, which are stored one by one
@@ -26,6 +26,8 @@ export const SESSION_PREFIX = 4;
 export const ROUND_SIZE = 4;
 export const GIVE_BACK_SIZE = 21;
 const ASSURED_HEADER = 24;
+const REPEATED = 1;
+const FOR_STANDBY = 2;
 /** Bytes of answers in one `stored` record. */
 const ANSWER_BYTES = 8 * 1024;
 /**
@@ -102,8 +104,14 @@ export function writeAssuredHeader(
 }
 
 /** Marks the record at the start of `b` as carrying a message from another home of its mailbox. */
-export function writeOrigin(b: Uint8Array, repeated: boolean, age: number, offset: number): void {
-  b[7] = repeated ? 1 : 0;
+export function writeOrigin(
+  b: Uint8Array,
+  repeated: boolean,
+  age: number,
+  offset: number,
+  isForStandby = false,
+): void {
+  b[7] = (repeated ? REPEATED : 0) | (isForStandby ? FOR_STANDBY : 0);
   writeU32(b, 12, age);
   writeU64(b, 16, offset);
 }
@@ -178,6 +186,7 @@ export class AssuredReader {
   topic = '';
   ttl = 0;
   repeated = false;
+  isForStandby = false;
   age = 0;
   offset = 0;
   /** The position of the first frame. */
@@ -191,7 +200,8 @@ export class AssuredReader {
     this.mailboxes = new Array(mailboxesOfAssured(src, start));
     for (let i = 0; i < this.mailboxes.length; i++) this.mailboxes[i] = mailboxOfAssured(src, start, i);
     this.ttl = readU32(src, start + 8);
-    this.repeated = src[start + 7] !== 0;
+    this.repeated = (src[start + 7] & REPEATED) !== 0;
+    this.isForStandby = (src[start + 7] & FOR_STANDBY) !== 0;
     this.age = readU32(src, start + 12);
     this.offset = readU64(src, start + 16);
     const from = namesOfAssured(src, start);

@@ -96,6 +96,13 @@ export class MailboxTable {
     return this.#byName.get(name);
   }
 
+  /** The highest-ranking home or copy of this name on one node. */
+  namedOn(node: string, name: string): MailboxRef | undefined {
+    let ref = this.#byName.get(name);
+    while (ref !== undefined && ref.notice.node !== node) ref = ref.rival ?? undefined;
+    return ref;
+  }
+
   /** The mailbox of an agent or a capability. */
   of(kind: 'agent' | 'capability', name: string): MailboxRef | null {
     return this.#byName.get(mailboxName(kind, name, '')) ?? null;

@@ -58,6 +58,8 @@ export class PendingWrite {
   outwaitsFlush = false;
   /** It comes from another home of its mailbox. `age` cannot tell, because it grows in the `FanOut`. */
   isMoved = false;
+  /** A standby keeps its number when it becomes a copy, and must then refuse what is still on its way. */
+  isForStandby = false;
   /** These end its reservations under the limit `stored`. */
   releases: (() => void)[] | null = null;
   // Most messages have one mailbox, so the first needs no list.
@@ -69,6 +71,7 @@ export class PendingWrite {
   begin(slot: number, token: number, index: number): void {
     this.outwaitsFlush = false;
     this.isMoved = false;
+    this.isForStandby = false;
     this.releases = null;
     this.slot = slot;
     this.token = token;

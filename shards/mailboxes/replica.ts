@@ -15,6 +15,18 @@ export const SILENCE = 2000;
 /** The most runs of offsets in one request. */
 const MAX_RUNS = 500;
 
+/** A home's attempt to turn a standby into its copy. After a failed one, it fills a new copy. */
+export type Claim =
+  | { readonly state: 'sealing' | 'failed' }
+  | {
+      readonly state: 'sealed';
+      readonly node: string;
+      readonly seal: string;
+      /** The messages that need not be sent. */
+      readonly has: readonly OffsetRange[];
+      readonly hasRepeats: boolean;
+    };
+
 /** The messages sent to a copy, from its node's answer until a message fails to arrive. */
 export class CopyStream {
   /**
@@ -57,6 +69,10 @@ export class MailboxReplica {
   place: MailboxRef | null = null;
   /** Tells this copy from all others that the shard has had, see `MailboxEntry.copiedTo`. */
   copyId = -1;
+  /** From the answer that names a standby until the next answer. */
+  claim: Claim | null = null;
+  /** The copy was a standby, and may have got a message before that was flagged as a repeat. */
+  lacksRepeatFlags = false;
   /** A message or a consumer has arrived since the last request. */
   isWanted = false;
   /** The replicas of the shard that have offsets in `gone`. */

@@ -13,6 +13,9 @@ export interface ReplicationHooks {
   /** Null outside a cluster. */
   readonly replication: HomeSide | null;
   readonly copies: CopySide;
+  readonly standbys: StandbySide;
+  /** Null outside a cluster. */
+  readonly feeds: { review(home: Home): void } | null;
   readonly placements: { confirm(home: Home, done: (isCurrent: boolean) => void): void };
   readonly succession: { finished(home: Home, session: number, first: number, count: number): void };
   recovered(record: HomeRecord): HomeRecord;
@@ -42,5 +45,12 @@ interface CopySide {
   refusalOf(handle: number): Promise<ErrorCode | null>;
   find(number: number): Copy | undefined;
   of(session: number, number: number): Copy | undefined;
+  all(): IterableIterator<Copy>;
+}
+
+/** Holds the standbys of other nodes' mailboxes. */
+interface StandbySide {
+  open(journal: Journal): void;
+  findOpen(number: number): Copy | undefined;
   all(): IterableIterator<Copy>;
 }

@@ -26,7 +26,7 @@ import { ByName } from './by-name.js';
 import { PartialCopies } from './partial-copies.js';
 import { randomId } from './placements.js';
 import type { Relocation } from './relocation.js';
-import { decodeRequest, type Refusal, type Request, type Update } from './requests.js';
+import { decodeRequest, type Request, type Update } from './requests.js';
 
 /** A copy takes over if its home stays silent this long (ms) after this process or the gateway started. */
 const SILENCE = 60_000;
@@ -40,7 +40,6 @@ const IDLE_TIMES = [10_000, 300_000, Number.POSITIVE_INFINITY];
 export class Copies {
   /** Called for each copy that takes over because its home on `node` is lost. */
   onTakeover: (node: string) => void = () => {};
-  onRefusal: (refusal: Refusal) => void = () => {};
   readonly #exchange: Exchange;
   readonly #relocation: Relocation;
   readonly #ids: IdBudget;
@@ -117,7 +116,9 @@ export class Copies {
 
   /** Restores a copy from the journal. */
   takeBack({ number, record, segment, entries, recent }: RecoveredMailbox, now: number): void {
-    const copy = this.#add(number, record, recent);
+    const copy = this.create(record, number, recent);
+    this.#list(copy);
+    copy.isVerified = false;
     copy.segment = segment;
     if (this.#silences.length === 0) this.#silences.push({ question: 0, since: now });
     for (const entry of entries) {
@@ -167,6 +168,8 @@ export class Copies {
   #sync(request: Request & Update, known: Copy | undefined, home: number): Copy {
     if (this.#relocation.isSuperseded(request.record))
       throw this.#refuse(request, 'another home has taken over');
+    const standby = request.asksForStandby && !known && this.#relocation.standbys.of(request.record);
+    if (standby) return standby;
     const copy = this.#update(request, known, home);
     // A home that goes on serving has outdated the leases that it sent.
     copy.leases = null;
@@ -187,7 +190,8 @@ export class Copies {
     }
     if (copy === undefined) {
       if (this.isRetired) throw this.#refuse(request, 'this node retires');
-      copy = this.#add(this.#relocation.allot(), record, new RecentIds(this.#ids));
+      copy = this.#claim(request) ?? this.create(record);
+      this.#list(copy);
       this.#relocation.announce([copy.notice], []);
     }
     copy.lastQuestion = ++this.#questions;
@@ -203,8 +207,16 @@ export class Copies {
     return copy;
   }
 
+  #claim({ record, seal }: Update): Copy | undefined {
+    const copy = seal === undefined ? undefined : this.#relocation.standbys.claim(record, seal);
+    if (copy === undefined) return undefined;
+    copy.record = record;
+    copy.notice = { ...copy.notice, name: nameOfCopy(record), epoch: Date.now(), store: seal };
+    return copy;
+  }
+
   #refuse({ kind, record: { name, epoch, copyOf } }: Request, cause: string): FlowbusError {
-    this.onRefusal({ mailbox: name, epoch, peer: copyOf!, request: kind, cause });
+    this.#relocation.onRefusal({ mailbox: name, epoch, peer: copyOf!, request: kind, cause });
     return unavailable(`The request for the copy of ${name} was refused: ${cause}.`);
   }
 
@@ -386,7 +398,8 @@ export class Copies {
     this.#all.delete(copy.number);
   }
 
-  #add(number: number, record: HomeRecord, recent: RecentIds): Copy {
+  /** Makes a copy or a standby, and does not list it. Throws LIMIT_REACHED. */
+  create(record: HomeRecord, number = this.#relocation.allot(), recent = new RecentIds(this.#ids)): Copy {
     const notice: MailboxNotice = {
       handle: handleOf(this.#exchange.settings.slot, number),
       name: nameOfCopy(record),
@@ -398,11 +411,13 @@ export class Copies {
       disk: this.#disk,
       store: record.copyStore ?? randomId(),
     };
-    const copy = new Copy(this.#exchange, this.#journal!, number, notice, record, recent);
-    this.#all.set(number, copy);
-    this.#byMailbox.add(record.name, copy);
+    return new Copy(this.#exchange, this.#journal!, number, notice, record, recent);
+  }
+
+  #list(copy: Copy): void {
+    this.#all.set(copy.number, copy);
+    this.#byMailbox.add(copy.record.name, copy);
     this.#partial.watch(copy);
-    return copy;
   }
 
   #takeOver(copy: Copy): void {
@@ -455,6 +470,11 @@ export class Copies {
 
   #end(copy: Copy): void {
     this.#unlist(copy);
+    this.close(copy);
+  }
+
+  /** Deletes a copy or standby that is not listed. */
+  close(copy: Copy): void {
     copy.isEnded = true;
     this.#exchange.chores.start('removing a copy', copy.discard());
     copy.recent.clear();

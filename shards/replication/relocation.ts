@@ -28,17 +28,23 @@ import { Mover } from './moving.js';
 import { OlderMarks } from './older-marks.js';
 import { Placements } from './placements.js';
 import { Replication } from './replication.js';
+import type { Refusal } from './requests.js';
 import { Retiring } from './retiring.js';
+import { Feeds, type StandbyNodes } from './standby/feeds.js';
+import { Standbys } from './standby/standbys.js';
 import { Succession } from './succession.js';
 import { Transfers } from './transfers.js';
 
 export class Relocation implements ReplicationHooks {
+  onRefusal: (refusal: Refusal) => void = () => {};
   readonly copies: Copies;
+  readonly standbys: Standbys;
   readonly placements: Placements;
   readonly succession: Succession;
   readonly marks: OlderMarks;
   /** Null outside a cluster. */
   replication: Replication | null = null;
+  feeds: Feeds | null = null;
   retiring: Retiring | null = null;
   transfers: Transfers | null = null;
   #mover: Mover | null = null;
@@ -63,6 +69,7 @@ export class Relocation implements ReplicationHooks {
     this.#homes = homes;
     this.#mailboxes = mailboxes;
     this.copies = new Copies(exchange, ids, this);
+    this.standbys = new Standbys(exchange, this);
     this.marks = new OlderMarks(mailboxes);
     this.placements = new Placements(exchange);
     this.succession = new Succession(exchange, table, homes, integrity, mailboxes);
@@ -77,13 +84,15 @@ export class Relocation implements ReplicationHooks {
   }
 
   /** Call this after `begin` if the node is part of a cluster. */
-  beginCluster(assured: Assured, isReplicated: boolean): void {
+  beginCluster(assured: Assured, isReplicated: boolean, nodes: StandbyNodes): void {
     this.#isReplicated = isReplicated;
-    this.replication = new Replication(this.#exchange, this.#table, assured, this);
+    this.replication = new Replication(this.#exchange, this.#table, assured, this, nodes.ask);
+    this.feeds = new Feeds(this.#exchange, this.#table, assured, this, nodes);
     this.transfers = new Transfers(
       this.#exchange,
       this.#homes,
       this.replication,
+      this.feeds,
       this.#mailboxes,
       isReplicated,
     );
@@ -110,8 +119,11 @@ export class Relocation implements ReplicationHooks {
       copies: this.copies.size,
       uncopied: this.#isReplicated ? this.replication!.lacking : 0,
       archiveUncopied: this.#exchange.counters[C.archiveUncopied],
+      cold: this.feeds!.count('cold'),
     };
     this.#exchange.counters[C.mailboxesUncopied] = counts.uncopied;
+    this.#exchange.counters[C.standbysCold] = counts.cold;
+    this.#exchange.counters[C.standbysRefused] = this.feeds!.count('refused');
     const text = Object.values(counts).join();
     if (text === this.#toldCounts && !isForNewGateway) return;
     this.#toldCounts = text;
@@ -253,6 +265,8 @@ export class Relocation implements ReplicationHooks {
   check(): void {
     this.copies.check(this.#exchange.clock);
     this.replication?.check();
+    this.standbys.check();
+    this.feeds?.check();
     this.placements.check();
     this.succession.check();
     this.#mover?.check();
@@ -303,7 +317,7 @@ export class Relocation implements ReplicationHooks {
   /** Returns a number for a new mailbox or copy. Throws LIMIT_REACHED. */
   allot(): number {
     let number = this.#homes.allot();
-    while (this.copies.find(number) !== undefined) number = this.#homes.allot();
+    while (this.copies.find(number) !== undefined || this.standbys.has(number)) number = this.#homes.allot();
     return number;
   }
 

@@ -25,8 +25,12 @@ export class ReplicationLog {
 
   refused(refusal: Refusal): void {
     if (++this.#counts.refusals > MAX_LINES.refusals) return;
-    const { peer, mailbox, cause } = refusal;
-    this.#log.info(refusal, `refused a request of node ${peer} for the copy of ${mailbox}: ${cause}`);
+    const { peer, mailbox, request, cause } = refusal;
+    const what =
+      request === 'standby'
+        ? `node ${peer} keeps no standby`
+        : `refused a request of node ${peer} for the copy`;
+    this.#log.info(refusal, `${what} of ${mailbox}: ${cause}`);
   }
 
   /** Called periodically, with the monotonic time (ms). */

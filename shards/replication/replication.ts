@@ -13,13 +13,14 @@ import { mailboxName } from '../../lib/mailbox.js';
 import { backoff } from '../../lib/repeating.js';
 import { ACK_SIZE, nackPayload, writeAck } from '../../lib/wire/delivery.js';
 import { writeU32 } from '../../lib/wire/frame.js';
-import { type HomeRecord, nameOfCopy, sourceOf } from '../control/consume-spec.js';
+import { type HomeRecord, nameOfCopy, nameOfStandby, sourceOf } from '../control/consume-spec.js';
 import { isCandidate } from '../control/mailbox-notice.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import { nodeOf } from '../control/placement.js';
 import { RecordKind } from '../links/links.js';
 import { EntryState, type MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import type { OffsetRange } from '../mailbox-queue/offset-index.js';
 import type { Assured } from '../mailboxes/assured.js';
 import type { Home } from '../mailboxes/home.js';
 import { NO_SETTINGS } from '../mailboxes/home-record.js';
@@ -35,7 +36,9 @@ import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME, type SenderId } from '../routing/sender-ids.js';
 import type { Placements } from './placements.js';
 import type { Relocation } from './relocation.js';
-import { encodeRequest, type Request } from './requests.js';
+import { encodeRequest, type Request, type Update } from './requests.js';
+import { prepareClaim } from './standby/claim.js';
+import type { AskStandby } from './standby/comparing.js';
 
 /** Messages in transit to copies that are not whole yet. All these copies share the window. */
 const WINDOW = 1024;
@@ -69,6 +72,7 @@ export class Replication {
   readonly #assured: Assured;
   readonly #relocation: Relocation;
   readonly #placements: Placements;
+  readonly #askStandby: AskStandby;
   /** By name of the copy. */
   readonly #replicas = new LargeMap<string, MailboxReplica>();
   /** The names of the copies that are not whole. */
@@ -93,7 +97,14 @@ export class Replication {
   #self: SenderId | null = null;
   readonly #record: Uint8Array;
 
-  constructor(exchange: Exchange, table: MailboxTable, assured: Assured, relocation: Relocation) {
+  constructor(
+    exchange: Exchange,
+    table: MailboxTable,
+    assured: Assured,
+    relocation: Relocation,
+    askStandby: AskStandby,
+  ) {
+    this.#askStandby = askStandby;
     this.#exchange = exchange;
     this.#table = table;
     this.#assured = assured;
@@ -306,6 +317,8 @@ export class Replication {
         this.#unsettled.set(replica, this.#exchange.clock + RELINK_WAIT + mailbox.bytes / SLOWEST_FILL);
       return;
     }
+    const { claim } = replica;
+    replica.claim = null;
     this.#wasRefused = code !== null;
     const place = code === null ? this.#table.find(handle) : undefined;
     if (place === undefined) {
@@ -319,6 +332,10 @@ export class Replication {
       return;
     }
     const { home, place: before } = replica;
+    if (place.notice.name === nameOfStandby(home.notice.name, place.notice.node)) {
+      void this.#claimStandby(replica, place.notice.node);
+      return;
+    }
     const isSame =
       before?.notice.node === place.notice.node &&
       before.notice.epoch === place.notice.epoch &&
@@ -351,7 +368,27 @@ export class Replication {
     replica.stream = new CopyStream(replica);
     this.#filling.add(replica);
     this.#withGone.add(replica);
-    this.#fill(replica, replica.stream);
+    if (claim?.state === 'sealed' && claim.seal === place.notice.store) {
+      replica.lacksRepeatFlags = claim.hasRepeats;
+      this.#exchange.chores.start('filling a copy', this.#fillClaimed(replica, replica.stream, claim.has));
+    } else this.#fill(replica, replica.stream);
+  }
+
+  async #claimStandby(replica: MailboxReplica, node: string): Promise<void> {
+    replica.claim = { state: 'sealing' };
+    replica.claim = await prepareClaim(this.#askStandby, this.#exchange.chores, replica.home, node);
+    if (this.#replicas.get(this.#nameOf(replica.home)) === replica) this.#ask(replica);
+  }
+
+  /** Counts the messages of the former standby as copied, and sends the rest. */
+  *#fillClaimed(replica: MailboxReplica, stream: CopyStream, has: readonly OffsetRange[]): Steps {
+    for (const [from, to] of has)
+      for (let offset = from; offset < to && replica.stream === stream; offset++) {
+        if (!replica.home.mailbox.markCopied(offset, replica.copyId)) replica.remove(offset);
+        replica.heardAt = this.#exchange.clock;
+        yield;
+      }
+    yield* this.#sendLacking(replica, stream);
   }
 
   /** Keeps the mailbox here after a handover that seems to have failed. */
@@ -527,6 +564,7 @@ export class Replication {
     replica.isWanted = false;
     this.#queued.delete(replica);
     this.#watched.add(replica);
+    if (replica.claim?.state === 'sealing') return;
     if (!gateway?.up || (this.#placements.lacksMajority(replica.home) && !replica.home.role.hasSuccessor))
       return;
     const ref = this.#questions.add(gateway.slot, replica);
@@ -544,8 +582,19 @@ export class Replication {
       whole: place?.notice.epoch,
     };
     if (home.role.hasSuccessor)
-      this.#tell(ref, { kind: 'takeOver', ...common, isFresh: !home.mailbox.hasHandedOut });
-    else this.#tell(ref, { kind: 'sync', ...common });
+      this.#tell(ref, {
+        kind: 'takeOver',
+        ...common,
+        isFresh: !home.mailbox.hasHandedOut && !replica.lacksRepeatFlags,
+      });
+    else this.#tell(ref, { kind: 'sync', ...common, ...this.#standbyFields(replica) });
+  }
+
+  #standbyFields({ home, claim }: MailboxReplica): Partial<Update> {
+    if (claim?.state === 'sealed') return { seal: claim.seal, prefer: claim.node };
+    return claim === null && home.notice.placement && home.mailbox.messages > 0
+      ? { asksForStandby: true }
+      : {};
   }
 
   #preferredNode({ home, place, prefer, unanswered }: MailboxReplica): string | undefined {

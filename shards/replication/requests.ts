@@ -6,7 +6,7 @@ interface OfMailbox {
   readonly keeps: readonly number[];
 }
 
-export type Update = OfMailbox & Pick<CopyRequest, 'avoid' | 'prefer' | 'whole'>;
+export type Update = OfMailbox & Pick<CopyRequest, 'avoid' | 'prefer' | 'whole' | 'asksForStandby' | 'seal'>;
 
 export type Request =
   /** Creates the copy, or trims it to the home's messages. The home then sends those that are missing. */
@@ -40,12 +40,12 @@ export function decodeRequest({
     : { ...rest, kind: 'sync', record, keeps };
 }
 
-/** Why a node has refused a request. Only its own log says so, because the answer carries just a code. */
+/** Why a node has refused a request. The node of a copy logs that itself, because its answer carries just a code. */
 export interface Refusal {
   readonly mailbox: string;
   readonly epoch: number;
-  /** The node of the home. */
+  /** The other node. */
   readonly peer: string;
-  readonly request: Request['kind'];
+  readonly request: Request['kind'] | 'standby';
   readonly cause: string;
 }

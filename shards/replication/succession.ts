@@ -68,7 +68,7 @@ export class Succession {
       // The old home may have delivered it.
       if (!isFresh) entry.repeated = true;
       entry.heir = copy.leases?.holderOf(entry.offset) ?? null;
-      home.takeBack(entry, this.#exchange.wall.now(), this.#integrity);
+      home.takeBack(entry, this.#exchange.wall.now(), copy.isVerified ? null : this.#integrity);
       this.#mailboxes.touch(home);
       yield;
     }
@@ -126,6 +126,7 @@ export class Succession {
   #adopt(home: Home, placement: Placement): void {
     home.notice = { ...home.notice, placement, epoch: placement.epoch, copyOn: undefined };
     home.write();
+    this.#homes.wake(home);
     this.#exchange.turn.unsettle();
     if (!home.role.isOutranked && home.replica !== null)
       this.#mailboxes.relocation.replication!.placed(home.replica);

@@ -14,6 +14,7 @@ import { Role } from '../mailboxes/role.js';
 import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Replication } from './replication.js';
+import type { Feeds } from './standby/feeds.js';
 
 /**
  * How long a mailbox waits for its consumers' acks (ms). If jobs are in flight when it moves, its next home
@@ -47,6 +48,7 @@ export class Transfers {
   readonly #mailboxes: Mailboxes;
   readonly #homes: Homes;
   readonly #replication: Replication;
+  readonly #feeds: Feeds;
   /** With `replicas: 2` a mailbox keeps its copy when it stays. */
   readonly #isReplicated: boolean;
   /** Bounded by the mailboxes that live here. */
@@ -56,6 +58,7 @@ export class Transfers {
     exchange: Exchange,
     homes: Homes,
     replication: Replication,
+    feeds: Feeds,
     mailboxes: Mailboxes,
     isReplicated: boolean,
   ) {
@@ -63,6 +66,7 @@ export class Transfers {
     this.#mailboxes = mailboxes;
     this.#homes = homes;
     this.#replication = replication;
+    this.#feeds = feeds;
     this.#isReplicated = isReplicated;
   }
 
@@ -71,6 +75,11 @@ export class Transfers {
     const transfer = this.#transferOf(home);
     transfer.to = to;
     transfer.requestedAt = this.#exchange.clock;
+  }
+
+  /** The node to which a rebalance moves the mailbox, or null. */
+  targetOf(home: Home): string | null {
+    return this.movesAll ? null : (this.#transfers.get(home)?.to ?? null);
   }
 
   /** Called periodically. */
@@ -118,9 +127,11 @@ export class Transfers {
     const { replica, mailbox } = home;
     const { clock } = this.#exchange;
     const transfer = this.#transferOf(home);
-    const to = this.movesAll ? null : transfer.to;
+    const to = this.targetOf(home);
     if (replica === null && clock >= transfer.retryAt) this.#replication.begin(home, false, to);
     if (replica === null || home.role.hasSuccessor) return;
+    // Both a new copy and the handover stop the acks until a copy is filled.
+    if (replica.isWhole && home.role === Role.serving && this.#feeds.isFilling(home)) return;
     if (replica.isWhole && (to === null || replica.place?.notice.node === to)) {
       // The next home would run the id of an archived task again, if that task were still on its way.
       if (!this.#mailboxes.tasks.archive.mayHandOver(home)) {

@@ -162,6 +162,9 @@ export const C = {
   budgetFailures: 142,
   mailboxTakeovers: 143,
   mailboxesUncopied: 144,
+  standbysCold: 145,
+  standbysRefused: 146,
+  standbysClaimed: 147,
 } as const;
 export type CounterName = keyof typeof C;
 
@@ -366,6 +369,12 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'mailboxes_uncopied',
     'Mailboxes that need a copy on another node, and have no whole one.',
   ),
+  standbysCold: gauge('standbys_cold', 'Large mailboxes whose standby is still to be filled.'),
+  standbysRefused: gauge(
+    'standbys_refused',
+    'Large mailboxes whose witness keeps no standby, as for lack of room.',
+  ),
+  standbysClaimed: counter('standbys_claimed', 'Standbys that have become copies.'),
   archiveUncopied: gauge(
     'archive_uncopied_mailboxes',
     'Mailboxes whose copy may lack some of their archived tasks.',

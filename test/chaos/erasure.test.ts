@@ -1,27 +1,12 @@
 /** What remains of a deleted task in the files of a node, and in its backups. */
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
 import { backUp } from '../../ops/backup/backup.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
+import { filesWith } from '../support/files-with.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
-
-function filesWith(text: string, dir: string): string[] {
-  const has = (name: string): boolean => {
-    try {
-      return readFileSync(joinPath(dir, name)).includes(text);
-    } catch {
-      // It is a folder, or compaction has just removed it.
-      return false;
-    }
-  };
-  // Closing the file `format` would release the lock of the node, which runs in this process.
-  return readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter(
-    (name) => name !== 'format' && has(name),
-  );
-}
 
 describe('A deleted task', () => {
   let node: RunningNode;

@@ -5,6 +5,7 @@ import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { fileURLToPath } from 'node:url';
 import { Run } from '../integration/cli/run.js';
+import { until } from '../support/until.js';
 
 /** dist/test/package → the checkout. */
 const SCRIPT = fileURLToPath(new URL('../../../ops/rolling-upgrade', import.meta.url));
@@ -26,6 +27,7 @@ class FakeNode {
   token: string | null = null;
   uncopied = 0;
   archiveUncopied = 0;
+  cold: number | undefined;
   /** Each request for a rebalance does one of these moves. Null stands for a release without that route. */
   moves: number | null = 2;
   tokens: (string | undefined)[] = [];
@@ -57,12 +59,13 @@ class FakeNode {
       } else {
         this.tokens.push(headers.authorization);
         const nodes = [this, ...this.#cluster.filter((node) => node !== this)].map(
-          ({ seen, incarnation, uncopied, archiveUncopied }) => ({
+          ({ seen, incarnation, uncopied, archiveUncopied, cold }) => ({
             state: seen ? 'alive' : 'suspect',
             incarnation,
             version: `${incarnation}.0.0`,
             uncopied,
             archiveUncopied,
+            cold,
           }),
         );
         response.write(JSON.stringify({ nodes }));
@@ -167,6 +170,16 @@ describe('ops/rolling-upgrade', function () {
     assert.equal(await failing.exit(), 1);
     assert.match(failing.err, /the command that restarts http:\/\/127\S+ failed\n$/);
     assert.deepEqual(restarts, []);
+  });
+
+  it('restarts no node while a standby is cold', async () => {
+    nodes[1].cold = 1;
+    const run = upgrade('--restart', RESTART);
+    await until('several questions', () => nodes[1].tokens.length > 4);
+    assert.deepEqual(restarts, []);
+    nodes[1].cold = undefined;
+    assert.equal(await run.exit(), 0);
+    assert.ok(run.out.includes(`waiting for the standbys of ${nodes[1].url}`), run.out);
   });
 
   it('names a token that is missing or refused', async () => {

@@ -382,6 +382,9 @@ export class SimulatedNode {
       new History(slot, historyName(this.name), this.#segment, config.history),
       new Retained(slot, this.#segment, boot.clockOffset),
     );
+    // No simulated mailbox is large, so three of four seeds give standbys to small ones.
+    const { feeds } = shard.mailboxes.relocation;
+    if (feeds !== null && this.#world.seed % 4 > 0) feeds.limits = { bytes: 1, messages: 1, age: 100 };
     const names = this.#workers.map((_, worker) => String(worker));
     const { http, webSocket } = openConnections(boot, shard, {
       telemetry: new SharedTelemetry(buffer, this.#segment.metrics(0).offset, names),

@@ -1,0 +1,202 @@
+/**
+ * Keeps a standby of each large mailbox of this shard up to date. That goes in rounds: the home compares, and sends the
+ * older messages that the standby lacks. So the path of a message knows nothing of standbys, and a failed round needs no repair.
+ */
+import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
+import { Semaphore } from '../../../lib/queues/semaphore.js';
+import { nameOfStandby } from '../../control/consume-spec.js';
+import { isAmong, nodeOf } from '../../control/placement.js';
+import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
+import type { OffsetRange } from '../../mailbox-queue/offset-index.js';
+import type { Assured } from '../../mailboxes/assured.js';
+import type { Home } from '../../mailboxes/home.js';
+import type { MailboxRef } from '../../mailboxes/mailbox-ref.js';
+import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
+import type { Steps } from '../../queues/chores.js';
+import type { Exchange } from '../../routing/exchange.js';
+import type { Relocation } from '../relocation.js';
+import { type AskStandby, compare, gapsOf } from './comparing.js';
+
+/** A round sends for at most this long (ms). After one that has sent everything, the next waits as long. */
+const ROUND = 1000;
+const ROUNDS_AT_ONCE = 4;
+/** Messages for the copy may wait behind a batch. Each message counts with at least the second size. */
+const BATCH_BYTES = 512 * 1024;
+const SMALLEST = 1024;
+/** This many failed rounds in a row count as a refusal. */
+const MAX_FAILURES = 10;
+const AFTER_REFUSAL = 10_000;
+
+export interface StandbyNodes {
+  readonly ask: AskStandby;
+  /** Nodes before 0.4.0 keep no standbys. */
+  keepsStandbys(node: string): boolean;
+}
+
+interface Feed {
+  readonly node: string;
+  /** `warm`: the last round has left no older message unsent. Nothing waits for a standby that was `refused`. */
+  state: 'cold' | 'warm' | 'refused';
+  failures: number;
+  /** Monotonic ms, and infinite during a round. */
+  dueAt: number;
+}
+
+export class Feeds {
+  /** A mailbox is large from either size on, until it has shrunk to half. Messages stay for `age` ms before they are sent. */
+  limits = { bytes: 8 * 1024 * 1024, messages: 5000, age: 5000 };
+  readonly #exchange: Exchange;
+  readonly #table: MailboxTable;
+  readonly #assured: Assured;
+  readonly #relocation: Pick<Relocation, 'placements' | 'transfers' | 'onRefusal'>;
+  readonly #nodes: StandbyNodes;
+  /** The size of the journal bounds the number of large mailboxes. */
+  readonly #feeds = new Map<Home, Feed>();
+  readonly #rounds = new Semaphore(ROUNDS_AT_ONCE);
+
+  constructor(
+    exchange: Exchange,
+    table: MailboxTable,
+    assured: Assured,
+    relocation: Relocation,
+    nodes: StandbyNodes,
+  ) {
+    this.#exchange = exchange;
+    this.#table = table;
+    this.#assured = assured;
+    this.#relocation = relocation;
+    this.#nodes = nodes;
+  }
+
+  count(state: Feed['state']): number {
+    return this.#feeds.size && [...this.#feeds.values()].filter((feed) => feed.state === state).length;
+  }
+
+  /** Whether a planned move should wait for the standby. */
+  isFilling(home: Home): boolean {
+    this.review(home);
+    const feed = this.#feeds.get(home);
+    return feed?.state === 'cold' && this.#isOpen(feed.node);
+  }
+
+  /** Begins, redirects or ends the feed of a home. A node drops a standby that is no longer fed. */
+  review(home: Home): void {
+    const feed = this.#feeds.get(home);
+    const { bytes, messages } = home.mailbox;
+    const size = Math.max(bytes / this.limits.bytes, messages / this.limits.messages);
+    const node = size >= (feed ? 0.5 : 1) ? this.#nodeFor(home) : null;
+    if (node === null) this.#feeds.delete(home);
+    else if (node !== feed?.node) this.#feeds.set(home, { node, state: 'cold', failures: 0, dueAt: 0 });
+  }
+
+  /** The node that will get the next copy. */
+  #nodeFor(home: Home): string | null {
+    const { placements, transfers } = this.#relocation;
+    const { placement } = home.notice;
+    if (!placement?.witness || !home.role.takesWrites || home.role.isClosed) return null;
+    const target = transfers!.targetOf(home);
+    if (target !== null && target !== nodeOf(placement.copy)) return target;
+    return isAmong(placement.witness, placements.reach.lost) ? null : nodeOf(placement.witness);
+  }
+
+  #isOpen(node: string): boolean {
+    return (
+      this.#nodes.keepsStandbys(node) && this.#relocation.placements.reach.hosts.map(nodeOf).includes(node)
+    );
+  }
+
+  /** Called periodically. */
+  check(): void {
+    if (this.#feeds.size > 0) this.#exchange.chores.background('the check of standbys', this.#checkAll());
+  }
+
+  *#checkAll(): Steps {
+    for (const [home, feed] of this.#feeds) {
+      this.review(home);
+      if (!this.#isOpen(feed.node)) {
+        const isOlder = this.#relocation.placements.reach.hosts.map(nodeOf).includes(feed.node);
+        feed.state = isOlder ? 'refused' : 'cold';
+      } else if (feed.dueAt <= this.#exchange.clock) {
+        feed.dueAt = Number.POSITIVE_INFINITY;
+        void this.#rounds.run(() => this.#tryRound(home, feed));
+      }
+      yield;
+    }
+  }
+
+  async #tryRound(home: Home, feed: Feed): Promise<void> {
+    let pause = ROUND;
+    try {
+      feed.state = (await this.#round(home, feed)) ? 'warm' : 'cold';
+      feed.failures = 0;
+      if (feed.state === 'cold') pause = 0;
+    } catch (error) {
+      if (!(error instanceof FlowbusError)) throw error;
+      const { name: mailbox, epoch } = home.notice;
+      const isRefused = error.code !== 'MAILBOX_UNAVAILABLE' || ++feed.failures >= MAX_FAILURES;
+      if (isRefused && feed.state !== 'refused')
+        this.#relocation.onRefusal({
+          mailbox,
+          epoch,
+          peer: feed.node,
+          request: 'standby',
+          cause: error.message,
+        });
+      if (isRefused) pause = AFTER_REFUSAL;
+      feed.state = isRefused ? 'refused' : 'cold';
+    }
+    feed.dueAt = this.#exchange.clock + pause;
+  }
+
+  /** Resolves with whether the standby has all older messages. */
+  async #round(home: Home, feed: Feed): Promise<boolean> {
+    // A home without a whole copy may be about to claim the standby, or may have been replaced.
+    const mayFeed = (): boolean => this.#feeds.get(home) === feed && home.replica?.isWhole === true;
+    const standby = (): MailboxRef | undefined =>
+      this.#table.named(nameOfStandby(home.notice.name, feed.node));
+    if (!mayFeed()) return false;
+    if (standby() === undefined && this.#lacking(home, []).next().done) return true;
+    const ask: AskStandby = (node, query) =>
+      mayFeed() ? this.#nodes.ask(node, query) : Promise.reject(new FlowbusError('MAILBOX_UNAVAILABLE'));
+    const lacking = this.#lacking(home, (await compare(ask, feed.node, 'feed', home)).has);
+    const end = this.#exchange.clock + ROUND;
+    for (let to = standby(); to !== undefined && mayFeed() && this.#exchange.clock < end; to = standby()) {
+      const sent = await this.#exchange.chores.run('feeding a standby', this.#sendBatch(lacking, to));
+      if (sent.length === 0) return true;
+      const code = (await Promise.all(sent)).find((one) => one !== null);
+      if (code !== undefined) throw new FlowbusError(code);
+    }
+    return false;
+  }
+
+  /** The older messages outside the ranges `has`. A null lets the chore pause. */
+  *#lacking({ mailbox }: Home, has: readonly OffsetRange[]): Generator<MailboxEntry | null> {
+    const { wall } = this.#exchange;
+    const storedBy = wall.now() - this.limits.age;
+    for (const [from, to] of gapsOf(has)) {
+      for (const entry of mailbox.entries(from)) {
+        if (entry.offset >= to) break;
+        if (entry.followClock(wall.shift).storedAt > storedBy) return;
+        yield entry;
+      }
+      yield null;
+    }
+  }
+
+  *#sendBatch(lacking: Iterator<MailboxEntry | null>, to: MailboxRef): Steps<Promise<ErrorCode | null>[]> {
+    const sent: Promise<ErrorCode | null>[] = [];
+    for (let room = BATCH_BYTES; room > 0; yield) {
+      const { done, value: entry } = lacking.next();
+      if (done) break;
+      if (entry === null) continue;
+      room -= Math.max(SMALLEST, entry.size);
+      sent.push(
+        new Promise((resolve) =>
+          this.#assured.pass(entry, entry, to, entry.offset, (_stored, code) => resolve(code), true),
+        ),
+      );
+      this.#exchange.turn.unsettle();
+    }
+    return sent;
+  }
+}
