@@ -25,7 +25,7 @@ class Repeats:
         self._durable, self._guard, self._history = durable, durable.guard, durable.history
 
     async def check(self, effect: str, no_twins: Container[int] = ()) -> None:
-        """Raises REPLAY_DIVERGED. `effect` is the name of one that no run has begun."""
+        """Raises REPLAY_DIVERGED. `effect` is the name of one that no run has finished."""
         if self._history.answers.contested:
             await self._durable.attempt.work(self._check(effect, no_twins))
 

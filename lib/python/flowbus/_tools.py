@@ -57,6 +57,8 @@ class Tools:
         name = self._names.get(key) or (id if id in history.checkpoints and id not in durable.names else None)
         if name is None and history.checkpoints:
             name = await durable.attempt.work(self._find_changed(tool, input, id_part))
+        elif name in history.recoveries.failures and name not in history.skipped:
+            await durable.attempt.work(self._check_redo(tool, history.recoveries.failures[name]))
         name = name or key + id_part
         # The next try of the enclosing step must find the call, perhaps under another id.
         if scope is not None:
@@ -64,6 +66,12 @@ class Tools:
         # `createdAt` tells apart two tasks with one id, and `fresh_at` lets a fresh retry repeat the call.
         unique = _digest(f"{record['createdAt']} {history.fresh_at} {key}".encode())
         return name, record["address"].partition("@")[0] + unique
+
+    async def _check_redo(self, tool: str, failed_at: int) -> None:
+        """Since a tool has failed, a later run may have finished it with the input from another answer."""
+        run_of = self.durable.guard.run_of
+        earlier = {n for n in self.durable.history.effects if run_of(n) <= run_of(failed_at)}
+        await self.durable.repeats.check(effect_of_tool(tool), earlier)
 
     def _stems_of(self, tool: str, input: str, step: str) -> tuple[str, ...]:
         """A step may have been stored before the rotation of a key, so each key gives a stem."""

@@ -33,7 +33,7 @@ export class Repeats {
     this.#durable = durable;
   }
 
-  /** Rejects with REPLAY_DIVERGED. `effect` is the name of one that no run has begun. */
+  /** Rejects with REPLAY_DIVERGED. `effect` is the name of one that no run has finished. */
   check(effect: string, mayBeTwin: (n: number) => boolean = () => true): Promise<void> | undefined {
     const { guard, idleness, order, replay, stops } = this.#durable;
     if (replay.modelAnswers.contested.size === 0) return undefined;

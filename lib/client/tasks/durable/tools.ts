@@ -61,10 +61,18 @@ export class Tools {
     };
     // Earlier code may have named the step by the id of the call.
     const known = this.#names.get(key) ?? (replay.checkpoints.has(id!) ? id : undefined);
-    if (known !== undefined) return start(known);
+    if (known !== undefined) return this.#checkRedo(tool, known)?.then(() => start(known)) ?? start(known);
     const idPart = id === undefined ? '' : ` ${digestOf(id).slice(0, 8)}`;
     if (replay.checkpoints.size === 0) return start(key + idPart);
     return this.#findChanged(tool, text, idPart).then((step) => start(step ?? key + idPart));
+  }
+
+  /** Since a tool has failed, a later run may have finished it with the input from another answer. */
+  #checkRedo(tool: string, step: string): Promise<void> | undefined {
+    const { guard, repeats, replay } = this.#durable;
+    const failedAt = replay.recoveries.failures.get(step);
+    if (failedAt === undefined || replay.skipped.has(step)) return undefined;
+    return repeats.check(effectOfTool(tool), (n) => guard.runOf(n)!.n > failedAt);
   }
 
   /** A step may have been stored before the rotation of a key, so each key gives a stem. */
