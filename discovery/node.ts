@@ -394,17 +394,21 @@ export class MeshNode implements RunningMesh {
     if (this.#hurryTimer !== null || this.#isClosing || this.#replica.isSettled) return;
     this.#hurryTimer = setTimeout(() => {
       this.#hurryTimer = null;
-      this.#replica.tick(clock());
+      this.#tickDirectory();
       this.#hurry();
     }, FAST_TICK);
   }
 
-  #tick(): void {
-    this.#replica.tick(clock());
-    this.#connections.tick();
-    this.#links.tick();
+  #tickDirectory(): void {
     // Traffic on a link proves that a node is alive, even if gossip is broken.
     for (const { node, heardAt } of this.#links.attached()) this.#replica.heard(node, heardAt);
+    this.#replica.tick(clock());
+  }
+
+  #tick(): void {
+    this.#tickDirectory();
+    this.#connections.tick();
+    this.#links.tick();
     if (this.#isClosing) return;
     this.#dialer.tick(clock());
     this.#checkAdmission();

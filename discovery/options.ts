@@ -1,5 +1,5 @@
 /** The options of the mesh, and the interface of a running mesh. */
-import type { ClusterNode, Mesh } from '../lib/mesh.js';
+import { brokenAfter, type ClusterNode, type Mesh } from '../lib/mesh.js';
 import { type ReplicaTiming, TIMING } from './directory/replica.js';
 import { LINK_TIMING, type LinkTiming } from './link/links.js';
 import { DIALER_TIMING, type DialerTiming } from './network/dialer.js';
@@ -26,6 +26,27 @@ export const MESH_TIMING: MeshTiming = {
   dialer: DIALER_TIMING,
   drain: 2000,
 };
+
+/** A node is dead this much later (ms) than a link without a stream counts as broken. */
+const DEAD_AFTER_BROKEN = 3000;
+
+/**
+ * The timing with `replicas: 2`. Mailboxes leave a node as soon as it is suspect. Its link and its agents are kept for at
+ * least as long as by default, because giving them up loses live messages.
+ */
+export function replicatedTiming(failoverAfter: number): MeshTiming {
+  const patience = brokenAfter(failoverAfter);
+  return {
+    ...MESH_TIMING,
+    replica: {
+      ...TIMING,
+      suspectAfter: failoverAfter,
+      deadAfter: patience + DEAD_AFTER_BROKEN - failoverAfter,
+    },
+    // The second between two heartbeats would add to a stall. A node of any release and setting answers pings.
+    links: { ...LINK_TIMING, patience, ping: Math.min(LINK_TIMING.ping, failoverAfter / 8) },
+  };
+}
 
 export interface MeshOptions {
   /** This node's name, which must be unique in the cluster. */

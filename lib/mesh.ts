@@ -12,6 +12,14 @@
  */
 export type NodeState = 'joining' | 'alive' | 'suspect' | 'dead' | 'left';
 
+/**
+ * With `replicas: 2`, a link counts as broken after this long without a stream (ms). A node that has died is suspect well
+ * before that, so its death is not taken for a broken link.
+ */
+export function brokenAfter(failoverAfter: number): number {
+  return Math.max(5000, failoverAfter + 2500);
+}
+
 /** The settings of a node that decide which rights its clients have. */
 export interface NodeRights {
   /** Whether clients need a token. */

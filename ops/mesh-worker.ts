@@ -6,7 +6,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 import { startMesh } from '../discovery/mesh.js';
-import { MESH_TIMING, type MeshTiming, type RunningMesh } from '../discovery/options.js';
+import { MESH_TIMING, type RunningMesh, replicatedTiming } from '../discovery/options.js';
 import { announcementOf, meshPortOf, plainAddress } from '../lib/config/mesh.js';
 import { meshSecretsOf, type Secrets } from '../lib/config/secrets.js';
 import { FlowbusError } from '../lib/errors.js';
@@ -36,8 +36,6 @@ const JOIN_INTERVAL = 20;
 /** Milliseconds for which agents, and then assured messages, wait for nodes that do not answer. */
 const JOIN_TIMEOUT = 10_000;
 const ASSURED_JOIN_TIMEOUT = 60_000;
-/** With copies, work can move away from a broken link. So that link ends about as soon as one with a dead node. */
-const REPLICATED_TIMING: MeshTiming = { ...MESH_TIMING, links: { ...MESH_TIMING.links, patience: 5000 } };
 
 class MeshWorker {
   readonly #boot: BootData;
@@ -119,7 +117,7 @@ class MeshWorker {
         allow: meshAllow.length === 0 ? undefined : meshAllow,
         lastRefusal: this.#refusal,
         log: this.#log,
-        timing: config.replicas > 1 ? REPLICATED_TIMING : MESH_TIMING,
+        timing: config.replicas > 1 ? replicatedTiming(config.failoverAfter) : MESH_TIMING,
       },
       this.#gateway,
     );

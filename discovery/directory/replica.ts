@@ -6,8 +6,9 @@
  *   the sequence numbers, and pulls them.
  * - Each heartbeat carries the last sequence number and the hash of the part, so every loss is noticed. Two
  *   nodes also compare digests periodically (anti-entropy, like memberlist's push and pull).
- * - A silent node becomes suspect, then dead. In between, other nodes are asked about it. A higher beat from
+ * - A silent node becomes suspect, then dead. Before that, other nodes are asked about it. A higher beat from
  *   any source proves that it is alive, so one bad link kills neither end (SWIM's indirect probe).
+ * - Silence counts only while this process runs. During a stall, signs of life wait unread.
  * - A node sends a heartbeat at once when it learns that others consider it suspect or dead.
  *
  * Each node passes on every heartbeat and change, so total traffic grows with the square of the nodes. That fits
@@ -80,8 +81,13 @@ export const MAX_NODES = 4096;
 const MESSAGE_BYTES = 32 * 1024;
 /** Messages that are gossiped for one burst of changes. Other nodes pull the rest. */
 const BURST_MESSAGES = 16;
-/** Neighbours that are asked about suspects. */
+/** Neighbours that are asked about silent nodes. */
 const WITNESSES = 3;
+/** They are asked from this share of `suspectAfter` on, with this pause (ms), until the node is heard or suspect. */
+const PROBE_FROM = 0.6;
+const PROBE_INTERVAL = 450;
+/** Any time beyond this (ms) between two ticks was a stall of this process. */
+const LONGEST_TICK = 350;
 /** Pulls in flight at a time. */
 const PULLS = 8;
 
@@ -99,8 +105,9 @@ export class DirectoryReplica {
   #changedAt = Number.POSITIVE_INFINITY;
   #beatAt: number;
   #comparedAt: number;
-  /** When a node became suspect that no witness has been asked about yet, or Infinity. */
-  #suspectedAt = Number.POSITIVE_INFINITY;
+  #tickedAt: number;
+  /** When witnesses were last asked about silent nodes. */
+  #probedAt = Number.NEGATIVE_INFINITY;
   #hasLeft = false;
   /**
    * The highest incarnation of this node that peers know, and when this node last raised its own above it.
@@ -124,6 +131,7 @@ export class DirectoryReplica {
     this.#timing = timing;
     this.#random = random;
     this.#beatAt = now;
+    this.#tickedAt = now;
     // Jitter keeps nodes that started together from comparing at the same moment.
     this.#comparedAt = now - random() * timing.antiEntropy;
   }
@@ -186,12 +194,11 @@ export class DirectoryReplica {
       this.#comparedAt = now;
       this.#ask(1);
     }
-    if (now - this.#suspectedAt >= timing.coalesce) {
-      this.#suspectedAt = Number.POSITIVE_INFINITY;
-      this.#ask(WITNESSES);
-    }
+    const stall = now - this.#tickedAt - LONGEST_TICK;
+    this.#tickedAt = now;
     let pulls = 0;
     for (const member of this.members.values()) {
+      if (stall > 0) member.heardAt = Math.min(now, member.heardAt + stall);
       this.#watch(member, now);
       if (member.behindSince === Number.POSITIVE_INFINITY) continue;
       if (now - member.pulledAt < timing.pullTimeout) pulls++;
@@ -395,13 +402,19 @@ export class DirectoryReplica {
   #watch(member: RemoteNode, now: number): void {
     const { suspectAfter, deadAfter, keepPart, forgetAfter } = this.#timing;
     const silent = now - member.heardAt;
-    if (member.state === 'alive' && silent >= suspectAfter) {
-      member.become('suspect');
-      this.#suspectedAt = Math.min(this.#suspectedAt, now);
-    } else if (member.state === 'suspect' && silent >= suspectAfter + deadAfter) member.become('dead');
+    if (member.state === 'alive' && silent >= suspectAfter) member.become('suspect');
+    else if (member.state === 'alive' && silent >= PROBE_FROM * suspectAfter) this.#probe(now);
+    else if (member.state === 'suspect' && silent >= suspectAfter + deadAfter) member.become('dead');
     else if (member.state === 'dead' && silent >= keepPart && member.part.sequence > 0) member.clear();
     if ((member.state === 'dead' || member.state === 'left') && silent >= forgetAfter)
       this.members.delete(member.node);
+  }
+
+  /** One digest asks about all silent nodes. */
+  #probe(now: number): void {
+    if (now - this.#probedAt < PROBE_INTERVAL) return;
+    this.#probedAt = now;
+    this.#ask(WITNESSES);
   }
 
   #randomNeighbours(count: number): string[] {

@@ -128,6 +128,11 @@ const SETTINGS = {
     1,
     'number of nodes that store an assured message before its ack; 2 needs a cluster',
   ),
+  failoverAfter: setting(
+    kind.duration(2 * SECOND, MINUTE),
+    2500,
+    'with replicas 2, how long a node may be silent before its mailboxes and copies move to other nodes',
+  ),
   mailboxMessages: setting(
     kind.integer(1, 100_000_000),
     1_000_000,

@@ -64,6 +64,7 @@ interface Relayed {
 /** A record that went to another node. */
 interface Sent {
   readonly node: RemoteNode | undefined;
+  readonly locations: readonly ForeignLocation[];
   readonly relayed: Relayed;
 }
 
@@ -208,14 +209,23 @@ export class AssuredRelay {
 
   /** The connection is gone. Unanswered messages may or may not be stored. */
   nodeLost(node: RemoteNode): void {
-    this.#exchange.chores.start('refusing publishes for a lost node', this.#refuseAll(node));
+    this.#exchange.chores.start(
+      'refusing publishes for a lost node',
+      this.#refuseAll((sent) => sent.node === node),
+    );
     for (const [token, received] of this.#received) if (received.node === node) this.#received.delete(token);
     this.#toNodes.delete(node);
   }
 
-  *#refuseAll(node: RemoteNode): Steps {
+  /** Refuses the messages that wait for a suspect node although their mailbox has left it. Retries reach the new home. */
+  refuseStranded(hasMoved: (location: ForeignLocation) => boolean): Steps {
+    return this.#refuseAll(({ node, locations }) => node?.isSuspect === true && locations.some(hasMoved));
+  }
+
+  *#refuseAll(isOver: (sent: Sent) => boolean): Steps {
     for (const token of [...this.#sent.keys()]) {
-      if (this.#sent.get(token)?.node === node) this.#refused(token);
+      const sent = this.#sent.get(token);
+      if (sent !== undefined && isOver(sent)) this.#refused(token);
       yield;
     }
   }
@@ -286,7 +296,7 @@ export class AssuredRelay {
   ): void {
     const node = this.#connected(locations[0].node);
     const token = this.#nextToken();
-    this.#sent.set(token, { node, relayed });
+    this.#sent.set(token, { node, locations, relayed });
     if (node === undefined) {
       this.#refused(token);
       return;

@@ -18,13 +18,14 @@ import {
   readU64,
   writeU32,
 } from '../../lib/wire/frame.js';
-import type { ConsumeSpec } from '../control/consume-spec.js';
+import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
 import { ADRIFT } from '../control/leaving.js';
 import { type MailboxNotice, slotOfHandle } from '../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import { RecordKind } from '../links/links.js';
 import { GIVE_BACK_SIZE, ROUND_SIZE, SESSION_PREFIX, writeGiveBack } from '../mailboxes/mailbox-records.js';
+import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import type { ForeignSenders } from './foreign-ids.js';
@@ -45,6 +46,8 @@ interface Question {
   readonly from: Peer | RemoteConsumer;
   /** Present if a local shard was asked. */
   readonly askAgain?: AskAgain;
+  /** Present if another node was asked. */
+  readonly sent?: { readonly to: RemoteNode; readonly spec: ConsumeSpec };
 }
 
 export class ConsumerRelay {
@@ -86,7 +89,8 @@ export class ConsumerRelay {
       this.refuse(from, ref, 'MAILBOX_UNAVAILABLE', message);
       return;
     }
-    const question = ref === 0 ? 0 : this.#questions.add(connected, { ref, tag, from });
+    const question =
+      ref === 0 ? 0 : this.#questions.add(connected, { ref, tag, from, sent: { to: connected, spec } });
     this.#mailboxes.tell(connected, { t: 'consume', ref: question, session, tag, spec });
   }
 
@@ -324,6 +328,20 @@ export class ConsumerRelay {
     const { peers, whereabouts } = this.#exchange;
     peers[whereabouts.workerOf(message.session)]?.tell(encodeControlMessage(message));
     this.#exchange.tick();
+  }
+
+  /** Lets the shards repeat their agents' requests that wait for a suspect node, although the mailbox lives elsewhere now. */
+  *redirectStranded(): Steps {
+    for (const [question, { ref, tag, from, sent }] of this.#questions) {
+      if (sent?.to.isSuspect && sent.spec.of === undefined && 'tell' in from) {
+        const home = this.#mailboxes.table.named(nameOf(sent.spec));
+        if (home !== undefined && home.notice.node !== sent.to.name) {
+          this.#questions.take(question);
+          from.tell(encodeControlMessage({ t: 'consume-there', ref, tag, slot: home.slot }));
+        }
+      }
+      yield;
+    }
   }
 
   nodeLost(node: RemoteNode): void {

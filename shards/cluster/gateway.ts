@@ -131,6 +131,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         totalBacklog: budgetsFor(config.memory).nodeBacklogs,
         stallLimit: config.stallLimit,
         stuckAfter: config.stuckAfter,
+        failoverAfter: config.failoverAfter,
         window: config.window,
         maxPayload: config.maxPayload,
         maxTopics: config.maxTopics,

@@ -53,7 +53,7 @@ export class HomeNodes {
 
   /** A node that steps down keeps copies only if no other node can. */
   #voters(): string[] {
-    const voters = [...this.#connected.values()].filter(({ status }) => status?.member !== undefined);
+    const voters = this.#candidates().filter(({ status }) => status?.member !== undefined);
     const hosts = voters.filter(({ name }) => this.#foreign.hosts(name));
     return (hosts.length > 0 ? hosts : voters.filter(({ status }) => status!.unreachable)).map(
       ({ name }) => name,
@@ -61,7 +61,16 @@ export class HomeNodes {
   }
 
   #others(): string[] {
-    return [...this.#connected.keys()].filter((node) => this.#foreign.hosts(node));
+    return this.#candidates()
+      .map(({ name }) => name)
+      .filter((node) => this.#foreign.hosts(node));
+  }
+
+  /** A suspect voter is losing its mailboxes, and gets no new ones. If all nodes are suspect, this one is cut off, and waits. */
+  #candidates(): RemoteNode[] {
+    const all = [...this.#connected.values()];
+    const heard = all.filter(({ isSuspect, status }) => !isSuspect || status?.member === undefined);
+    return heard.length > 0 ? heard : all;
   }
 }
 

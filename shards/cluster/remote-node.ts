@@ -72,7 +72,7 @@ export class RemoteNode implements Sink {
   abilities = 0;
   /** The node's latest status, or null if it has sent none. */
   status: NodeStatus | null = null;
-  /** The mesh has not heard from the node for a while. */
+  /** The mesh has not heard from the node for a while. Mailboxes with a placement go on without it, but it may return on this connection. */
   isSuspect = false;
   isFlushScheduled = false;
   /** When the connection began (monotonic ms). */

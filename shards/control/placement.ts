@@ -22,8 +22,10 @@ export interface Placement {
 
 /** The other nodes as the gateway sees them. Only `lost` changes the outcome of a vote. The rest says when to act. */
 export interface Reach {
-  /** This node, and the members that have a connection with it. */
+  /** This node, and the members that have a connection with it and are not suspect. */
   readonly present: readonly Member[];
+  /** The members that are not present because they are suspect. Their connections still keep live messages. */
+  readonly suspects: readonly Member[];
   /** The other present members that take new work. */
   readonly hosts: readonly Member[];
   /** The nodes whose connection may come back soon. Null while that holds for any node. */
@@ -42,6 +44,7 @@ export interface Reach {
 
 export const NO_REACH: Reach = {
   present: [],
+  suspects: [],
   hosts: [],
   awaited: null,
   lost: [],

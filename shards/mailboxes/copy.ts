@@ -38,6 +38,8 @@ export class Copy implements MailboxKeeper, Destination {
   lastQuestion = 0;
   /** When it last got a message (monotonic ms). */
   usedAt = Number.NEGATIVE_INFINITY;
+  /** When it last got a live message. Only groups store those. */
+  liveAt = Number.NEGATIVE_INFINITY;
   /** Its home seemed lost, and has sent no request since. It takes over as soon as it may. */
   isOrphan = false;
   /** This process has checked the checksums of all its messages, when they arrived. */

@@ -7,11 +7,6 @@ import type { MailboxRef } from './mailbox-ref.js';
 import type { PendingWrite } from './pending-write.js';
 import { Role } from './role.js';
 
-/**
- * A node loses the copy if it leaves a request or message unanswered this long (ms). Each next node gets
- * twice as long, until a copy is whole.
- */
-export const SILENCE = 2000;
 /** The most runs of offsets in one request. */
 const MAX_RUNS = 500;
 
@@ -92,9 +87,13 @@ export class MailboxReplica {
   askedAt = Number.NEGATIVE_INFINITY;
   /** The reference of the unanswered request, or 0. */
   asking = 0;
-  /** When the copy last answered or was sent a message while idle, and how long it may stay silent. */
+  /** When the copy last answered or was sent a message while idle. */
   heardAt: number;
-  silence: number = SILENCE;
+  /**
+   * How often a node has lost the copy since it was last whole and idle. The first loses it by leaving a request or
+   * message unanswered for `failoverAfter`. Each next node gets twice as long.
+   */
+  avoided = 0;
   /** See `CopyRequest.avoid`. */
   avoid: string | null = null;
   /** See `CopyRequest.prefer`. It counts until the copy is whole. */

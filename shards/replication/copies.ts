@@ -32,6 +32,8 @@ import { decodeRequest, type Request, type Update } from './requests.js';
 const SILENCE = 60_000;
 /** A half-filled copy waits this long (ms) for the old copy, whose node may have to wait for `SILENCE`. */
 const OLD_COPY_WAIT = SILENCE + 10_000;
+/** A group expects more live messages until it has got only assured ones for this long (ms). */
+const LIVE_MEMORY = 60_000;
 /** Each takeover begins with a step that loads a few dozen messages. */
 const TAKEOVERS_PER_TURN = 8;
 /** Thousands of takeovers need seconds. So they go in rounds, by the time since a copy's last message (ms). */
@@ -355,8 +357,13 @@ export class Copies {
   }
 
   #hasLostHome(copy: Copy): boolean {
-    const { copyOf, disk } = copy.record;
-    return this.#relocation.placements.isGone(memberOf(copyOf!, disk!)) || this.#isAbandoned(copy);
+    const { placements } = this.#relocation;
+    const { kind, copyOf, disk } = copy.record;
+    const home = memberOf(copyOf!, disk!);
+    // Nobody repeats the live messages that wait on the connection to a suspect home, so a takeover would lose them.
+    const expectsLive = kind === 'group' && copy.usedAt - copy.liveAt < LIVE_MEMORY;
+    if (expectsLive && placements.reach.suspects.includes(home)) return false;
+    return placements.isGone(home) || this.#isAbandoned(copy);
   }
 
   /** Its home's node is there, but no node has the mailbox. It was removed unnoticed, or its journal was damaged. */

@@ -29,7 +29,7 @@ import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import { LEASES_PER_REQUEST, leasesOf, MAX_LEASE_REQUESTS } from '../mailboxes/passed-leases.js';
 import type { PendingWrite } from '../mailboxes/pending-write.js';
-import { CopyStream, MailboxReplica, SILENCE } from '../mailboxes/replica.js';
+import { CopyStream, MailboxReplica } from '../mailboxes/replica.js';
 import { Role } from '../mailboxes/role.js';
 import { atOnce, type Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -59,8 +59,10 @@ const RELINK_WAIT = 5000;
 const SLOWEST_FILL = 2000;
 /** A proposal that has not won is repeated after this time (ms), plus up to as much at random. */
 const VOTE_WAIT = 1000;
-/** The upper limit for the doubling of `SILENCE`. */
-const MAX_SILENCE = 16_000;
+/** A node gets at most this many times `failoverAfter` to answer, see `MailboxReplica.avoided`. */
+const MAX_PATIENCE = 6;
+/** A longer time (ms) between two checks was a stall of this process. */
+const STALL = 1000;
 /** The most runs of finished offsets in one record. */
 const MAX_GONE = 1024;
 /** Requests for copies use references from this number on. Consume requests use lower ones. */
@@ -436,7 +438,7 @@ export class Replication {
   check(): void {
     const { clock, chores } = this.#exchange;
     // If this process was stalled, answers may be waiting unread.
-    const heldUp = clock - this.#checkedAt > SILENCE / 2;
+    const heldUp = clock - this.#checkedAt > STALL;
     this.#checkedAt = clock;
     for (const [replica, until] of this.#unsettled) {
       const { placement } = replica.home.notice;
@@ -469,8 +471,9 @@ export class Replication {
 
   #look(replica: MailboxReplica, clock: number, heldUp: boolean): void {
     const { place, isWhole, held, heardAt, askedAt } = replica;
-    if (isWhole && held.size === 0) replica.silence = SILENCE;
-    const silence = heldUp ? Number.POSITIVE_INFINITY : replica.silence;
+    if (isWhole && held.size === 0) replica.avoided = 0;
+    const patience = this.#exchange.settings.failoverAfter * backoff(replica.avoided, 1, MAX_PATIENCE);
+    const silence = heldUp ? Number.POSITIVE_INFINITY : patience;
     // The copy's node has removed it.
     if (isWhole && this.#table.find(place!.notice.handle) === undefined) this.#broken(replica);
     if (replica.stream !== null && held.size !== 0 && clock - heardAt > silence) this.#avoid(replica);
@@ -748,7 +751,7 @@ export class Replication {
   /** Asks for the copy to be placed on another node. */
   #avoid(replica: MailboxReplica): void {
     replica.avoid = replica.place?.notice.node ?? null;
-    replica.silence = backoff(1, replica.silence, MAX_SILENCE);
+    replica.avoided++;
     this.#broken(replica);
   }
 

@@ -21,6 +21,8 @@ export interface ExchangeSettings {
   stallLimit: number;
   /** How long an agent that reports no `warnAfter` may show no progress (ms). */
   stuckAfter: number;
+  /** How long another node may be silent before it loses its mailboxes and copies (ms). */
+  failoverAfter: number;
   /** The largest publish credit of a connection (bytes). */
   window: number;
   maxPayload: number;

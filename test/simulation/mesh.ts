@@ -17,6 +17,8 @@ import type { Process, World } from './world.js';
 const CHECK_INTERVAL = 250;
 const SUSPECT = 3500;
 const DEAD = 8000;
+/** With `replicas: 2`, a node is suspect after the default of `failoverAfter` instead. */
+const FAILOVER_AFTER = 2500;
 /** With `replicas: 2`, a link with a live node ends after this silence (ms). No simulated cut outlasts the other limit. */
 const BROKEN = 8500;
 /** Directory changes are batched for this long (ms). */
@@ -283,7 +285,8 @@ export class SimulatedMesh {
     }
     if (isHeard) view.heardAt = now;
     const silence = now - view.heardAt;
-    const state = silence < SUSPECT ? 'alive' : silence < DEAD ? 'suspect' : 'dead';
+    const suspectAfter = this.#isReplicated ? FAILOVER_AFTER : SUSPECT;
+    const state = silence < suspectAfter ? 'alive' : silence < DEAD ? 'suspect' : 'dead';
     if (state !== view.state) {
       view.state = state;
       view.since = Date.now();

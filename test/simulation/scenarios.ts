@@ -234,7 +234,7 @@ export const SCENARIOS = {
   payloads: TASKS,
   /** The same with durable handlers, which store steps, sleep and leave their workers. Workers also drain. */
   durable: { ...TASKS, isDurable: true, weights: { ...TASKS.weights, die: 2, drain: 2 } },
-  /** Tasks with copies, while nodes are cut off, paused or down. Most outages last until the node is called dead. */
+  /** Tasks with copies, while nodes are cut off, paused or down. Half of the outages end before the node is called dead. */
   partitions: {
     ...TASKS,
     nodes: [3, 5],
@@ -254,7 +254,7 @@ export const SCENARIOS = {
       retire: 0.5,
       die: 0.3,
     },
-    outages: [6000, 30_000],
+    outages: [2000, 30_000],
     copyShare: 1,
   },
   /** Nodes retire one after another, while workers are busy with jobs that mostly have keys. */

@@ -79,7 +79,7 @@ export class Membership {
     this.#self = memberOf(node, diskOf(dataDir));
     this.#lostPath = join(dataDir, LOST_FILE);
     this.#lost = readNames(this.#lostPath);
-    this.watch = new ReachWatch(node, this.#self, parts, exchange.clock);
+    this.watch = new ReachWatch(node, this.#self, parts, exchange.settings.failoverAfter, exchange.clock);
     this.voter = new Voter(exchange, this.#self, dataDir, (to, message) => {
       for (const other of connected.values())
         if (isAmong(to, [other.status?.member ?? ''])) parts.tell(other, message);

@@ -1,19 +1,19 @@
 /**
  * Works out which nodes this one reaches, and whether it can serve agents.
  *
+ * A suspect node counts as away, so its mailboxes fail over. Its connection still keeps live messages for it.
+ *
  * Gossip takes detours, but messages do not. So two nodes can both be alive and have no connection. One of them then
  * steps down: it hands its mailboxes over, and sends its agents to other nodes.
  */
-import type { NodeState } from '../../../lib/mesh.js';
+import { brokenAfter, type NodeState } from '../../../lib/mesh.js';
 import { isAmong, type Member, type Reach } from '../../control/placement.js';
 import type { ForeignMailboxes } from '../foreign-mailboxes.js';
 import type { Majority } from '../majority.js';
 import type { RemoteNode } from '../remote-node.js';
 
-/** The connection to a live node counts as broken after it has been missing this long (ms). */
-const BROKEN_AFTER = 5000;
 /** A node that steps down leaves the other end this long (ms) to replace its copies here. Then these take over. */
-const YIELDING = 20_000;
+const YIELDING = 15_000;
 /** A start or a healing partition brings the connections one by one, within this time (ms). */
 const SETTLING = 5000;
 /** A node that does not vote may return unchanged. It holds the first placements back for this long (ms) after it left. */
@@ -37,14 +37,17 @@ export class ReachWatch {
   readonly #living = new Map<string, { readonly state: NodeState; disconnectedAt: number | null }>();
   /** The nodes that do not vote, each with the last time that it had a connection. */
   readonly #older = new Map<string, number>();
+  /** The connection to a live node counts as broken after it has been missing this long (ms). */
+  readonly #brokenAfter: number;
   readonly #startedAt: number;
   /** When the node will have had company for long enough. Null while it is alone. */
   #settlesAt: number | null = null;
 
-  constructor(node: string, self: Member, around: Surroundings, now: number) {
+  constructor(node: string, self: Member, around: Surroundings, failoverAfter: number, now: number) {
     this.#node = node;
     this.#self = self;
     this.#around = around;
+    this.#brokenAfter = brokenAfter(failoverAfter);
     this.#startedAt = now;
   }
 
@@ -64,23 +67,29 @@ export class ReachWatch {
         status !== null && (status.journal ?? foreign.hosts(name)) && !isAmong(status.member ?? '', lost),
     );
     const isLost = isAmong(this.#self, lost);
-    const voters = others.filter(({ status }) => status?.member !== undefined && !isLost);
+    const heard = others.filter(({ isSuspect }) => !isSuspect);
+    const voters = heard.filter(({ status }) => status?.member !== undefined && !isLost);
     const { hearsAll } = majority;
-    if (others.length === 0) this.#settlesAt = null;
-    else this.#settlesAt = hearsAll ? now : (this.#settlesAt ?? now + SETTLING);
+    if (heard.length === 0) this.#settlesAt = null;
+    else if (hearsAll && heard.length === others.length) this.#settlesAt = now;
+    else this.#settlesAt ??= now + SETTLING;
 
     for (const [node, one] of this.#living)
       one.disconnectedAt = one.state === 'alive' && !connected.has(node) ? (one.disconnectedAt ?? now) : null;
     const disconnectedFor = (node: string): number => now - (this.#living.get(node)!.disconnectedAt ?? now);
-    const unheard = [...this.#living.keys()].filter((node) => connected.get(node)?.status == null);
-    this.unreachable = unheard.filter((node) => disconnectedFor(node) >= BROKEN_AFTER).sort();
+    const unheard = [...this.#living.keys()].filter(
+      (node) => connected.get(node)?.status == null && !this.#isSuspect(node),
+    );
+    this.unreachable = unheard.filter((node) => disconnectedFor(node) >= this.#brokenAfter).sort();
     const stepsDownFor = this.unreachable.find((node) => this.#stepsDownFor(node));
-    const patience = stepsDownFor === undefined ? BROKEN_AFTER : YIELDING;
+    const patience = this.#brokenAfter + (stepsDownFor === undefined ? 0 : YIELDING);
     const isSettled = this.#settlesAt !== null && now >= this.#settlesAt;
+    // Suspect nodes still count here. Agents that left now would miss the live messages that wait on the connections.
     const isAlone = others.length === 0 && (this.hasJoined || now - this.#startedAt >= SETTLING);
     return {
       present: isLost ? [] : [this.#self, ...voters.map(memberOfNode)],
-      hosts: voters.filter(({ name, isSuspect }) => foreign.hosts(name) && !isSuspect).map(memberOfNode),
+      suspects: others.filter(({ isSuspect }) => isSuspect).flatMap(({ status }) => status!.member ?? []),
+      hosts: voters.filter(({ name }) => foreign.hosts(name)).map(memberOfNode),
       awaited: isSettled ? unheard.filter((node) => disconnectedFor(node) < patience) : null,
       lost,
       allVote: this.#allVote(others, now) && this.hasJoined,
@@ -88,6 +97,11 @@ export class ReachWatch {
       stepsDown: stepsDownFor !== undefined,
       trouble: troubleOf(isLost, isAlone, stepsDownFor),
     };
+  }
+
+  /** A new connection is a sign of life that the mesh may not have reported yet. */
+  #isSuspect(node: string): boolean {
+    return this.#around.connected.get(node)?.isSuspect ?? this.#living.get(node)!.state === 'suspect';
   }
 
   #allVote(others: readonly RemoteNode[], now: number): boolean {

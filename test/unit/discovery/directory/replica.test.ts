@@ -342,7 +342,7 @@ describe('DirectoryReplica, message by message', () => {
     assert.ok(replica.incarnation > last.incarnation);
   });
 
-  it('asks a few witnesses about all suspects together, and answers many suspicions once', () => {
+  it('asks a few witnesses about all silent nodes together, and answers many suspicions once', () => {
     const rig = new Rig();
     const names = Array.from({ length: 50 }, (_, i) => `node-${i}`);
     for (const node of names)
@@ -353,10 +353,8 @@ describe('DirectoryReplica, message by message', () => {
       );
     rig.wait(TIMING.suspectAfter + 500);
     assert.equal([...rig.states.values()].filter((state) => state === 'suspect').length, 50);
-    assert.deepEqual(
-      rig.sent.map(([node]) => node),
-      rig.reachable,
-    );
+    assert.deepEqual([...new Set(rig.sent.map(([node]) => node))], rig.reachable);
+    assert.ok(rig.sent.length <= 4 * rig.reachable.length, `${rig.sent.length} digests`);
     rig.gossiped.length = 0;
     const news = { node: 'me', incarnation: 1, beat: 1, sequence: 0, hash: 0, state: 'suspect' as const };
     for (const node of names)

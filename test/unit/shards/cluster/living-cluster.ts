@@ -1,6 +1,6 @@
 /**
  * A simulated cluster whose nodes, shards, gateways and links fail and return. Its mesh has the timing of the
- * real one: a silent node is suspect after 3.5 s, and is given up after 8 s. Until then, its links keep the
+ * real one with `replicas: 2`: a silent node is suspect after 2.5 s, and is given up after 8 s. Until then, its links keep the
  * data sent on them.
  */
 
@@ -16,7 +16,7 @@ import { CLOCK_OFFSET, type OwnTime } from './own-time.js';
 /** These times (ms) match the ones in ops/ and discovery/. */
 const CHECK = 250;
 const JOIN_PATIENCE = 10_000;
-const SUSPECT = 3500;
+const SUSPECT = 2500;
 const DEAD = 8000;
 const JOURNAL_BYTES = 8_000_000;
 const SHARDS = 2;
