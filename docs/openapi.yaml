@@ -3424,6 +3424,8 @@ components:
           description: True for another node that answers in time, and exchanges revocations with this one.
         version: { type: string, description: That of its flowbus package. }
         announce: { type: string, description: 'The URL at which agents reach it, if it has one.' }
+        zone: { type: string, description: 'Its zone, if it has one.' }
+        machine: { type: string, description: An id that the nodes on one machine share. It may change when the machine boots. }
         replicas: { type: integer, description: Its setting `replicas`. }
         journal: { type: boolean, description: 'Whether it has a data directory, and so can have mailboxes.' }
         retiring:

@@ -50,6 +50,10 @@ export interface NodeStatus {
   readonly rights?: NodeRights;
   /** The URL at which agents reach it. Missing without the setting `announce`. */
   readonly announce?: string;
+  /** Its setting `zone`, if that is set. */
+  readonly zone?: string | undefined;
+  /** An id that the nodes on one machine share. It may change when the machine boots. */
+  readonly machine?: string | undefined;
   /** Its name and disk. Missing unless it votes on the homes of mailboxes, which needs `replicas: 2`. */
   readonly member?: string;
   /** The members that were declared lost. */

@@ -7,6 +7,7 @@ import { isIP } from 'node:net';
 import { join } from 'node:path';
 import { startMesh } from '../discovery/mesh.js';
 import { MESH_TIMING, type RunningMesh, replicatedTiming } from '../discovery/options.js';
+import { machineId } from '../lib/config/machine.js';
 import { announcementOf, meshPortOf, plainAddress } from '../lib/config/mesh.js';
 import { meshSecretsOf, type Secrets } from '../lib/config/secrets.js';
 import { FlowbusError } from '../lib/errors.js';
@@ -62,7 +63,12 @@ class MeshWorker {
     );
     const retained = new Retained(boot.slot, resources.segment, boot.clockOffset, true);
     this.#gateway = new Gateway(
-      { ...boot, version: version(), announce: announcementOf(boot.config, boot.listen.port) },
+      {
+        ...boot,
+        version: version(),
+        machine: machineId(),
+        announce: announcementOf(boot.config, boot.listen.port),
+      },
       resources.links,
       resources.block,
       log,

@@ -109,6 +109,10 @@ const SETTINGS = {
     'random, node-xxxxxx; with dataDir the same at each start',
     'name of this node, unique in its cluster',
   ),
+  zone: optional(
+    kind.zoneName(),
+    'name shared by nodes that can fail together, such as eu-1a; with replicas 2, the home, copy and witness of a mailbox prefer different zones',
+  ),
   dataDir: optional(
     kind.path(),
     'directory for mailboxes, dead letters and the identity of this node, which survive a restart; created if missing',

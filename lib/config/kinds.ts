@@ -134,6 +134,15 @@ export function nodeName(): Kind<string> {
   return topicLevel(64);
 }
 
+/** Takes every value of a Kubernetes label. */
+export function zoneName(): Kind<string> {
+  return text(
+    '1 to 63 letters, digits, ".", "_" and "-", beginning with a letter or digit',
+    'name',
+    z.string().regex(/^[A-Za-z0-9][\w.-]{0,62}$/),
+  );
+}
+
 export function uuid(): Kind<string> {
   return text('a UUID', 'id', z.string().regex(/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/));
 }

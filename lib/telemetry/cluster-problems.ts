@@ -3,7 +3,7 @@ import type { ClusterNode } from '../mesh.js';
 import { counted } from './format.js';
 
 export interface ClusterProblem {
-  readonly event: 'broken-link' | 'trouble' | 'mailboxes-wait' | 'archive-uncopied';
+  readonly event: 'broken-link' | 'trouble' | 'mailboxes-wait' | 'archive-uncopied' | 'zone-missing';
   readonly nodes: readonly string[];
   readonly message: string;
 }
@@ -35,5 +35,13 @@ export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[
     const advice = `If ${awaitedNodes.length > 1 ? 'none can' : 'it cannot'} return, run "flowbus cluster declare-lost ${awaitedNodes.join(' ')}".`;
     add('mailboxes-wait', [node], `${count} for ${awaited}. ${advice}`);
   }
+  const voters = rows.filter(({ replicas }) => replicas === 2);
+  const zoneless = voters.flatMap(({ node, zone }) => (zone === undefined ? node : []));
+  if (zoneless.length > 0 && zoneless.length < voters.length)
+    add(
+      'zone-missing',
+      zoneless,
+      `No zone is set on ${zoneless.join(', ')}, so a mailbox may have its copy in its own zone. Give each node --zone.`,
+    );
   return [...problems.values()];
 }

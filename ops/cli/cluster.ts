@@ -33,6 +33,8 @@ The node that answers is listed first. The columns are:
              With replicas 1, "off".
   ADDRESSES  the addresses at which other nodes can join it
   ANNOUNCES  the URL at which agents reach it. The column appears if a node has the setting announce.
+  ZONE       its zone. The column appears if a node has the setting zone.
+  MACHINE    an id of its machine. The column appears if some nodes share a machine, but not all.
 
 Below the list, standard error says whether rights count. They do if all nodes require tokens, are new enough
 to enforce rights, and have the same rights file. With --json, each node has "rights", and "rightsEnforced"
@@ -78,6 +80,18 @@ const HEAD = [
   'COPIES',
   'ADDRESSES',
 ];
+
+const EXTRA_COLUMNS = [
+  { title: 'ANNOUNCES', field: 'announce' },
+  { title: 'ZONE', field: 'zone' },
+  { title: 'MACHINE', field: 'machine' },
+] as const;
+
+function isWorthShowing(field: (typeof EXTRA_COLUMNS)[number]['field'], nodes: ClusterNode[]): boolean {
+  const values = nodes.flatMap((node) => node[field] ?? []);
+  const { size } = new Set(values);
+  return field === 'machine' ? size > 1 && size < values.length : size > 0;
+}
 
 function showState({ state, retiring, mailboxes, copies }: ClusterNode): string {
   if (state !== 'alive' || !retiring) return state;
@@ -132,12 +146,13 @@ async function cluster(options: ClientOptions, output: Output): Promise<Exit> {
   const rights = rightsOfCluster(nodes);
   if (options.json)
     for (const node of nodes) output.line(JSON.stringify({ ...node, rightsEnforced: rights.enforced }));
-  else if (nodes.every(({ announce }) => announce === undefined)) output.table(HEAD, nodes.map(row));
-  else
+  else {
+    const extras = EXTRA_COLUMNS.filter(({ field }) => isWorthShowing(field, nodes));
     output.table(
-      [...HEAD, 'ANNOUNCES'],
-      nodes.map((one) => [...row(one), one.announce ?? '-']),
+      [...HEAD, ...extras.map(({ title }) => title)],
+      nodes.map((one) => [...row(one), ...extras.map(({ field }) => one[field] ?? '-')]),
     );
+  }
   note(output, options.json === true, 'rights', rights, describeRights(rights, nodes[0].node));
   for (const problem of problemsOfCluster(nodes))
     note(output, options.json === true, problem.event, problem, problem.message);

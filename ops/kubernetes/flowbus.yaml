@@ -68,7 +68,21 @@ spec:
         runAsGroup: 1000
         fsGroup: 1000
         seccompProfile: { type: RuntimeDefault }
+      # The scheduler skips both spread constraints for machines without a zone. This rule still keeps the pods apart.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: { app.kubernetes.io/name: flowbus }
       topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: flowbus }
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -81,6 +95,9 @@ spec:
           env:
             - name: FLOWBUS_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            # Kubernetes 1.35 copies this label from the machine to the pod. Without the label, the node has no zone.
+            - name: FLOWBUS_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - { name: FLOWBUS_SHARDS, value: '2' }
             # Each mailbox has a copy on a second node, so one pod may be down.
             - { name: FLOWBUS_REPLICAS, value: '2' }

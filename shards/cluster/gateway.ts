@@ -24,6 +24,7 @@ import { FrameType, HEADER_SIZE, OFFSET_SEQUENCE, OFFSET_TOTAL, readU32 } from '
 import { nodesMessages } from '../admin/cluster-view.js';
 import { SlowWatch } from '../agents/slow-watch.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
+import { siteOf } from '../control/sites.js';
 import { type History, NO_HISTORY } from '../history/history.js';
 import { Retained } from '../history/retained.js';
 import type { Links, RecordKind } from '../links/links.js';
@@ -65,6 +66,8 @@ export interface GatewayBoot {
   version?: string;
   /** The URL at which agents reach this node. */
   announce?: string | undefined;
+  /** See `NodeStatus.machine`. */
+  machine?: string | undefined;
 }
 
 /** The bytes that may queue for one node before publishers are held back. */
@@ -155,7 +158,14 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       this.interest,
       this.#senders,
       this.#connected,
-      { version, announce, replicas: config.replicas, dataDir: config.dataDir, rights: () => this.#rights },
+      {
+        version,
+        announce,
+        site: siteOf({ zone: config.zone, machine: boot.machine }),
+        replicas: config.replicas,
+        dataDir: config.dataDir,
+        rights: () => this.#rights,
+      },
       () => this.knowsCluster,
       this.#majority,
       log,
@@ -384,6 +394,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         ...(journal !== undefined && { journal }),
         ...(rights && { rights }),
         ...(announce !== undefined && { announce }),
+        ...siteOf(status),
         ...(status.unreachable && { unreachable: status.unreachable }),
         ...(status.trouble !== undefined && { trouble: status.trouble }),
       };

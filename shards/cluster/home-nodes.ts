@@ -2,13 +2,16 @@
 import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
+import { nodeOf } from '../control/placement.js';
 import { heaviest } from '../control/rendezvous.js';
+import { farthest, type Site } from '../control/sites.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
 import type { RemoteNode } from './remote-node.js';
 import type { Membership } from './voting/membership.js';
 
 export class HomeNodes {
   readonly #node: string;
+  readonly #site: Site;
   readonly #connected: ReadonlyMap<string, RemoteNode>;
   readonly #foreign: ForeignMailboxes;
   /** Whether mailboxes may be created on this node. */
@@ -16,11 +19,13 @@ export class HomeNodes {
 
   constructor(
     node: string,
+    site: Site,
     connected: ReadonlyMap<string, RemoteNode>,
     foreign: ForeignMailboxes,
     hostsHere: boolean,
   ) {
     this.#node = node;
+    this.#site = site;
     this.#connected = connected;
     this.#foreign = foreign;
     this.hostsHere = hostsHere;
@@ -34,13 +39,18 @@ export class HomeNodes {
   /**
    * Chooses the node for the copy of a local mailbox, or returns null if no node can take it. `known` is the
    * node that already has a copy. `avoid` is chosen only if there is no other node.
+   *
+   * A new copy goes as far from this node as zones and machines allow. Among equals the witness comes first.
    */
   placeCopy(name: string, known: string | undefined, { avoid, prefer, record }: CopyRequest): string | null {
     const all = record.placement === undefined ? this.#others() : this.#voters();
     const others = all.length > 1 ? all.filter((node) => node !== avoid) : all;
     if (prefer !== undefined && others.includes(prefer)) return prefer;
     if (known !== undefined && others.includes(known)) return known;
-    return others.length === 0 ? null : heaviest(name, others);
+    const best = farthest(others, [this.#site], (node) => this.#connected.get(node)!.status);
+    const witness = record.placement?.witness;
+    if (witness != null && best.includes(nodeOf(witness))) return nodeOf(witness);
+    return best.length === 0 ? null : heaviest(name, best);
   }
 
   /** Counts the other nodes that can take this node's mailboxes permanently. */
@@ -77,6 +87,7 @@ export class HomeNodes {
 export interface StatusSettings {
   readonly version: string;
   readonly announce?: string | undefined;
+  readonly site: Site;
   readonly replicas: number;
   /** Undefined if the node keeps no journal. */
   readonly dataDir: string | undefined;
@@ -118,6 +129,7 @@ export class OwnStatus {
       retiring: isRetiringIn(this.round),
       ...sum,
       rights: rights(),
+      ...this.#settings.site,
       ...(announce !== undefined && { announce }),
       ...this.#membership?.status,
     };

@@ -2,6 +2,7 @@
  * Says which three nodes keep a mailbox with `replicas: 2`. A majority of them decides each change, see
  * cluster/voting/.
  */
+import type { Site } from './sites.js';
 
 /** A node with one data directory. The same node with an empty disk is another member. */
 export type Member = string;
@@ -22,12 +23,14 @@ export interface Placement {
 
 /** The other nodes as the gateway sees them. Only `lost` changes the outcome of a vote. The rest says when to act. */
 export interface Reach {
-  /** This node, and the members that have a connection with it and are not suspect. */
+  /** This node first, and then the members that have a connection with it and are not suspect. */
   readonly present: readonly Member[];
   /** The members that are not present because they are suspect. Their connections still keep live messages. */
   readonly suspects: readonly Member[];
   /** The other present members that take new work. */
   readonly hosts: readonly Member[];
+  /** Where the present members run. Those of 0.3.0 are missing. */
+  readonly sites?: Readonly<Record<Member, Site>>;
   /** The nodes whose connection may come back soon. Null while that holds for any node. */
   readonly awaited: readonly string[] | null;
   /** The members that an operator has declared lost. */

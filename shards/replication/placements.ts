@@ -25,6 +25,8 @@ import {
   type Placement,
   type Reach,
 } from '../control/placement.js';
+import { heaviest } from '../control/rendezvous.js';
+import { farthest, type Site } from '../control/sites.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxReplica } from '../mailboxes/replica.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -56,21 +58,52 @@ export class Placements {
   needsNew({ placement }: MailboxNotice): boolean {
     const { allVote, hosts, present } = this.reach;
     if (placement === undefined) return allVote;
-    const { copy, witness } = placement;
+    const { home, copy, witness } = placement;
     const isUnfit =
       witness === null || (present.includes(witness) ? !hosts.includes(witness) : this.isGone(witness));
-    return isUnfit && hosts.some((host) => host !== copy);
+    if (isUnfit) return hosts.some((host) => host !== copy);
+    return this.#betterThan(witness, [home, copy]).length > 0;
   }
 
-  /** The placement for a home and the copy that it has filled. */
+  /** Whether some hosts are farther from this node than others. If not, no copy has a better node. */
+  get hasChoiceOfSites(): boolean {
+    const { hosts, present } = this.reach;
+    return this.#farthestFrom(present.slice(0, 1)).length < hosts.length;
+  }
+
+  /** A node that is farther from the home than its copy is, or null. Among equals the witness comes first. */
+  betterCopyNode({ name, placement }: MailboxNotice): string | null {
+    if (placement === undefined) return null;
+    const better = this.#betterThan(placement.copy, [placement.home]);
+    if (better.length === 0) return null;
+    return nodeOf(better.find((host) => host === placement.witness) ?? heaviest(name, better));
+  }
+
+  /** The best hosts to replace `member`, if they are farther from the `others`. An unknown site is no reason to move. */
+  #betterThan(member: Member, others: readonly Member[]): Member[] {
+    const { hosts, sites } = this.reach;
+    if (!hosts.includes(member) || [member, ...others].some((one) => !sites?.[one])) return [];
+    const best = this.#farthestFrom(others);
+    return best.includes(member) ? [] : best;
+  }
+
+  #farthestFrom(members: readonly Member[]): Member[] {
+    const { hosts, sites } = this.reach;
+    const locate = (member: Member): Site | undefined => sites?.[member];
+    const free = hosts.filter((host) => !isAmong(host, members));
+    return farthest(free, members.map(locate), locate);
+  }
+
+  /** The placement for a home and the copy that it has filled. The witness stays unless another host is farther from both. */
   plan(home: MailboxNotice, copy: MailboxNotice, epoch: number): Placement {
     const { name, placement } = home;
     const pair = [home, copy].map(({ node, disk }) => memberOf(node, disk!));
     const isThird = (member: Member): boolean => !isAmong(member, [...pair, ...this.reach.lost]);
     const former = placement === undefined ? [] : membersOf(placement).filter(isThird);
-    const hosts = this.reach.hosts.filter(isThird);
+    const hosts = this.#farthestFrom(pair);
     // Of three nodes, the absent one becomes the witness. It can vote as soon as it is back.
     const witness =
+      hosts.find((host) => host === placement?.witness) ??
       former.find((member) => hosts.includes(member)) ??
       hosts[Math.floor(Math.random() * hosts.length)] ??
       former[0] ??

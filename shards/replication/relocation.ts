@@ -30,6 +30,7 @@ import { Placements } from './placements.js';
 import { Replication } from './replication.js';
 import type { Refusal } from './requests.js';
 import { Retiring } from './retiring.js';
+import { Spreading } from './spreading.js';
 import { Feeds, type StandbyNodes } from './standby/feeds.js';
 import { Standbys } from './standby/standbys.js';
 import { Succession } from './succession.js';
@@ -48,6 +49,7 @@ export class Relocation implements ReplicationHooks {
   retiring: Retiring | null = null;
   transfers: Transfers | null = null;
   #mover: Mover | null = null;
+  #spreading: Spreading | null = null;
   /** Every message here must also be on another node (`replicas: 2`). */
   #isReplicated = false;
   #toldCounts = '';
@@ -96,6 +98,9 @@ export class Relocation implements ReplicationHooks {
       this.#mailboxes,
       isReplicated,
     );
+    const { placements, replication, transfers, feeds } = this;
+    const parts = { exchange: this.#exchange, homes: this.#homes, placements, replication, transfers, feeds };
+    if (isReplicated) this.#spreading = new Spreading(parts);
     this.retiring = new Retiring(
       this.#exchange,
       this.#table,
@@ -139,6 +144,7 @@ export class Relocation implements ReplicationHooks {
 
   #setReach(reach: Reach): void {
     this.placements.reach = reach;
+    this.#spreading?.postpone();
     if (!this.#mailboxes.isOpen) return;
     this.retiring?.heardReach(reach);
     this.replication?.reachChanged();
@@ -271,6 +277,7 @@ export class Relocation implements ReplicationHooks {
     this.succession.check();
     this.#mover?.check();
     this.transfers?.check();
+    this.#spreading?.check();
     if (this.retiring !== null) this.#tellCounts(false);
   }
 

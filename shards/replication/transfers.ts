@@ -82,6 +82,11 @@ export class Transfers {
     return this.movesAll ? null : (this.#transfers.get(home)?.to ?? null);
   }
 
+  /** Whether the mailbox is to move. */
+  has(home: Home): boolean {
+    return this.movesAll || this.#transfers.has(home);
+  }
+
   /** Called periodically. */
   check(): void {
     if (this.movesAll || this.#transfers.size > 0)

@@ -22,6 +22,7 @@ import {
   type Reach,
   supersedes,
 } from '../../control/placement.js';
+import { type Site, siteOf } from '../../control/sites.js';
 import { diskOf } from '../../journal/directory.js';
 import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
 import { inPieces, type Steps } from '../../queues/chores.js';
@@ -48,6 +49,7 @@ interface Parts extends Surroundings {
   readonly table: MailboxTable;
   readonly foreign: ForeignMailboxes;
   readonly majority: Majority;
+  readonly site: Site;
   readonly log: Pick<Logger, 'info' | 'warn'>;
   tell(node: RemoteNode, message: NodeMessage): void;
   /** Takes forgotten mailboxes out of all tables. */
@@ -142,7 +144,7 @@ export class Membership {
     const { exchange, log } = this.#parts;
     this.#isLostSaved ||= saveNames(this.#lostPath, this.#lost);
     if (this.isLeaving) return;
-    const reach = this.watch.look(exchange.clock, this.#lost);
+    const reach = { ...this.watch.look(exchange.clock, this.#lost), sites: this.#sites() };
     if (isDeepStrictEqual(reach, this.reach)) return;
     if (reach.trouble !== this.reach.trouble)
       log[reach.trouble === null ? 'info' : 'warn']({}, reach.trouble ?? 'this node can serve its agents');
@@ -150,6 +152,14 @@ export class Membership {
     for (const peer of exchange.peers) if (peer !== null) this.sync(peer);
     exchange.tick();
     this.#reviewAt = exchange.clock;
+  }
+
+  #sites(): Record<Member, Site> {
+    const sites = { [this.#self]: this.#parts.site };
+    for (const { status } of this.#parts.connected.values())
+      if (status?.member !== undefined && (status.zone ?? status.machine) !== undefined)
+        sites[status.member] = siteOf(status);
+    return sites;
   }
 
   joined(): void {

@@ -94,7 +94,7 @@ export class Feeds {
     const { placements, transfers } = this.#relocation;
     const { placement } = home.notice;
     if (!placement?.witness || !home.role.takesWrites || home.role.isClosed) return null;
-    const target = transfers!.targetOf(home);
+    const target = transfers!.has(home) ? transfers!.targetOf(home) : placements.betterCopyNode(home.notice);
     if (target !== null && target !== nodeOf(placement.copy)) return target;
     return isAmong(placement.witness, placements.reach.lost) ? null : nodeOf(placement.witness);
   }

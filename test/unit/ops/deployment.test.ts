@@ -241,7 +241,7 @@ describe('the deployment files', () => {
       const env: Record<string, string> = {};
       const ofPod = (pod: string) => {
         for (const { name, value, valueFrom } of container.env)
-          env[name] = valueFrom?.fieldRef.fieldPath === 'metadata.name' ? pod : value;
+          env[name] = valueFrom?.fieldRef.fieldPath === 'metadata.name' ? pod : (value ?? '');
         for (const name of Object.keys(env))
           env[name] = env[name].replace(/\$\((\w+)\)/g, (_text, other: string) => env[other]);
         return configOf({ ...imageEnv(), ...env }, container.args);

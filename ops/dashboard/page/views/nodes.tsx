@@ -79,12 +79,15 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
   { title: 'Version', class: 'number minor', cell: ({ version }) => version ?? '-' },
 ];
 
+const ZONE_COLUMN: Column<ClusterNode> = { title: 'Zone', class: 'minor', cell: ({ zone }) => zone ?? '-' };
+
 function Cluster() {
   const { data, error } = usePoll(
     (signal) => ask<{ nodes: ClusterNode[] }>('cluster', {}, { signal }),
     MESH_INTERVAL,
   );
   if (data === undefined) return <Problem error={error} />;
+  const columns = data.nodes.some(({ zone }) => zone) ? [...NODE_COLUMNS, ZONE_COLUMN] : NODE_COLUMNS;
   return (
     <Panel title="Cluster">
       {problemsOfCluster(data.nodes).map(({ message }) => (
@@ -93,7 +96,7 @@ function Cluster() {
         </p>
       ))}
       <Loaded polled={{ data, error }}>
-        {({ nodes }) => <Table columns={NODE_COLUMNS} rows={nodes} keyOf={({ node }) => node} empty="" />}
+        {({ nodes }) => <Table columns={columns} rows={nodes} keyOf={({ node }) => node} empty="" />}
       </Loaded>
     </Panel>
   );

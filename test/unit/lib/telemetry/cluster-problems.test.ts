@@ -5,6 +5,13 @@ import { problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js
 const problems = (...rows: Partial<ClusterNode>[]) => problemsOfCluster(rows as ClusterNode[]);
 
 describe('the problems of a cluster', () => {
+  it('include the nodes without a zone, once another node has one', () => {
+    const [a, b] = ['a', 'b'].map((node) => ({ node, replicas: 2 }));
+    assert.deepEqual(problems(a, b), []);
+    const [{ event, nodes }] = problems({ ...a, zone: 'east' }, b, { node: 'c', state: 'dead' });
+    assert.deepEqual([event, nodes], ['zone-missing', ['b']]);
+  });
+
   it('name a link once, whether one end reports it or both', () => {
     const found = problems(
       { node: 'c', unreachable: ['a', 'b'] },
