@@ -219,6 +219,17 @@ describe('a mailbox with a witness (long)', () => {
     assert.equal((await call('a', read(address))).state, 'waiting');
   });
 
+  it('calls no task unknown while a node that seems alive may have another home of its mailbox', async () => {
+    await begin('abcd');
+    await serveOn('a');
+    const members = membersOn('a', OCR);
+    const [home] = members;
+    const unknown = read(`${'0'.repeat(20)}@${OCR}`);
+    assert.equal((await call(home, unknown)).state, 'UNKNOWN_TASK');
+    cluster.way([...'abcd'].find((node) => !members.includes(node))!, home).stuck = true;
+    assert.equal((await call(home, unknown, 6)).state, 'MAILBOX_UNAVAILABLE');
+  });
+
   it('calls no task unknown whose mailbox finishes a merge during the read', async () => {
     for (const name of 'abcd') await add(name);
     await part('ab', 'cd');
