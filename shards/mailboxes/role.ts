@@ -4,6 +4,7 @@ export type RoleName =
   | 'restoring'
   | 'serving'
   | 'draining'
+  | 'flushing'
   | 'handingOver'
   | 'merging'
   | 'superseded'
@@ -49,7 +50,13 @@ export const Role: Readonly<Record<RoleName, Role>> = {
   draining: role(
     'draining',
     ['takesWrites', 'holdsJobs'],
-    ['serving', 'handingOver', 'merging', 'superseded', 'removed'],
+    ['serving', 'flushing', 'handingOver', 'merging', 'superseded', 'removed'],
+  ),
+  /** It is ready to move, and refuses new messages so that its copy can confirm the last ones. */
+  flushing: role(
+    'flushing',
+    ['holdsJobs'],
+    ['serving', 'draining', 'handingOver', 'merging', 'superseded', 'removed'],
   ),
   /** It has asked its copy to take over. */
   handingOver: role(

@@ -22,12 +22,18 @@ import type { Feeds } from './standby/feeds.js';
  */
 const ACK_WAIT = 5000;
 /**
+ * A handover needs a moment in which the copy has confirmed every message. A busy mailbox has none, and would hold its
+ * jobs back for as long as the load lasts. So after this time (ms) it refuses new messages.
+ */
+const LULL_WAIT = 400;
+/**
  * A transfer that no node accepts is dropped after this time (ms), before publishes would be refused. It is
  * tried again after `RETRY`.
  */
 const STANDSTILL = 2500;
 const RETRY = 10_000;
 const MAX_TRANSFERS = 64;
+const MOVABLE: readonly Role[] = [Role.serving, Role.draining, Role.flushing, Role.handingOver];
 /** A request lapses unless it is repeated within this time (ms). So a rebalance needs no cancellation. */
 const REQUEST_LIFE = 15_000;
 
@@ -120,7 +126,7 @@ export class Transfers {
     let left = MAX_TRANSFERS;
     for (const home of movesAll ? this.#homes.all() : this.#transfers.keys()) {
       if (movesAll !== this.movesAll) return;
-      if (home.role === Role.serving || home.role === Role.draining || home.role === Role.handingOver) {
+      if (MOVABLE.includes(home.role)) {
         this.#step(home);
         if (--left === 0) return;
       }
@@ -144,12 +150,15 @@ export class Transfers {
         return;
       }
       transfer.suspendedSince ??= clock;
-      home.become(Role.draining, to === null ? 'its node retires' : `a rebalance moves it to node ${to}`);
+      if (home.role === Role.serving)
+        home.become(Role.draining, to === null ? 'its node retires' : `a rebalance moves it to node ${to}`);
       const hasWaited = clock - transfer.suspendedSince > ACK_WAIT;
       if (mailbox.inFlight === 0 || (hasWaited && canPassLeases(mailbox))) {
         this.#mailboxes.writer.fanOut.finishFor(home.number);
-        this.#replication.handOver(replica);
-      }
+        if (replica.held.size === 0) this.#replication.handOver(replica);
+        else if (clock - transfer.suspendedSince > LULL_WAIT)
+          home.become(Role.flushing, 'new messages keep its copy from catching up');
+      } else if (home.role === Role.flushing) home.become(Role.draining, 'a consumer has a job again');
       return;
     }
     transfer.suspendedSince = null;
