@@ -77,8 +77,11 @@ class Run {
     this.#plan = plan;
     const nodes = Array.from({ length: plan.nodes }, (_, i) => {
       const name = `n${i}`;
+      // Half of the seeds have two or three zones.
+      const zones = plan.seed % 4;
+      const zone = zones > 1 ? `z${i % zones}` : undefined;
       // Only a node with a mesh port may keep copies. The simulated mesh does not use it.
-      const config = { ...plan.config, dataDir: join(dataDir, name), meshPort: 0 };
+      const config = { ...plan.config, dataDir: join(dataDir, name), meshPort: 0, zone };
       const node = new SimulatedNode(world, name, PORT + i, config, plan.links, plan.nodes > 1 ? mesh : null);
       network.listen(node.port, (end) => node.accept(end));
       return node;
