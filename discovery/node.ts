@@ -39,6 +39,8 @@ const ACK_DELAY = 200;
 const CLOSING_POLL = 20;
 /** Nodes on the LAN answer mDNS within this time (ms). */
 const SEARCH = 1000;
+/** A node that has met all peers of its last run waits only this long (ms) for other addresses. */
+const STRANGERS = 2000;
 /** Peers that are saved for the next start. */
 const REMEMBERED = 256;
 /** Refusals that are remembered as logged. Beyond this number they may be logged again. */
@@ -65,6 +67,9 @@ export class MeshNode implements RunningMesh {
   readonly #contacts = new Map<string, Contact>();
   readonly #logged = new Set<string>();
   #searchEnds = 0;
+  /** The peers of the last run, and when the wait for any others ends. */
+  #remembered: readonly Contact[] = [];
+  readonly #strangersDueAt = clock() + STRANGERS;
   #contactsChanged = false;
   #isClosing = false;
   #repairedAt: number;
@@ -110,7 +115,8 @@ export class MeshNode implements RunningMesh {
     const own: Contact = { peer: this.peerId, addresses: reachable(this.addresses).slice(0, MAX_ADDRESSES) };
     this.#replica.write(CONTACT_KEY, encodeContact(own), clock());
     for (const address of join) this.#dialer.know(address, null, 'join', clock());
-    for (const contact of this.#identity.contacts()) this.#learn(contact);
+    this.#remembered = this.#identity.contacts();
+    for (const contact of this.#remembered) this.#learn(contact);
     if (mdns) {
       this.#searchEnds = clock() + SEARCH;
       this.#host.addEventListener('peer:discovery', ({ detail: { id, multiaddrs } }) =>
@@ -171,10 +177,17 @@ export class MeshNode implements RunningMesh {
   }
 
   get hasJoined(): boolean {
-    if (clock() < this.#searchEnds || this.#dialer.isSeeking || !this.#replica.isSettled) return false;
+    if (clock() < this.#searchEnds || this.#isSeeking || !this.#replica.isSettled) return false;
     // A peer that has not greeted yet may know further nodes.
     if (this.#connections.peers().some((peer) => !this.#links.isAttached(peer))) return false;
     return this.neighbours().every((node) => this.#replica.members.get(node)?.hasTold);
+  }
+
+  /** A join address may belong to a machine that is long gone. Each dial there takes seconds to fail. */
+  get #isSeeking(): boolean {
+    if (!this.#dialer.isSeeking) return false;
+    if (this.#remembered.length === 0 || clock() < this.#strangersDueAt) return true;
+    return !this.#remembered.every(({ peer }) => this.#links.isAttached(peer));
   }
 
   get refusal(): string | null {
@@ -304,6 +317,10 @@ export class MeshNode implements RunningMesh {
 
   isConnected(peer: string): boolean {
     return this.#connections.has(peer);
+  }
+
+  isOwn(address: string): boolean {
+    return this.addresses.includes(address);
   }
 
   onUnreachable(address: string, error: Error): void {
@@ -443,6 +460,8 @@ export class MeshNode implements RunningMesh {
     const contact = this.#contacts.get(node);
     if (contact !== undefined) this.#dialer.forget(contact.peer);
     this.#contacts.delete(node);
+    // The next start must not wait for this node. But a node that has lost all others needs their addresses.
+    this.#contactsChanged ||= this.#contacts.size > 0;
     this.#since.delete(node);
     this.#links.forget(node);
   }

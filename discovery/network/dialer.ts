@@ -28,7 +28,7 @@ export class DialRefusal extends Error {
 interface Candidate {
   readonly address: string;
   source: Source;
-  /** The peer that answered at this address or is expected there, or null if unknown. */
+  /** The peer that answered at this address or is expected there, or null if unknown. It may be this node. */
   peer: string | null;
   failures: number;
   /** The refusal of the last attempt, and the number of consecutive refusals. */
@@ -56,6 +56,8 @@ export interface DialerNetwork {
   /** Resolves with the peer id at `address`, which may be this node's own. */
   dial(address: string): Promise<string>;
   isConnected(peer: string): boolean;
+  /** Whether this node announces the address as its own, so that no other node can answer there. */
+  isOwn(address: string): boolean;
   /** The first attempt at a join address has failed, or the address has answered for the first time. */
   onUnreachable(address: string, reason: Error): void;
   onReachable(address: string): void;
@@ -73,6 +75,8 @@ const ABANDON = 720;
  * there. A slow node takes longer to fail, so it gets more time.
  */
 const SOUGHT = 4;
+/** The longest delay (ms) between dials of a join address that keeps leading to this node, once it has company. */
+const SLOWEST_OWN = 60_000;
 /** A connection that lasted this long (ms) resets the backoff. */
 const LASTING = 5000;
 
@@ -141,8 +145,8 @@ export class Dialer {
   /** Lists the join addresses that have never answered. */
   unanswered(): string[] {
     const found: string[] = [];
-    for (const { address, source, answeredAt } of this.#candidates.values())
-      if (source === 'join' && answeredAt === null) found.push(address);
+    for (const { address, source, answeredAt, peer } of this.#candidates.values())
+      if (source === 'join' && answeredAt === null && peer !== this.#own) found.push(address);
     return found;
   }
 
@@ -166,9 +170,17 @@ export class Dialer {
   get isSeeking(): boolean {
     for (const { answeredAt, failures, peer } of this.#candidates.values()) {
       if (answeredAt !== null || failures >= SOUGHT) continue;
-      if (peer === null || !this.#network.isConnected(peer)) return true;
+      if (peer === this.#own ? this.#isAlone : !this.#isConnected(peer)) return true;
     }
     return false;
+  }
+
+  get #isAlone(): boolean {
+    return ![...this.#candidates.values()].some(({ peer }) => this.#isConnected(peer));
+  }
+
+  #isConnected(peer: string | null): boolean {
+    return peer !== null && peer !== this.#own && this.#network.isConnected(peer);
   }
 
   /** Call it several times a second. */
@@ -176,7 +188,9 @@ export class Dialer {
     for (const candidate of this.#candidates.values()) {
       if (this.#dialling >= PARALLEL) return;
       if (candidate.isDialling) continue;
-      if (candidate.peer !== null && this.#network.isConnected(candidate.peer)) this.#met(candidate, now);
+      // `Admission` would take a dial to this node for a visit, and then doubt the refusal.
+      if (candidate.peer === this.#own && this.refusals(false).length > 0) candidate.failures = SOUGHT;
+      else if (this.#isConnected(candidate.peer)) this.#met(candidate, now);
       else if (candidate.dueAt <= now) void this.#dial(candidate, now);
     }
   }
@@ -203,9 +217,10 @@ export class Dialer {
   }
 
   /** Backoff with jitter, so that nodes do not all redial together after a partition. */
-  #wait({ failures }: Candidate): number {
+  #wait({ failures, peer }: Candidate): number {
     const { quickest, slowest } = this.#timing;
-    return backoff(failures, quickest, slowest, 1.5) * (0.8 + 0.4 * this.#random());
+    const longest = peer === this.#own && !this.#isAlone ? SLOWEST_OWN : slowest;
+    return backoff(failures, quickest, longest, 1.5) * (0.8 + 0.4 * this.#random());
   }
 
   async #dial(candidate: Candidate, now: number): Promise<void> {
@@ -215,17 +230,20 @@ export class Dialer {
     const isNew = candidate.source === 'join' && candidate.answeredAt === null;
     try {
       const peer = await this.#network.dial(candidate.address);
-      if (peer === this.#own) {
-        this.#candidates.delete(candidate.address);
-        return;
-      }
       this.#noteRefusal(candidate, null);
       candidate.peer = peer;
+      if (peer === this.#own) {
+        // Behind a balancer or a shared name, the next dial may reach another node.
+        if (candidate.source === 'join' && !this.#network.isOwn(candidate.address)) candidate.failures++;
+        else this.#candidates.delete(candidate.address);
+        return;
+      }
       candidate.answeredAt = now;
       if (isNew) this.#network.onReachable(candidate.address);
     } catch (error) {
       const refusal = error instanceof DialRefusal ? error : null;
       this.#noteRefusal(candidate, refusal);
+      if (refusal !== null && candidate.peer === this.#own) candidate.peer = null;
       if (isNew && candidate.failures === 0 && refusal === null)
         this.#network.onUnreachable(candidate.address, error as Error);
       candidate.failures++;

@@ -20,6 +20,7 @@ describe('the admission of a node', () => {
     const ignore = (): void => {};
     const network = {
       dial,
+      isOwn: () => false,
       isConnected: () => false,
       onUnreachable: ignore,
       onReachable: ignore,

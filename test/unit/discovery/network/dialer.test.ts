@@ -25,6 +25,10 @@ class Switchboard implements DialerNetwork {
     return this.connected.has(peer);
   }
 
+  isOwn(address: string): boolean {
+    return address === 'me';
+  }
+
   onUnreachable(address: string, reason: Error): void {
     this.told.push(`${address}: ${reason.message}`);
   }
@@ -145,6 +149,27 @@ describe('Dialer', () => {
     dialer.know('also me', 'm', 'learned', now);
     assert.deepEqual(await pass(10_000), ['me']);
     assert.deepEqual(dialer.unanswered(), []);
+  });
+
+  it('dials a shared address that has led to itself, until another node answers', async () => {
+    board.answers.set('any', 'm');
+    dialer.know('any', null, 'join', now);
+    await pass(250);
+    assert.ok(dialer.isSeeking);
+    await pass(60_000);
+    assert.deepEqual([dialer.isSeeking, dialer.unanswered()], [false, []]);
+    board.answers.set('any', 'z');
+    await pass(DIALER_TIMING.slowest);
+    assert.ok(board.connected.has('z'));
+  });
+
+  it('neither waits for its own host name nor dials it often, once it has company', async () => {
+    board.answers.set('my name', 'm').set('seed', 'z');
+    for (const address of board.answers.keys()) dialer.know(address, null, 'join', now);
+    await pass(250);
+    assert.ok(!dialer.isSeeking);
+    await pass(180_000);
+    assert.deepEqual(await pass(60_000), ['my name']);
   });
 
   it('backs off from a peer that answers and disconnects at once', async () => {
