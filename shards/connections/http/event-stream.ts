@@ -90,6 +90,8 @@ export class EventStreams {
     try {
       const { patterns, start } = query;
       await (start === null ? stream.subscribed(patterns) : stream.replay(patterns, start));
+      // HTTP has no `everywhere`, and behind a balancer the client's next publish may reach any node.
+      if (this.#context.cluster.exists) await this.#context.barrier.everywhere();
     } catch (error) {
       writer.close();
       if (res.headersSent) res.end();
