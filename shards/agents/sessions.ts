@@ -25,7 +25,7 @@ import type { Sink } from '../routing/sink.js';
 import { PINGS_PER_CHECK } from '../routing/timing.js';
 import { C } from '../telemetry/counters.js';
 import { Reason } from '../telemetry/ledger.js';
-import { awaitInput } from './earlier-input.js';
+import { awaitBurst, awaitInput } from './earlier-input.js';
 import { Presence } from './presence.js';
 import { hangs, verdictOn } from './session-activity.js';
 
@@ -227,7 +227,7 @@ export class Sessions {
   /** Resolves when this shard has handled the input of the agent's connection, if it has one. */
   async awaitInputOf(agentId: string): Promise<void> {
     const session = this.#byAgent.get(agentId);
-    if (session !== undefined) await awaitInput(this.#exchange, session, LIMIT_AT_HELLO);
+    if (session !== undefined) await awaitBurst(this.#exchange, session, LIMIT_AT_HELLO);
   }
 
   /**

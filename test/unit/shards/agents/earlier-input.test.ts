@@ -27,6 +27,15 @@ describe('a connection with waiting input', () => {
     assert.equal(sink.closed, true);
   });
 
+  it('is awaited through a lull in its burst, until it closes', async () => {
+    const { sessions, session, sink } = sendingAgent();
+    const waited = sessions.awaitInputOf('a').then(() => 'ended');
+    sink.hasWaitingInput = false;
+    for (let i = 0; i < 10; i++) assert.equal(await Promise.race([waited, turn()]), undefined);
+    sessions.lost(session, false);
+    await waited;
+  });
+
   it('does not let a waiting hello outrank a later one on another shard', async () => {
     const { context, sessions, exchange, session } = sendingAgent();
     const older = FakeClient.json(context);
