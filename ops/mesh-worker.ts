@@ -34,7 +34,7 @@ import { version } from './cli/version.js';
 const CHECK_INTERVAL = 250;
 /** Milliseconds between two checks of whether the cluster is known. */
 const JOIN_INTERVAL = 20;
-/** Milliseconds for which agents, and then assured messages, wait for nodes that do not answer. */
+/** Milliseconds for which agents, and then assured messages and `/readyz`, wait for nodes that do not answer. */
 const JOIN_TIMEOUT = 10_000;
 const ASSURED_JOIN_TIMEOUT = 60_000;
 
@@ -48,10 +48,15 @@ class MeshWorker {
   /** Passes the last refusal on to a restarted mesh worker. An empty file means that there was none. */
   readonly #refusalFile: string;
   #refusal: string | null | undefined;
+  /** The reason that `/readyz` gives while the start of the node still waits. */
+  #awaited: string | null = null;
+  /** `starting`: the node has no agents yet. `adopting`: this process is about to be replaced. */
+  #stage: 'starting' | 'serving' | 'adopting';
 
   constructor(boot: BootData, log: Logger, resources: WorkerResources) {
     this.#boot = boot;
     this.#log = log;
+    this.#stage = boot.isStarting ? 'starting' : 'serving';
     this.#resources = resources;
     this.#refusalFile = join(boot.socketsDir, 'mesh-refusal');
     if (existsSync(this.#refusalFile)) this.#refusal = readFileSync(this.#refusalFile, 'utf8') || null;
@@ -75,7 +80,7 @@ class MeshWorker {
       history,
       retained,
     );
-    this.#gateway.setRefusal(this.#refusal ?? null);
+    this.#gateway.setNotReady(this.#refusal ?? null);
     startProcessGauges(resources.block);
     const { sleepers } = this.#gateway.exchange;
     sleepers.wake = (slot) => this.#channel.wake(slot);
@@ -141,6 +146,7 @@ class MeshWorker {
     setInterval(() => {
       this.#reportRefusal(mesh);
       this.#gateway.check();
+      this.#checkReplicas();
       this.#gateway.exchange.turn.meter.report(performance.now(), this.#log);
     }, CHECK_INTERVAL);
     this.#channel.ready(0, mesh.addresses.map(plainAddress));
@@ -148,51 +154,72 @@ class MeshWorker {
   }
 
   /**
-   * Admits agents once the cluster is known, or after JOIN_TIMEOUT. Assured messages wait longer, because
-   * they must not miss a mailbox on a node that has not answered.
+   * Admits agents once the cluster and its last values are known, or after JOIN_TIMEOUT. Assured messages wait
+   * longer, because they must not miss a mailbox on a node that has not answered. The node is ready after both waits.
+   * Neither depends on another node being ready, so nodes that start together cannot block each other.
    */
   async #join(mesh: RunningMesh): Promise<void> {
     const begun = performance.now();
-    const knows = await this.#knowsCluster(begun + JOIN_TIMEOUT);
-    const { onlyOldNode } = this.#gateway;
+    const gateway = this.#gateway;
+    const knows = await until(() => gateway.knowsCluster, begun + JOIN_TIMEOUT);
+    const { onlyOldNode } = gateway;
     if (onlyOldNode !== undefined) {
       // The older nodes would go on sending work here, so this node says goodbye and ends.
       await mesh.close();
       throw new FlowbusError('NODE_TOO_OLD', tooOld(`Node ${onlyOldNode}`));
     }
-    while (!this.#gateway.isBriefed && performance.now() < begun + JOIN_TIMEOUT) await sleep(JOIN_INTERVAL);
-    await this.#gateway.revocations.applied;
+    await until(() => gateway.isBriefed && gateway.values.hasAll, begun + JOIN_TIMEOUT);
+    await gateway.revocations.applied;
+    this.#checkReplicas();
+    if (this.#stage === 'adopting') return;
+    this.#stage = 'serving';
     if (!knows) {
-      this.#log.warn(
-        'some nodes do not answer: assured messages are refused until they do, for at most a minute',
-      );
-      this.#channel.joined();
-      if (!(await this.#knowsCluster(begun + ASSURED_JOIN_TIMEOUT)))
+      const reason =
+        'some nodes do not answer: assured messages are refused until they do, for at most a minute';
+      this.#log.warn(reason);
+      await this.#admitAgents(reason);
+      if (!(await until(() => gateway.knowsCluster, begun + ASSURED_JOIN_TIMEOUT)))
         this.#log.warn(
           'some nodes still do not answer: assured messages may miss mailboxes that were created there meanwhile',
         );
     }
     this.#reportRefusal(mesh);
-    this.#gateway.joined();
+    gateway.joined();
+    if (!gateway.values.hasAll) {
+      await this.#admitAgents('the last values of other nodes are still arriving');
+      if (!(await until(() => gateway.values.hasAll, begun + ASSURED_JOIN_TIMEOUT)))
+        this.#log.warn('the last values of other nodes are still arriving after a minute: check the network');
+    }
+    await this.#admitAgents(null);
+  }
+
+  /** With `awaited`, a starting node is not ready yet. The shards of a running node have kept what they knew. */
+  async #admitAgents(awaited: string | null): Promise<void> {
+    if (this.#boot.isStarting) this.#awaited = awaited;
+    this.#gateway.setNotReady(this.#refusal ?? this.#awaited);
     await this.#gateway.settled();
-    this.#channel.joined();
+    if (this.#stage !== 'adopting') this.#channel.joined();
+  }
+
+  #checkReplicas(): void {
+    if (!this.#boot.adoptsReplicas || this.#stage === 'adopting' || this.#channel.isStopping) return;
+    if (!this.#gateway.adoptsReplicas(this.#stage === 'starting')) return;
+    this.#stage = 'adopting';
+    // After a farewell, the other nodes do not take the restart for a failure.
+    this.#mesh!.close()
+      .catch((error: unknown) => this.#log.warn({ err: error }, 'the mesh did not close cleanly'))
+      .then(() => this.#channel.adoptReplicas());
   }
 
   #reportRefusal({ refusal }: RunningMesh): void {
     if (refusal === this.#refusal) return;
     this.#refusal = refusal;
-    this.#gateway.setRefusal(refusal);
+    this.#gateway.setNotReady(refusal ?? this.#awaited);
     try {
       writeFileSync(this.#refusalFile, refusal ?? '');
     } catch (error) {
       this.#log.debug({ err: error }, 'mesh: cannot save the refusal');
     }
-  }
-
-  /** Waits until the cluster is known. Returns false if that does not happen before `end`. */
-  async #knowsCluster(end: number): Promise<boolean> {
-    while (!this.#gateway.knowsCluster && performance.now() < end) await sleep(JOIN_INTERVAL);
-    return this.#gateway.knowsCluster;
   }
 
   /** Runs after the shards have ended and have handed over their messages for other nodes. */
@@ -206,6 +233,12 @@ class MeshWorker {
     }
     this.#channel.drained();
   }
+}
+
+/** Returns false if the condition does not hold before `end`. */
+async function until(holds: () => boolean, end: number): Promise<boolean> {
+  while (!holds() && performance.now() < end) await sleep(JOIN_INTERVAL);
+  return holds();
 }
 
 /**

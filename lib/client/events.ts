@@ -16,6 +16,7 @@ export interface Gap {
    * - `resume`: the session resumed, but messages were lost with the old connection.
    * - `skipped`: a subscription with `whenSlow` was behind.
    * - `session-lost`: the broker no longer knew the session.
+   * - `mesh`: messages from another node may have been lost, as when the link with it has broken.
    * - `history`: a subscription with `replay` asked for messages that are no longer kept.
    * - `draining`: they were sent directly to this agent after it began to drain.
    * - `payload-gone`: a large payload was no longer there when this agent came to read it.

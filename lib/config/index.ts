@@ -8,6 +8,7 @@ export {
 } from './keys.js';
 export {
   type ConfigSources,
+  hasOwnReplicas,
   isNamed,
   loadConfig,
   makeConfig,

@@ -127,9 +127,10 @@ const SETTINGS = {
     'journalSize',
     'total size of the messages in all mailboxes of the node, held in memory and on disk; the disk may need twice this, plus 64 MiB per shard',
   ),
-  replicas: setting(
+  replicas: computed(
     kind.integer(1, 2),
-    1,
+    () => 1,
+    "the cluster's, or else 1",
     'number of nodes that store an assured message before its ack; 2 needs a cluster',
   ),
   failoverAfter: setting(

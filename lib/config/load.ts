@@ -479,6 +479,11 @@ export function isNamed(sources: ConfigSources): boolean {
   return givenIn(sources, 'node') !== undefined;
 }
 
+/** Whether `replicas` is set. `sources` must have passed `loadConfig`. */
+export function hasOwnReplicas(sources: ConfigSources): boolean {
+  return givenIn(sources, 'replicas') !== undefined;
+}
+
 /**
  * Builds a validated configuration from `settings` and the defaults, for programs that start a node
  * themselves. It reads no environment and no configuration file.

@@ -3,9 +3,27 @@ import type { ClusterNode } from '../mesh.js';
 import { counted } from './format.js';
 
 export interface ClusterProblem {
-  readonly event: 'broken-link' | 'trouble' | 'mailboxes-wait' | 'archive-uncopied' | 'zone-missing';
+  readonly event:
+    | 'broken-link'
+    | 'trouble'
+    | 'mailboxes-wait'
+    | 'archive-uncopied'
+    | 'zone-missing'
+    | 'replicas-differ';
   readonly nodes: readonly string[];
   readonly message: string;
+}
+
+/** Null if all nodes with a data directory have the same `replicas`. */
+export function differenceOfReplicas(
+  rows: readonly Pick<ClusterNode, 'node' | 'journal' | 'replicas'>[],
+): ClusterProblem | null {
+  const nodes = rows.flatMap(({ node, journal, replicas }) => (journal && replicas === 1 ? node : [])).sort();
+  if (nodes.length === 0 || !rows.some(({ replicas }) => replicas === 2)) return null;
+  const message =
+    `The setting replicas is 1 on ${nodes.join(', ')}, and 2 on other nodes. Mailboxes on a node with 1 have no copy, ` +
+    'and no new mailbox gets a witness. Give all nodes the same replicas, and restart those that change.';
+  return { event: 'replicas-differ', nodes, message };
 }
 
 export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[] {
@@ -43,5 +61,7 @@ export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[
       zoneless,
       `No zone is set on ${zoneless.join(', ')}, so a mailbox may have its copy in its own zone. Give each node --zone.`,
     );
+  const difference = differenceOfReplicas(rows);
+  if (difference !== null) problems.set(difference.message, difference);
   return [...problems.values()];
 }

@@ -5,6 +5,7 @@ import {
   type ConfigKey,
   type ConfigName,
   type ConfigSources,
+  hasOwnReplicas,
   isInMesh,
   isLoopback,
   isNamed,
@@ -224,6 +225,7 @@ async function start(options: StartOptions, output: Output): Promise<number> {
     signals: true,
     dedicated: true,
     acceptMissingJournals: options.acceptMissingJournals,
+    adoptsReplicas: !hasOwnReplicas(sources),
     routes: OPS_ROUTES,
     ...(isInMesh(config) && { mesh: MESH_WORKER }),
   }).catch((error: unknown) => {

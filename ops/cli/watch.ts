@@ -192,7 +192,12 @@ class Watch {
         !event.reconnect && isErrorCode(event.code) ? event.code : 'DISCONNECTED',
         event.message,
       );
-    if (op === 'gap') this.#note('gap', event, `${event.missed} messages missed (${event.reason})`);
+    if (op === 'gap')
+      this.#note(
+        'gap',
+        event,
+        `${event.missed === -1 ? 'some' : event.missed} messages missed (${event.reason})`,
+      );
     if (op === 'warning') this.#note('warning', event, event.message);
     if (op !== 'message') return;
     this.#seen++;

@@ -7,6 +7,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode, MailboxBalance, MailboxMove } from '../../lib/mesh.js';
 import { sleep } from '../../lib/repeating.js';
+import { differenceOfReplicas } from '../../lib/telemetry/cluster-problems.js';
 import { nameOfCopy } from '../control/consume-spec.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
 import type { ClusterQuery } from './cluster-query.js';
@@ -28,6 +29,9 @@ export async function rebalanceMailboxes(
   const all = [...table.all()];
   const inUse = new Set(all.map(({ node }) => node));
   const obstacles = nodes.flatMap((node) => obstacleOf(node, inUse.has(node.node)) ?? []);
+  // A mailbox that moved to a node with `replicas: 1` would lose its copy.
+  const difference = differenceOfReplicas(nodes);
+  if (difference !== null) obstacles.push(difference.message);
   if (obstacles.length > 0) throw new FlowbusError('CANNOT_REBALANCE', obstacles.join(' '));
   if (!table.isComplete) throw new FlowbusError('MAILBOX_UNAVAILABLE', TABLE_INCOMPLETE);
 

@@ -26,6 +26,7 @@ import { PINGS_PER_CHECK } from '../routing/timing.js';
 import { C } from '../telemetry/counters.js';
 import { Reason } from '../telemetry/ledger.js';
 import { awaitBurst, awaitInput } from './earlier-input.js';
+import { MeshGaps } from './mesh-gaps.js';
 import { Presence } from './presence.js';
 import { hangs, verdictOn } from './session-activity.js';
 
@@ -108,6 +109,7 @@ export interface Opened {
 
 export class Sessions {
   readonly presence: Presence;
+  readonly meshGaps = new MeshGaps();
   /** Each check calls this for every session whose connection is paused. */
   onUnread: (session: Session) => void = () => {};
   /** Called when a connected agent loses its id to a new connection. */
@@ -478,6 +480,7 @@ export class Sessions {
     this.#backlogged = backlogged;
     this.#hanging = hanging;
     this.#exchange.senders.settled(oldest);
+    yield* this.meshGaps.tell(this.#byId.values());
     yield* this.presence.watch.expire();
     while (this.directory.expire(Date.now(), 1) > 0) yield;
   }

@@ -46,6 +46,7 @@ import { ForeignSenders } from './foreign-ids.js';
 import { Majority } from './majority.js';
 import { NodeAddresses } from './node-addresses.js';
 import { NodeBarriers } from './node-barriers.js';
+import { NodeBreaks } from './node-breaks.js';
 import { NodeControl } from './node-control.js';
 import { NodeHistory } from './node-history.js';
 import { NodeInbound } from './node-inbound.js';
@@ -53,6 +54,7 @@ import { NodeMailboxes } from './node-mailboxes.js';
 import { NodeRevocations } from './node-revocations.js';
 import { NodeValues } from './node-values.js';
 import { RemoteNode } from './remote-node.js';
+import { adoptsReplicas, ReplicasWatch } from './replicas-watch.js';
 
 export interface GatewayBoot {
   /** The gateway's slot follows the slots of the shards. */
@@ -81,6 +83,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   readonly cuts: Cuts;
   readonly mailboxes: NodeMailboxes;
   readonly values: NodeValues;
+  readonly breaks: NodeBreaks;
   readonly revocations: NodeRevocations;
   readonly links: Links;
   readonly #node: string;
@@ -95,13 +98,14 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   readonly #addresses: NodeAddresses;
   readonly #slow: SlowWatch;
   readonly #majority: Majority;
+  readonly #replicas: ReplicasWatch;
   /** The nodes that have a connection. The mesh bounds their number. */
   readonly #connected = new Map<string, RemoteNode>();
   /** The live nodes that are refused for their release. */
   readonly #tooOld = new Set<string>();
   #toFlush: RemoteNode[] = [];
   #hasJoined = false;
-  #refusal: string | null = null;
+  #notReady: string | null = null;
   #rights: NodeRights;
 
   constructor(
@@ -171,6 +175,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       log,
     );
     this.values = new NodeValues(this.exchange, retained, this.#connected, log);
+    this.breaks = new NodeBreaks(this.exchange);
+    this.#replicas = new ReplicasWatch(node, log);
     this.#addresses = new NodeAddresses(this.exchange, this.#connected, announce);
     this.#nodeHistory = new NodeHistory(this.exchange, history);
     this.revocations = new NodeRevocations(this.exchange, this.#connected);
@@ -216,6 +222,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.agents.check();
     this.mailboxes.check(this.#hasJoined);
     this.values.check();
+    this.#replicas.check(this.mailboxes.statusOf(this.#node)!, this.#connected);
     this.#checkAddresses();
     const { counters } = exchange;
     counters[C.nodes] = this.#connected.size;
@@ -256,22 +263,31 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     return [...this.#connected.values()].every(({ hasAnswered }) => hasAnswered);
   }
 
+  /** Whether this node should change to `replicas: 2`, given that it has no setting of its own. */
+  adoptsReplicas(isStarting: boolean): boolean {
+    // A restarted gateway does not know at once whether the node has mailboxes, and whether all others agree.
+    if (!isStarting && !this.knowsCluster) return false;
+    return adoptsReplicas(this.mailboxes.statusOf(this.#node)!, this.#connected, isStarting);
+  }
+
   /**
    * The cluster is known, or the wait for it has ended. Restarted shards may now trust their mailbox list.
    */
   joined(): void {
     this.#hasJoined = true;
+    // This ends the break that began with the death of the previous gateway.
+    if (this.exchange.settings.incarnation > 1) this.breaks.report();
     this.mailboxes.membership?.joined();
     this.#checkAddresses();
     for (const peer of this.exchange.peers) peer?.tell(encodeControlMessage({ t: 'joined' }));
     this.exchange.tick();
   }
 
-  /** Records why the cluster refuses this node, or null. The shards are not ready while it is refused. */
-  setRefusal(reason: string | null): void {
-    if (reason === this.#refusal) return;
-    this.#refusal = reason;
-    for (const peer of this.exchange.peers) peer?.tell(encodeControlMessage({ t: 'refused', reason }));
+  /** Records why `/readyz` must say no, or null. */
+  setNotReady(reason: string | null): void {
+    if (reason === this.#notReady) return;
+    this.#notReady = reason;
+    for (const peer of this.exchange.peers) peer?.tell(encodeControlMessage({ t: 'not-ready', reason }));
     this.exchange.tick();
   }
 
@@ -305,7 +321,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.#nodeHistory.ask(node);
     node.tellAllPatterns(this.#wanted());
     this.mailboxes.onConnection(node);
-    this.values.tellAll(node);
+    this.values.onConnection(node);
     // The first barrier follows all subscriptions of this node.
     node.raise();
     this.#log.info({ peer: connection.node }, `connected to node ${connection.node}`);
@@ -366,6 +382,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.exchange.tick('the state of another node');
     // The shards must learn that the majority is lost before they learn that the node is.
     this.#majority.onNode(node, state);
+    this.breaks.onNode(node, state);
     this.agents.onNode(node, state);
     this.mailboxes.onNode(node, state);
     if (state === 'joining') return;
@@ -414,6 +431,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.exchange.topics.invalidateAll();
     this.mailboxes.onConnectionLost(node);
     this.agents.extras.disconnected(node);
+    this.breaks.disconnected(node.name);
     node.end();
     this.#barriers.passed(node, Number.POSITIVE_INFINITY);
     this.interest.leave(node.session);
@@ -465,7 +483,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   }
 
   *sync(peer: Peer): Steps {
-    peer.tell(encodeControlMessage({ t: 'refused', reason: this.#refusal }));
+    peer.tell(encodeControlMessage({ t: 'not-ready', reason: this.#notReady }));
     this.#addresses.sync(peer);
     yield* this.mailboxes.sync(peer);
     if (this.#hasJoined) peer.tell(encodeControlMessage({ t: 'joined' }));

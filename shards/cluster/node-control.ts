@@ -12,6 +12,7 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Interest } from '../routing/interest.js';
 import type { ClusterAgents } from './cluster-agents.js';
 import type { NodeBarriers } from './node-barriers.js';
+import type { NodeBreaks } from './node-breaks.js';
 import type { NodeHistory } from './node-history.js';
 import type { NodeMailboxes } from './node-mailboxes.js';
 import type { NodeRevocations } from './node-revocations.js';
@@ -26,6 +27,7 @@ interface GatewayParts {
   readonly interest: Interest;
   readonly mailboxes: NodeMailboxes;
   readonly values: NodeValues;
+  readonly breaks: NodeBreaks;
   readonly agents: ClusterAgents;
   readonly revocations: NodeRevocations;
 }
@@ -36,12 +38,13 @@ export class NodeControl {
   readonly #barriers: NodeBarriers;
   readonly #mailboxes: NodeMailboxes;
   readonly #values: NodeValues;
+  readonly #breaks: NodeBreaks;
   readonly #history: NodeHistory;
   readonly #agents: ClusterAgents;
   readonly #revocations: NodeRevocations;
 
   constructor(
-    { exchange, interest, mailboxes, values, agents, revocations }: GatewayParts,
+    { exchange, interest, mailboxes, values, breaks, agents, revocations }: GatewayParts,
     barriers: NodeBarriers,
     history: NodeHistory,
   ) {
@@ -50,6 +53,7 @@ export class NodeControl {
     this.#barriers = barriers;
     this.#mailboxes = mailboxes;
     this.#values = values;
+    this.#breaks = breaks;
     this.#history = history;
     this.#agents = agents;
     this.#revocations = revocations;
@@ -103,6 +107,7 @@ export class NodeControl {
         break;
       case FrameType.pong:
         node.hasAnswered = true;
+        this.#breaks.answered(node.name);
         this.#barriers.passed(node, sequence);
         break;
       case FrameType.hold:
@@ -112,6 +117,7 @@ export class NodeControl {
       case FrameType.abilities:
         this.#revocations.tellAll(node);
         this.#agents.extras.connected(node);
+        this.#values.resume(node);
         break;
       case FrameType.busy:
         this.#agents.extras.told(node, bytes, payloadStart, end);
@@ -125,9 +131,12 @@ export class NodeControl {
       case FrameType.past: {
         const past = readPast(bytes, payloadStart, end);
         if (past?.kind === PastKind.replayed) this.#history.told(bytes, past);
-        else this.#values.told(bytes, payloadStart, end);
+        else this.#values.told(node, bytes, payloadStart, end);
         break;
       }
+      case FrameType.replaying:
+        this.#values.toldAll(node);
+        break;
       case FrameType.replay: {
         const { pattern } = avroControl.decode('replay', bytes, payloadStart, end);
         if (patternProblem(pattern) !== null) throw new FlowbusError('BAD_PATTERN');
@@ -136,6 +145,7 @@ export class NodeControl {
       }
       case FrameType.gap:
         this.#history.lost();
+        this.#breaks.report();
         break;
       case FrameType.relay:
         this.#mailboxes.relayed(node, frame);

@@ -9,9 +9,11 @@ import type { Logger } from '../../lib/telemetry/log.js';
 import { isReserved, MAX_AGENT_ID_BYTES, publishProblem } from '../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { checksumHolds, checksumSeed } from '../../lib/wire/checksum.js';
-import { FrameType, LANE_COUNT } from '../../lib/wire/frame.js';
+import { Ability } from '../../lib/wire/flow.js';
+import { Encoding, FrameType, LANE_COUNT } from '../../lib/wire/frame.js';
 import { PastKind, readPast } from '../../lib/wire/past.js';
 import { utf8 } from '../../lib/wire/text.js';
+import { controlFrame } from '../../lib/wire/writer.js';
 import { encodeControlMessage, TEXTS_PER_MESSAGE } from '../control/messages.js';
 import type { Retained } from '../history/retained.js';
 import type { RetainedValue } from '../history/retained-value.js';
@@ -28,6 +30,10 @@ const REPORT_INTERVAL = 10_000;
 /** Catch-up values go in the least urgent lane, which may queue this many bytes of them. */
 const LANE_VALUES = LANE_COUNT - 1;
 const VALUES_ROOM = 128 * 1024;
+/** Follows the first walk of a connection in the same lane. A node before 0.4.0 neither sends nor reads it. */
+const END_OF_VALUES = controlFrame(FrameType.replaying, 0, Encoding.bytes);
+/** An older node has sent all its values once none has come for this many checks. */
+const QUIET_CHECKS = 4;
 
 /** The progress of sending the local values to one connected node. */
 interface Sync {
@@ -38,6 +44,8 @@ interface Sync {
   walk: Iterator<RetainedValue | undefined, void> | null;
   /** The topic of a value that found no room. */
   unsent: string | null;
+  /** `END_OF_VALUES` has not been queued yet. */
+  owesEnd: boolean;
 }
 
 export class NodeValues {
@@ -46,6 +54,8 @@ export class NodeValues {
   readonly #connected: ReadonlyMap<string, RemoteNode>;
   readonly #log: Pick<Logger, 'warn'>;
   readonly #syncs = new WeakMap<RemoteNode, Sync>();
+  /** The nodes whose values are still arriving, each with the number of checks since its last value. */
+  readonly #awaited = new WeakMap<RemoteNode, number>();
   /** The store's serial number at the last check. */
   #checked = 0;
   /**
@@ -71,9 +81,30 @@ export class NodeValues {
     this.#out = new Uint8Array(exchange.settings.maxPayload);
   }
 
+  /** Whether every connected node has sent the values that it had when its connection began. */
+  get hasAll(): boolean {
+    return ![...this.#connected.values()].some((node) => this.#awaited.has(node));
+  }
+
+  onConnection(node: RemoteNode): void {
+    this.#awaited.set(node, 0);
+    this.tellAll(node);
+  }
+
+  /** `END_OF_VALUES` has arrived. */
+  toldAll(node: RemoteNode): void {
+    this.#awaited.delete(node);
+  }
+
   /** Sends all values to a node, because its connection is new or messages for it were shed. */
   tellAll(node: RemoteNode): void {
-    const sync = this.#syncs.get(node) ?? { wantsAll: true, serial: 0, walk: null, unsent: null };
+    const sync = this.#syncs.get(node) ?? {
+      wantsAll: true,
+      serial: 0,
+      walk: null,
+      unsent: null,
+      owesEnd: true,
+    };
     sync.wantsAll = true;
     this.#syncs.set(node, sync);
     this.resume(node);
@@ -92,6 +123,8 @@ export class NodeValues {
   *#tell(node: RemoteNode, sync: Sync): Steps {
     node.awaitsValues = false;
     while (!node.session.ended) {
+      if (sync.walk === null && !sync.wantsAll && sync.owesEnd && node.abilities & Ability.queryRecords)
+        sync.owesEnd = !node.relay(END_OF_VALUES, END_OF_VALUES.length, LANE_VALUES);
       sync.walk ??= this.#nextWalk(sync);
       if (sync.walk === null) return;
       const { done, value } =
@@ -131,13 +164,23 @@ export class NodeValues {
     const { chores, clock } = this.#exchange;
     this.#overdue = this.#checked;
     this.#checked = this.#retained.serial;
-    for (const node of this.#connected.values()) this.resume(node);
+    for (const node of this.#connected.values()) {
+      this.resume(node);
+      this.#checkOlder(node);
+    }
     this.#retained.check(this.#exchange);
     chores.background('overtaken last values', this.#repeatOvertaken());
     if (this.#refused === 0 || clock - this.#reportedAt < REPORT_INTERVAL) return;
     this.#log.warn({ values: this.#refused }, 'no room for last values from other nodes: raise retainedSize');
     this.#refused = 0;
     this.#reportedAt = clock;
+  }
+
+  #checkOlder(node: RemoteNode): void {
+    const checks = this.#awaited.get(node);
+    if (checks === undefined || !node.hasAnswered || node.abilities & Ability.queryRecords) return;
+    if (checks < QUIET_CHECKS) this.#awaited.set(node, checks + 1);
+    else this.#awaited.delete(node);
   }
 
   /** Asks the shards to deliver the last value again on topics where an older one arrived late. */
@@ -202,7 +245,8 @@ export class NodeValues {
    * Stores a catch-up value from the payload `src[start, end)` of a `past` frame. Throws BAD_CONTROL,
    * BAD_TOPIC or CHECKSUM_MISMATCH.
    */
-  told(src: Uint8Array, start: number, end: number): void {
+  told(node: RemoteNode, src: Uint8Array, start: number, end: number): void {
+    if (this.#awaited.has(node)) this.#awaited.set(node, 0);
     const past = readPast(src, start, end);
     if (past === null || past.kind !== PastKind.retained) throw new FlowbusError('BAD_CONTROL');
     const { topic, offset: version, age } = past;

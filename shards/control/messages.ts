@@ -108,11 +108,13 @@ export type ControlMessage =
   | { t: 'declare-lost'; ref: number; nodes: readonly string[]; isDryRun: boolean }
   | { t: 'declared-lost'; ref: number; answer: NodeLoss | string }
   /** From the gateway: the other nodes that can be the home of a quota, and those that read compact marks or plain rows. */
-  | { t: 'connected-nodes'; nodes: string[]; compact: string[]; plainRows: string[] }
+  | { t: 'connected-nodes'; nodes: string[]; compact: string[]; plainRows: string[]; replicas: number }
   /** From the gateway: the URLs at which agents reach the live nodes. */
   | { t: 'addresses'; urls: readonly string[] }
-  /** From the gateway: why the cluster refuses this node, or null if it accepts it. */
-  | { t: 'refused'; reason: string | null }
+  /** From the gateway: why the cluster refuses this node, or what its start still waits for. Otherwise null. */
+  | { t: 'not-ready'; reason: string | null }
+  /** From the gateway: live messages from another node may have been lost. */
+  | { t: 'mesh-gap' }
   /** To the gateway: the mailbox counts of the sending shard have changed. */
   | { t: 'counts'; counts: MailboxCounts }
   /** The gateway answers `cluster-applied` once every node has applied all earlier messages. */

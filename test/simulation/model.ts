@@ -148,7 +148,8 @@ export class Model {
 
   /** An agent is told that it has missed messages. */
   onGap(presence: AgentModel, missed: number | undefined, reason: string): void {
-    presence.missed += missed ?? Number.POSITIVE_INFINITY;
+    // Losses between nodes are excused by their time. This gap must not excuse any others.
+    if (reason !== 'mesh') presence.missed += missed ?? Number.POSITIVE_INFINITY;
     this.activity++;
     this.#world.note(`gap ${presence.name} ${missed} ${reason}`);
     if (!this.#hasCause(presence, reason))
@@ -164,6 +165,8 @@ export class Model {
         return presence.subscriptions.some(({ whenSlow }) => whenSlow !== 'hold');
       case 'shed':
         return presence.has('stuck');
+      case 'mesh':
+        return this.#mesh.hasLost;
       case 'resume':
         return presence.wasCut;
       case 'session-lost':

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import { checksumSeed, sealFrame } from '../../../../lib/wire/checksum.js';
 import type { WhenSlow } from '../../../../lib/wire/control.js';
+import { Ability } from '../../../../lib/wire/flow.js';
 import { Flag, FrameType, OFFSET_FLAGS, OFFSET_TOTAL, readU32 } from '../../../../lib/wire/frame.js';
 import { subscribe } from '../../../../shards/connections/commands.js';
 import type { Session } from '../../../../shards/routing/session.js';
@@ -180,6 +181,43 @@ describe('last values of a cluster', () => {
   });
 
   afterEach(endSkipping);
+
+  it('are all there when a new node stops waiting for them', async () => {
+    const [a] = await clusterOf('a');
+    const giver = a.agent('giver', 0);
+    for (let n = 0; n < 200; n++) retain(a, `s.${n}`, 'x'.repeat(1000), 0, giver);
+    await cluster.run();
+    const b = await cluster.add('b');
+    cluster.link('a', 'b');
+    while (!b.gateway.values.hasAll) await cluster.step();
+    cluster.cut('a', 'b');
+    assert.equal(past(await join(b, 0, 's.*')).length, 200);
+  });
+
+  it('count as complete when a node of 0.3.0 has sent none for a second', async () => {
+    const nodes = [await cluster.add('a'), await cluster.add('b')];
+    cluster.link('a', 'b');
+    nodes[0].gateway.mailboxes.connected('b')!.abilities = Ability.compactTasks;
+    nodes[1].gateway.mailboxes.connected('a')!.abilities = Ability.compactTasks;
+    await cluster.run();
+    for (let i = 0; i < 4; i++) await check();
+    assert.ok(!nodes[1].gateway.values.hasAll);
+    await check();
+    assert.ok(nodes[1].gateway.values.hasAll);
+  });
+
+  it('reach a subscriber after a break, if they were published during it', async () => {
+    const [a, b] = await clusterOf('a', 'b');
+    const reader = await join(b, 0, 's.*');
+    cluster.cut('a', 'b');
+    retain(a, 's.x', 'new');
+    await cluster.run();
+    cluster.link('a', 'b');
+    await cluster.run();
+    await check();
+    await check();
+    assert.deepEqual(past(reader), ['s.x new']);
+  });
 
   it('converge on the newest after a partition, and cleared values stay cleared', async () => {
     const [a, b] = await clusterOf('a', 'b');

@@ -371,12 +371,12 @@ describe('the status of a node', () => {
 
   it('is not ready on any shard while the cluster refuses the node', async () => {
     const [a] = await begin('a');
-    a.gateway.setRefusal('no');
+    a.gateway.setNotReady('no');
     a.killShard(2);
     await a.restartShard(2);
     await cluster.run();
     for (const shard of a.shards) assert.deepEqual(shard.notReady(), ['no']);
-    a.gateway.setRefusal(null);
+    a.gateway.setNotReady(null);
     await cluster.run();
     for (const shard of a.shards) assert.deepEqual(shard.notReady(), []);
   });
