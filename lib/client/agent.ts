@@ -661,7 +661,8 @@ export class Agent {
       const outgoing = topic();
       // Without an explicit timeout, the message waits for a slow subscriber or the rate, like a live message.
       const obstacle = options.timeout === undefined ? outgoing : null;
-      const { key, ack } = requests.openAssured(timeoutOf(options), options.messageId ?? undefined, obstacle);
+      const timeout = timeoutOf(options, session.failover.patience);
+      const { key, ack } = requests.openAssured(timeout, options.messageId ?? undefined, obstacle);
       try {
         const extensions = extensionsOf(options, requests.messageId);
         outbox.write(outgoing, payload, this.laneOf(options), Flag.assured | retainFlag(options), extensions);

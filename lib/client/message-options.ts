@@ -49,8 +49,9 @@ export interface AssuredOptions extends SendOptions {
    */
   retry?: Retry | undefined;
   /**
-   * How long to wait for the ack of an assured publish, 1 to 86,400,000 ms. The default is 5000, plus any wait
-   * for a slow subscriber or for the agent's rate, plus the time in which a large payload is being uploaded.
+   * How long to wait for the ack of an assured publish, 1 to 86,400,000 ms. The default is 5000, or 60,000 in a
+   * cluster with `replicas: 2`. The default does not count a wait for a slow subscriber or for the agent's rate, nor
+   * the upload of a large payload.
    */
   timeout?: number | undefined;
 }
@@ -130,8 +131,11 @@ const DEFAULT_TIMEOUT = 5000;
 const MAX_TIMEOUT = 86_400_000;
 
 /** Milliseconds to wait for an answer. Throws BAD_OPTION. */
-export function timeoutOf({ timeout }: { timeout?: number | undefined }): number {
-  return checkInteger('timeout', timeout ?? DEFAULT_TIMEOUT, 1, MAX_TIMEOUT);
+export function timeoutOf(
+  { timeout }: { timeout?: number | undefined },
+  usual: number = DEFAULT_TIMEOUT,
+): number {
+  return checkInteger('timeout', timeout ?? usual, 1, MAX_TIMEOUT);
 }
 
 /**

@@ -61,8 +61,6 @@ export class Connector implements ConnectionOwner {
   private readonly listener: ConnectorListener;
   private readonly tokens: Tokens;
   private readonly allUrls: () => string[];
-  /** The last connection was given up for its silence. Dialling that node first would take all of `connectTimeout`. */
-  private wasSilent = false;
   /** Ends the current attempt, with null for a success. */
   private settle: ((ending: Ending | null) => void) | null = null;
   private liveSince = 0;
@@ -85,13 +83,13 @@ export class Connector implements ConnectionOwner {
     this.dialer = new BrokerDialer(urls, settings, (url, timeout) => this.dial(url, timeout));
     this.addresses = settings.plainHosts && new LearnedAddresses(urls, settings.agentId, settings.plainHosts);
     this.allUrls = () => [...urls, ...(this.addresses?.urls(performance.now()) ?? [])];
-    this.moving = new Moving(line, open, listener, this.allUrls);
+    this.moving = new Moving(line, open, listener, () =>
+      withLast(this.allUrls(), [this.dialer.silent, plain(line.url)]),
+    );
   }
 
-  /** Any URL but the present one, or null. The agents of a node spread over the others. */
-  get otherUrl(): string | null {
-    const others = this.allUrls().filter((url) => plain(url) !== plain(this.line.url));
-    return others[Math.floor(Math.random() * others.length)] ?? null;
+  get hasOtherUrl(): boolean {
+    return this.allUrls().length > 1;
   }
 
   get abilities(): number {
@@ -100,8 +98,11 @@ export class Connector implements ConnectionOwner {
 
   /** Resolves like `BrokerDialer.again`. */
   reconnect(hasJobs: boolean): Promise<Ending | null> {
-    const target = this.moving.target ?? (this.wasSilent ? this.otherUrl : null);
-    return this.dialer.again(hasJobs, this.addresses?.urls(performance.now()), target);
+    return this.dialer.again(hasJobs, this.addresses?.urls(performance.now()), this.moving.target);
+  }
+
+  onSilent(connection: BrokerConnection): void {
+    if (this.settings.attempts > 0) this.moving.searchWhileSilent(connection);
   }
 
   onOpen(connection: BrokerConnection): void {
@@ -116,6 +117,7 @@ export class Connector implements ConnectionOwner {
     connection.welcomed(welcome, this.settings.maxBuffered / AHEAD_PART);
     line.welcomed(welcome);
     this.liveSince = performance.now();
+    if (this.dialer.silent === plain(connection.url)) this.dialer.silent = null;
     this.greeting.restore(welcome);
     line.maxPayload = welcome.maxPayload;
     listener.onWelcome(connection, welcome, replyAddress);
@@ -138,7 +140,7 @@ export class Connector implements ConnectionOwner {
   }
 
   onEnd(ending: Ending): void {
-    this.wasSilent = this.line.connection?.isSilent === true;
+    if (this.line.connection?.isSilent) this.dialer.silent = plain(this.line.url);
     this.line.connection = null;
     this.renewal.stop();
     this.moving.endSearch();
@@ -186,4 +188,9 @@ export class Connector implements ConnectionOwner {
       this.line.connection = new BrokerConnection(url, timeout, this, this.listener);
     });
   }
+}
+
+/** Moves the URLs whose `plain` form is in `last` to the end. */
+function withLast(urls: string[], last: readonly (string | null)[]): string[] {
+  return urls.sort((a, b) => last.indexOf(plain(a)) - last.indexOf(plain(b)));
 }

@@ -2,7 +2,7 @@
  * Answers a broker that asks the agent to move to another node. The agent agrees only if it can reach that node, and
  * at a moment when it has nothing in hand. The broker then ends the session, and the agent reconnects as usual.
  *
- * If its node has trouble, the agent looks for a node that can serve, and moves there even while it is busy.
+ * If its node has trouble or is silent, the agent looks for a node that can serve, and moves there even while it is busy.
  */
 
 import { backoff, jittered } from '../../repeating.js';
@@ -31,6 +31,8 @@ export class Moving {
   private isDeciding = false;
   /** The current round of the search. */
   private round: TimeLimit | null = null;
+  /** The node has said that it cannot serve. */
+  private hasTrouble = false;
   private firstWait = FIRST_WAIT;
   private movedAt = 0;
   private readonly urls: () => string[];
@@ -59,26 +61,40 @@ export class Moving {
     this.answer(connection, isReachable && mover.isIdle() ? url : null);
   }
 
+  /** The node has trouble, until `endSearch`. */
   search(connection: BrokerConnection): void {
+    this.hasTrouble = true;
+    this.searchWhileSilent(connection);
+  }
+
+  /** Unless the node has trouble too, this search ends as soon as the node answers. */
+  searchWhileSilent(connection: BrokerConnection): void {
     if (this.round !== null) return;
     if (performance.now() - this.movedAt > SETTLED) this.firstWait = FIRST_WAIT;
     this.searchIn(this.firstWait, connection);
   }
 
   endSearch(): void {
+    this.hasTrouble = false;
     this.round?.cancel();
     this.round = null;
   }
 
   private searchIn(wait: number, connection: BrokerConnection): void {
+    const mustLeave = (): boolean => this.hasTrouble || connection.isSilent;
     const round = new TimeLimit(jittered(wait), async () => {
       // The present URL is tried too, because it may be that of a load balancer. Each URL has a query.
       for (const url of this.urls().map((one) => `${one}&${ONLY_SERVING}`)) {
-        const serves = await opens(this.open, url).catch(() => false);
+        const serves = mustLeave() && (await opens(this.open, url).catch(() => false));
         if (this.round !== round || !connection.isLive) return;
+        if (!mustLeave()) return this.endSearch();
         if (!serves) continue;
         this.movedAt = performance.now();
         this.firstWait = backoff(1, this.firstWait, Number.POSITIVE_INFINITY);
+        if (connection.isSilent) {
+          this.target = url;
+          return connection.fail('DISCONNECTED', 'no answer from the broker, while another node answers');
+        }
         this.answer(connection, url);
         // A broker that holds this agent's publishes back may never read the answer.
         this.round = new TimeLimit(MOVE_ANSWER_TIME, () =>

@@ -83,6 +83,8 @@ export type Dial = (url: string, timeout: number) => Promise<Ending | null>;
 export class BrokerDialer {
   /** Attempts since the last connection, including the current one. */
   attempts = 0;
+  /** The `plain` URL of the last node that fell silent. It is tried last, because it may take all of `connectTimeout`. */
+  silent: string | null = null;
   readonly schedule: Schedule;
   private readonly settings: Settings;
   private readonly dial: Dial;
@@ -153,16 +155,27 @@ export class BrokerDialer {
       // No refusal by the target is final, because the former node accepted the agent.
       if (ending === null || this.stopped) return null;
     }
-    const { count } = this.schedule;
+    const urls = this.rounds(learned);
     for (this.attempts = 1; ; this.attempts++) {
       const isHurried = hasJobs && this.attempts <= HURRIED_ATTEMPTS;
       await this.sleep(this.schedule.delay(isHurried ? HURRIED_DELAY : undefined));
       if (this.stopped) return null;
-      const place = (this.attempts - 1) % (count + learned.length);
-      const url = place < count ? this.schedule.url() : learned[place - count];
-      const ending = await this.dial(url, this.settings.connectTimeout);
+      const ending = await this.dial(urls.next().value, this.settings.connectTimeout);
       if (ending === null || this.stopped) return null;
       if (isFinal(ending) || this.attempts >= this.settings.attempts) return ending;
+    }
+  }
+
+  private *rounds(learned: readonly string[]): Generator<string, never> {
+    const { count } = this.schedule;
+    for (;;) {
+      const last: string[] = [];
+      for (let place = 0; place < count + learned.length; place++) {
+        const url = place < count ? this.schedule.url() : learned[place - count];
+        if (this.silent !== null && plain(url) === this.silent) last.push(url);
+        else yield url;
+      }
+      yield* last;
     }
   }
 

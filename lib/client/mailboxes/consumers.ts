@@ -8,6 +8,7 @@ import { type Consume, MAX_CONSUMED, MAX_PREFETCH } from '../../wire/control.js'
 import { FrameType, writeU32 } from '../../wire/frame.js';
 import { endsWithin, TimeLimit } from '../clock.js';
 import type { Line } from '../connection/line.js';
+import { outagePause } from '../connection/outage.js';
 import { asWithdrawn, isForbidden } from '../connection/withdrawn.js';
 import type { ConsumeSettings } from '../mailbox-options.js';
 import type { Handler } from '../message.js';
@@ -16,7 +17,7 @@ import { Acks } from './acks.js';
 import type { AssuredMessage } from './assured-message.js';
 import { InFlight } from './in-flight.js';
 
-/** The pause between attempts to consume from a mailbox whose shard is down (ms). */
+/** The longest pause between attempts to consume from a mailbox whose shard is down (ms). */
 const RETRY = 500;
 /**
  * How long to keep asking for an unavailable mailbox (ms). Its shard may be restarting, its replica may be
@@ -423,6 +424,7 @@ export class ClientConsumers {
 
   private async askAgain(consumer: ClientConsumer): Promise<void> {
     consumer.asking++;
+    let failures = 0;
     for (let isAnswered = false; !isAnswered && this.all.has(consumer); ) {
       try {
         await this.ask(consumer);
@@ -432,7 +434,9 @@ export class ClientConsumers {
         const error = cause as FlowbusError;
         const update = this.pendingUpdate();
         // After a crash, the mailbox's shard may come back later than this agent.
-        if (error.retriable) await sleep(RETRY);
+        if (error.code === 'MAILBOX_UNAVAILABLE')
+          await sleep(Math.min(outagePause(failures++, this.all.size), RETRY));
+        else if (error.retriable) await sleep(RETRY);
         // An update has dropped the capability. Its answer ends this consumer, or lowers its prefetch to 0.
         else if (error.code === 'FORBIDDEN_TOPIC' && consumer.settings.capability !== null && update !== null)
           await update;

@@ -1,11 +1,9 @@
 /** With `replicas: 2`, a mailbox is unavailable only while its copy takes over. So its assured publishes are sent again. */
 import type { FlowbusError } from '../../errors.js';
+import { crowdPause, FAILOVER_PATIENCE } from '../connection/outage.js';
 import type { Outbox } from '../sending/outbox.js';
 import type { AckKey, Requests } from './requests.js';
 import type { Rewriting } from './rewriting.js';
-
-/** Milliseconds between two tries. */
-export const FAILOVER_PAUSE = 200;
 
 export class Failover {
   /** The broker's mailboxes have copies. */
@@ -22,6 +20,11 @@ export class Failover {
     this.#rewriting = rewriting;
   }
 
+  /** Replaces the default time limit of a call (ms). Without copies, no failover is worth the wait. */
+  get patience(): number | undefined {
+    return this.hasCopies ? FAILOVER_PATIENCE : undefined;
+  }
+
   /** Returns whether the publish stays pending after this error. Its caller must repeat it. */
   keepsPending(key: AckKey, error: FlowbusError): boolean {
     return this.hasCopies && error.code === 'MAILBOX_UNAVAILABLE' && this.#requests.keepPending(key, error);
@@ -31,7 +34,7 @@ export class Failover {
   willRepeat(id: Uint8Array, error: FlowbusError): boolean {
     const key = this.#requests.ackKey(id, 0, id.length);
     if (!this.keepsPending(key, error)) return false;
-    if (this.#due.size === 0) setTimeout(() => this.#repeat(), FAILOVER_PAUSE);
+    if (this.#due.size === 0) setTimeout(() => this.#repeat(), crowdPause(this.#requests.size));
     this.#due.add(key);
     return true;
   }

@@ -20,6 +20,7 @@ import { toHex } from '../../wire/text.js';
 import { unlessAborted } from '../aborting.js';
 import { asFlowbusError, compressOf } from '../checks.js';
 import type { Line } from '../connection/line.js';
+import { crowdPause } from '../connection/outage.js';
 import { copyOf, leftOf } from '../deferred.js';
 import type { WriteOptions } from '../message-options.js';
 import { EncodedPayload } from '../payload.js';
@@ -29,7 +30,6 @@ import type { Losses } from '../sending/losses.js';
 import type { Outbox, Outgoing } from '../sending/outbox.js';
 import type { OutgoingTopics } from '../sending/outgoing-topics.js';
 import type { DirectoryClient } from './directory.js';
-import { FAILOVER_PAUSE } from './failover.js';
 import type { AckKey, Requests, Unwritten } from './requests.js';
 
 /** The frame of a message in parts must have this much room (bytes), for its stand-in with the longest address. */
@@ -279,7 +279,7 @@ export class LargeMessages {
         if (stop.signal.aborted) throw error;
         isFailingOver = audience.assured && this.#parts.isFailingOver(message.key!, asFlowbusError(error));
         if (isFailingOver) {
-          await sleep(FAILOVER_PAUSE);
+          await sleep(crowdPause(this.#parts.requests.size));
           continue;
         }
         if (!upload.isLostBy(error)) throw error;

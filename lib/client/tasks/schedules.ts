@@ -123,7 +123,8 @@ export class Schedules {
     let call = schedulesCallFrom(new Fields({ ...options, to }, 'BAD_OPTION', 'options'));
     const all: Schedule[] = [];
     do {
-      const { schedules, cursor } = await wholePage(() => this.#line.service(call), 'Try again.');
+      const read = () => this.#line.service(call);
+      const { schedules, cursor } = await wholePage(read, 'Try again.', this.#asker.listPatience());
       all.push(...schedules.map((record) => this.#handleOf(record)));
       call = { ...call, cursor };
     } while (call.cursor !== null);

@@ -80,7 +80,7 @@ export async function askedTurns(
   const isMeant = (record: TaskRecord): boolean => tenant !== null || record.tenant === undefined;
   const records = await lookUp(
     target,
-    (to) => latest(asker.line, filterFor(to), limitOf(options), isMeant),
+    (to) => latest(asker, filterFor(to), limitOf(options), isMeant),
     (found) => found.length > 0,
   );
   if (tenant === undefined && records.some((record) => record.tenant !== undefined))
@@ -103,12 +103,13 @@ export class EarlierTurns {
   #failures = 0;
 
   constructor(asker: Asker, turnOf: Parent, durable: Durable | null) {
-    const { line, bodies, sharing, report } = asker;
+    const { line, bodies, sharing, report, listPatience } = asker;
     this.#parts = {
       line: onBehalf(line, { turnOf }),
       bodies,
       sharing,
       report,
+      listPatience,
       newName: () => asker.newName(),
     };
     this.#durable = durable;
@@ -142,7 +143,7 @@ export class EarlierTurns {
   async #read(limit: number, all: boolean): Promise<StoredTurn[]> {
     const turns = await readEach(
       this.#parts,
-      await latest(this.#parts.line, all ? { states: ENDS } : {}, limit),
+      await latest(this.#parts, all ? { states: ENDS } : {}, limit),
       async (task): Promise<StoredTurn> => {
         const [input, result] = await contentsOf(task);
         const turn = [stored(input), result ? stored(result) : null] as const;
@@ -160,7 +161,7 @@ export class EarlierTurns {
 
 /** Oldest first. */
 async function latest(
-  line: TaskParts['line'],
+  { line, listPatience }: TaskParts,
   filter: TaskFilter,
   limit: number,
   isMeant = (_: TaskRecord): boolean => true,
@@ -169,7 +170,7 @@ async function latest(
   let cursor: string | null = null;
   do {
     const call: ListCall = { call: 'list', filter, cursor, limit: Math.min(limit + 1, MAX_TASK_PAGE) };
-    const page = await wholePage(() => line.list(call), 'Try again.');
+    const page = await wholePage(() => line.list(call), 'Try again.', listPatience());
     if (filter.states !== undefined && (page as TurnPage).states === undefined)
       throw new FlowbusError(
         'BROKER_TOO_OLD',
