@@ -7,6 +7,7 @@ import { type Answer, type Operations, READY } from './roles/serve.js';
 
 export type RoleName =
   | 'broker'
+  | 'failover'
   | 'flooder'
   | 'pairs'
   | 'publisher'
@@ -45,7 +46,7 @@ process.on('exit', () => {
   for (const role of running) role.release();
 });
 
-function signal(pid: number, name: NodeJS.Signals): void {
+export function signal(pid: number, name: NodeJS.Signals): void {
   try {
     process.kill(pid, name);
   } catch (error) {

@@ -354,6 +354,25 @@ describe('the bench', function () {
     assert.ok(Math.abs(shares[0] + shares[1] + shares[2] - 100) < 1e-9);
   });
 
+  it('failover: kills the home or leader, and prints its pause and the share of successes', async () => {
+    const file = join(tempDir('failover'), 'report.json');
+    const { code, out, err } = await run([
+      'failover',
+      ...BRIEF,
+      '--seconds=1',
+      '--faults=kill',
+      `--json=${file}`,
+    ]);
+    assert.equal(code, 0, err);
+    assert.match(out, /kill, publishes +flowbus \S+ +\d+ +0 +100\.00 % +\d+\.\d\d s/);
+    const { results } = JSON.parse(readFileSync(file, 'utf8')) as Report;
+    assert.deepEqual(
+      results.map(({ bus }) => bus),
+      ['flowbus', 'flowbus', ...(NATS_SERVER ? ['jetstream'] : [])],
+    );
+    for (const result of results) assert.ok(figure(result, 'pauseElsewhere') > 500, out);
+  });
+
   it('assured: publishes, paces and recovers each message once, even without JetStream', async () => {
     const tasks = [
       '--tasks',

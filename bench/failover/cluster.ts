@@ -1,0 +1,155 @@
+/** Three servers of a bus on this machine, and the faults that hit them. It needs Linux, but no root. Tests use it too. */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { removeStaleSegments } from '../../shards/memory/segment.js';
+import { childrenOf } from '../accounting.js';
+import { freePort } from '../buses/program.js';
+import { now, sleep } from '../clock.js';
+import { signal } from '../role.js';
+import { Wires } from './wires.js';
+
+export const FAULTS = ['kill', 'power-cut', 'isolation', 'rolling-restart'] as const;
+export type Fault = (typeof FAULTS)[number];
+
+export const NAMES = ['a', 'b', 'c'];
+/** How long a cluster may take to become whole, and how often to check (ms). */
+const WHOLE_LIMIT = 90_000;
+const POLL_INTERVAL = 200;
+/** This many characters of each server's log are kept. */
+const LOG_TAIL = 2000;
+
+export interface Place {
+  readonly name: string;
+  readonly port: number;
+  /** The address at which it listens for the other servers, the one that it tells them, and theirs. */
+  readonly listen: string;
+  readonly announce: string;
+  readonly join: readonly string[];
+}
+
+export interface Servers {
+  command(place: Place): string[];
+  /** The name of the home or leader. It is undefined, or the call rejects, while a server or a copy is missing. */
+  leader(ports: readonly number[]): Promise<string | undefined>;
+}
+
+export class Cluster {
+  readonly ports: number[] = [];
+  readonly #servers: Servers;
+  readonly #fault: Fault;
+  readonly #isDetached: boolean;
+  readonly #folder = mkdtempSync(join(tmpdir(), 'flowbus-failover-'));
+  readonly #wires = new Wires();
+  readonly #places: Place[] = [];
+  readonly #running = new Map<number, ChildProcess>();
+  readonly #logs = NAMES.map(() => '');
+  #isStopped = false;
+
+  /**
+   * Call `stop` in any case. `isDetached` gives each server a session, and so its own share of the processor, like a
+   * service. Ctrl-C does not reach the servers then.
+   */
+  constructor(servers: Servers, fault: Fault, isDetached = false) {
+    this.#isDetached = isDetached;
+    this.#servers = servers;
+    this.#fault = fault;
+  }
+
+  get logs(): string {
+    return this.#logs.join('\n');
+  }
+
+  /** Starts the processes. They listen somewhat later. */
+  async start(): Promise<void> {
+    const free = new Set<number>();
+    while (free.size < 2 * NAMES.length) free.add(await freePort());
+    const inner = [...free];
+    this.ports.push(...inner.splice(NAMES.length));
+    const wires = this.#fault === 'isolation' ? this.#wires : null;
+    for (const [node, name] of NAMES.entries()) {
+      const join: string[] = [];
+      for (const [other, port] of inner.entries())
+        if (other !== node) join.push((await wires?.between(node, other, port)) ?? `127.0.0.1:${port}`);
+      const listen = `127.0.0.1:${inner[node]}`;
+      const announce = (await wires?.deadEnd()) ?? listen;
+      this.#places.push({ name, port: this.ports[node], listen, announce, join });
+    }
+    for (const node of NAMES.keys()) this.#spawn(node);
+  }
+
+  /** Repeats `attempt` until it gives a value. */
+  async until<T>(attempt: () => Promise<T | undefined>): Promise<T> {
+    let failure = '';
+    for (const end = now() + WHOLE_LIMIT; now() < end && this.#running.size === NAMES.length; ) {
+      try {
+        const value = await attempt();
+        if (value !== undefined) return value;
+      } catch (error) {
+        failure = String(error);
+      }
+      await sleep(POLL_INTERVAL);
+    }
+    throw new Error(`The cluster did not become whole. ${failure}\n${this.logs}`);
+  }
+
+  /** Waits until the cluster is whole, and resolves with the number of the home or leader. */
+  async leader(): Promise<number> {
+    return NAMES.indexOf(await this.until(() => this.#servers.leader(this.ports)));
+  }
+
+  /** A rolling restart begins with `node`, and resolves at its end. The other faults last until `stop`. */
+  async hit(node: number): Promise<void> {
+    if (this.#fault === 'kill') await this.#end(node, 'SIGKILL');
+    // A machine without power closes no connection.
+    else if (this.#fault === 'power-cut') signalTree(this.#running.get(node)!.pid!, 'SIGSTOP');
+    else if (this.#fault === 'isolation') this.#wires.isolate(node);
+    else
+      for (const step of NAMES.keys()) {
+        const next = (node + step) % NAMES.length;
+        await this.#end(next, 'SIGTERM');
+        this.#spawn(next);
+        await this.leader();
+      }
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await Promise.all([...this.#running.keys()].map((node) => this.#end(node, 'SIGKILL')));
+    this.#wires.close();
+    rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
+    removeStaleSegments();
+  }
+
+  #spawn(node: number): void {
+    if (this.#isStopped) return;
+    const [program, ...args] = this.#servers.command(this.#places[node]);
+    const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('FLOWBUS_'));
+    const env = { ...Object.fromEntries(inherited), TMPDIR: this.#folder };
+    const child = spawn(program, args, {
+      cwd: this.#folder,
+      env,
+      detached: this.#isDetached,
+      stdio: ['ignore', 'ignore', 'pipe'],
+    });
+    child.stderr.on('data', (text) => (this.#logs[node] = (this.#logs[node] + text).slice(-LOG_TAIL)));
+    child.once('close', () => this.#running.delete(node));
+    this.#running.set(node, child);
+  }
+
+  async #end(node: number, how: 'SIGKILL' | 'SIGTERM'): Promise<void> {
+    const child = this.#running.get(node)!;
+    if (how === 'SIGKILL') signalTree(child.pid!, how);
+    else child.kill(how);
+    await once(child, 'close');
+  }
+}
+
+function signalTree(pid: number, name: NodeJS.Signals): void {
+  // The parent stops first, so that it replaces no child.
+  signal(pid, 'SIGSTOP');
+  for (const child of childrenOf(pid) ?? []) signalTree(child, name);
+  signal(pid, name);
+}

@@ -1,0 +1,88 @@
+/**
+ * Three nats-servers with their defaults, and one stream in files with three replicas. By default nats.js repeats no
+ * publish, and pings every two minutes. Here it gets the patience of the flowbus SDK, and leaves a silent server as fast.
+ */
+import {
+  AckPolicy,
+  type JetStreamClient,
+  type JetStreamManager,
+  jetstreamManager,
+  jetstream as jetstreamOf,
+} from '@nats-io/jetstream';
+import { connect } from '@nats-io/transport-node';
+import { FAILOVER_PATIENCE, outagePause } from '../../lib/client/connection/outage.js';
+import { now, sleep } from '../clock.js';
+import { type Caller, type Contestant, startingAt } from './load.js';
+
+const NAME = 'bench';
+/** How long one try waits for its answer (ms). */
+const TRY_LIMIT = 1000;
+const CLIENT = {
+  noRandomize: true,
+  pingInterval: 1000,
+  maxPingOut: 2,
+  reconnectTimeWait: 100,
+  maxReconnectAttempts: -1,
+};
+
+async function managing<T>(port: number, use: (manager: JetStreamManager) => Promise<T>): Promise<T> {
+  const connection = await connect({ servers: `127.0.0.1:${port}` });
+  try {
+    return await use(await jetstreamManager(connection, { timeout: TRY_LIMIT }));
+  } finally {
+    await connection.close();
+  }
+}
+
+async function publish(client: JetStreamClient, n: number): Promise<unknown> {
+  const end = now() + FAILOVER_PATIENCE;
+  for (let failures = 0; ; failures++) {
+    try {
+      return await client.publish(NAME, String(n), { msgID: String(n), timeout: TRY_LIMIT });
+    } catch (cause) {
+      if (now() >= end) throw Object.assign(new Error('No try succeeded.', { cause }), { code: 'TIMEOUT' });
+    }
+    await sleep(outagePause(failures, 1));
+  }
+}
+
+export function jetstream(program: string): Contestant {
+  return {
+    command: ({ name, port, listen, announce, join }) => [
+      ...[program, '-a', '127.0.0.1', '-p', String(port), '-n', name, '-js', '-sd', name],
+      ...['--cluster_name', NAME, '--cluster', `nats://${listen}`, '--cluster_advertise', announce],
+      ...['--routes', join.map((address) => `nats://${address}`).join()],
+    ],
+    async leader(ports) {
+      const [{ cluster }] = await Promise.all(
+        ports.map((port) => managing(port, ({ streams }) => streams.info(NAME))),
+      );
+      const current = cluster?.replicas?.filter(({ current, offline }) => current && !offline);
+      return current?.length === ports.length - 1 ? cluster?.leader : undefined;
+    },
+    async connect(cluster, onMessage) {
+      await cluster.until(() =>
+        managing(cluster.ports[0], async ({ streams, consumers }) => {
+          await streams.add({ name: NAME, subjects: [NAME], num_replicas: 3 });
+          return consumers.add(NAME, { durable_name: NAME, ack_policy: AckPolicy.Explicit });
+        }),
+      );
+      const servers = cluster.ports.map((port) => `127.0.0.1:${port}`);
+      const publishes: Caller[] = [];
+      for (const node of servers.keys()) {
+        const join = async () =>
+          jetstreamOf(await connect({ ...CLIENT, servers: startingAt(servers, node) }));
+        const [worker, caller] = [await join(), await join()];
+        const consumer = await cluster.until(() => worker.consumers.get(NAME, NAME));
+        await consumer.consume({
+          callback: (message) => {
+            onMessage(Number(message.string()));
+            message.ack();
+          },
+        });
+        publishes.push((n) => publish(caller, n));
+      }
+      return { publishes };
+    },
+  };
+}

@@ -1,0 +1,85 @@
+/** The role that starts a cluster, runs its clients, and lets one fault hit its home or leader. */
+import { now, sleep } from '../clock.js';
+import { Cluster, type Fault } from '../failover/cluster.js';
+import { flowbus } from '../failover/flowbus.js';
+import { jetstream } from '../failover/jetstream.js';
+import { type Call, longestPause, makeCalls } from '../failover/load.js';
+import { accountOf, type Run } from '../scenario.js';
+import type { Setup } from '../stage.js';
+import { serve } from './serve.js';
+
+/** JetStream has no tasks, so they are kept to a small extra load. */
+const PUBLISHES_PER_TASK = 10;
+/** An acked message counts as lost if it has not arrived after this time (ms), which outlasts a lease. */
+const DELIVERY_LIMIT = 60_000;
+
+interface Plan {
+  setup: Setup;
+  fault: Fault;
+  rate: number;
+  warmup: number;
+  seconds: number;
+}
+
+let cluster: Cluster | null = null;
+
+function runOf(all: readonly Call[], hit: number, from: number): Run {
+  const calls = all.filter(({ ended }) => ended >= from);
+  const errors = calls.flatMap(({ error }) => error ?? []);
+  const [pauseThere, one, other] = [0, 1, 2].map((step) => longestPause(calls, (hit + step) % 3, from));
+  return {
+    values: {
+      calls: calls.length,
+      failed: errors.length,
+      succeeded: 100 - (100 * errors.length) / calls.length,
+      pauseElsewhere: one === null || other === null ? null : Math.max(one, other),
+      pauseThere,
+      slowest: calls.reduce((most, { due, ended }) => Math.max(most, ended - due), 0),
+    },
+    account: accountOf(0, []),
+    notes: [...new Set(errors)].map((error) => `calls failed with ${error}`),
+  };
+}
+
+const operations = {
+  /** Returns a run for each kind of call. */
+  async measure({ setup, fault, rate, warmup, seconds }: Plan): Promise<Record<string, Run>> {
+    const flags = Object.entries({
+      shards: setup.shards,
+      'min-shards': setup.minShards,
+      links: setup.links,
+    }).flatMap(([name, value]) => (value === null ? [] : `--${name}=${value}`));
+    const contestant = setup.bus === 'flowbus' ? flowbus(flags) : jetstream(setup.program ?? 'nats-server');
+    cluster = new Cluster(contestant, fault, true);
+    await cluster.start();
+    const arrived = new Set<number>();
+    const callers = await contestant.connect(cluster, (n) => arrived.add(n));
+    await cluster.leader();
+
+    let end = Number.POSITIVE_INFINITY;
+    const publishing = makeCalls(callers.publishes, rate, () => end);
+    const asking = callers.tasks && makeCalls(callers.tasks, rate / PUBLISHES_PER_TASK, () => end);
+    await sleep(warmup * 1000);
+    const hit = await cluster.leader();
+    const from = now();
+    await cluster.hit(hit);
+    end = Math.max(now(), from + seconds * 1000);
+    const [published, asked] = await Promise.all([publishing, asking]);
+    const publishes = runOf(published, hit, from);
+    if (asked === undefined) return { publishes };
+
+    // Delivery is at least once, so a repeat is no failure here.
+    const acked = published.filter(({ error }) => error === null);
+    const received = (): number => acked.filter(({ n }) => arrived.has(n)).length;
+    for (const limit = now() + DELIVERY_LIMIT; received() < acked.length && now() < limit; ) await sleep(100);
+    publishes.account = accountOf(acked.length, [received()]);
+    return { tasks: runOf(asked, hit, from), publishes };
+  },
+};
+
+export type FailoverOperations = typeof operations;
+
+// A crash, or a closed terminal, must not leave the servers running.
+process.on('exit', () => void cluster?.stop());
+process.on('SIGHUP', () => {});
+serve(operations, async () => cluster?.stop());
