@@ -231,6 +231,7 @@ class Consumers:
         self.mailboxes: list[_Mailbox] = []
         # A job may come before the answer that names its mailbox. The prefetch bounds these.
         self._early: list[Event] = []
+        line.takes_jobs = lambda: bool(self.mailboxes)
         line.listen("message", self._on_message)
         line.listen("lost", self._on_lost)
         line.listen("error", self._on_error)

@@ -38,7 +38,8 @@ from ._dial import (
 from ._encryption import Keyring
 from ._errors import FlowbusError
 from ._owner import for_instance, owner_for
-from ._repeating import backoff, is_outage, jittered
+from ._repeating import backoff, is_outage, jittered, outage_pause
+from ._silence import LOOK_INTERVAL, Awaited, Silence
 from ._threads import Handler, R, caller_loop, line_loop, log
 
 __all__ = ["CALL_TIMEOUT", "Event", "Line", "Settings", "pause_after"]
@@ -47,8 +48,6 @@ __all__ = ["CALL_TIMEOUT", "Event", "Line", "Settings", "pause_after"]
 Repeat = bool | Callable[[FlowbusError], bool]
 
 CALL_TIMEOUT = 30.0
-# A node is given up after so many looks, this far apart (s), without anything from it.
-_SILENT_LOOKS, _LOOK_INTERVAL = 5, 2.5
 # Another attempt to connect would only repeat these errors.
 _FINAL = (
     "BAD_HELLO",
@@ -114,6 +113,8 @@ class Line:
         """These run once, with CLOSED or with the reason why the line has given up."""
         self.on_drain: list[Callable[[], Awaitable[object]]] = []
         """Each takes no more work, and returns when its running work has ended."""
+        self.takes_jobs: Callable[[], bool] = lambda: False
+        self.has_live_subscriptions: Callable[[], bool] = lambda: False
         self._settings = settings
         self._is_blocking = is_blocking
         self._calls = Calls()
@@ -123,7 +124,12 @@ class Line:
         self._url = settings.addresses.all()[0]
         self._outgoing: asyncio.Queue[bytes | None] = asyncio.Queue()
         self._token: str | None = None
-        self._silent_beats = self._silent_looks = 0
+        self._silent_beats = 0
+        self._silence = Silence()
+        self._silent_url: SplitResult | None = None
+        """The last node that fell silent. It is tried last, because it may take all of `connect_timeout`."""
+        self._trouble: str | None = None
+        self._pausing = 0
         self._farewell: FlowbusError | None = None
         self._renewal: asyncio.Task[None] | None = None
         self._search: asyncio.Task[None] | None = None
@@ -262,7 +268,7 @@ class Line:
             try:
                 return await attempt(deadline - self.loop.time())
             except FlowbusError as error:
-                pause = pause_after(failures, 1.0)
+                pause = self.pause_for(error, failures, 1.0)
                 if (
                     not (is_repeated and is_repeated(error))
                     or self.ended
@@ -270,7 +276,21 @@ class Line:
                 ):
                     raise
             failures += 1
-            await asyncio.sleep(pause)
+            await self.pause(pause)
+
+    def pause_for(self, error: FlowbusError, failures: int, most: float) -> float:
+        """The seconds before a call that has failed with `error` goes again."""
+        if error.code == "MAILBOX_UNAVAILABLE":
+            return min(outage_pause(failures, self._pausing), most)
+        return pause_after(failures, most)
+
+    async def pause(self, seconds: float) -> None:
+        """Sleeps before a repeat. `pause_for` needs the number of calls that do so."""
+        self._pausing += 1
+        try:
+            await asyncio.sleep(seconds)
+        finally:
+            self._pausing -= 1
 
     async def open(self) -> None:
         """Makes the first connection. Each round tries every URL once."""
@@ -316,6 +336,7 @@ class Line:
         urls: list[SplitResult] = sorted(self._settings.addresses.all(), key=lambda url: url != self._url)
         if self._farewell is not None and self._farewell.code in ("SHUTTING_DOWN", "HEARTBEAT_TIMEOUT"):
             urls.append(urls.pop(0))
+        urls.sort(key=lambda url: url == self._silent_url)
         attempts = [(url, url) for url in urls]
         if self._target is not None:
             attempts.insert(0, (self._target, only_serving(self._target)))
@@ -343,6 +364,9 @@ class Line:
 
     def _attach(self, socket: ClientConnection) -> None:
         self._socket, self._outgoing, self._farewell, self._silent_beats = socket, asyncio.Queue(), None, 0
+        self._silence, self._trouble = Silence(), None
+        if self._url == self._silent_url:
+            self._silent_url = None
         self.number += 1
         if self.number > 1:
             self.reconnected_at = self.loop.time()
@@ -398,7 +422,7 @@ class Line:
         try:
             while True:
                 text = await socket.recv()
-                self._silent_beats = self._silent_looks = 0
+                self._silent_beats, self._silence.stage = 0, "heard"
                 try:
                     self._receive(_parse(text))
                 except Exception:
@@ -426,20 +450,27 @@ class Line:
             await asyncio.sleep(self.welcome["heartbeatInterval"] / 1000)
             self._silent_beats += 1
             self.send({"op": "ping"})
-        self._farewell = FlowbusError("HEARTBEAT_TIMEOUT", "The broker was silent for three heartbeats.")
-        socket.transport.abort()
+        self._leave_silent(socket, "The broker was silent for three heartbeats.")
 
     async def _watch(self, socket: ClientConnection) -> None:
-        """Gives up a node that answers no ping while a call waits, well before the heartbeat would."""
-        self._silent_looks = 0
-        while self._silent_looks < _SILENT_LOOKS:
-            await asyncio.sleep(_LOOK_INTERVAL)
-            has_others = "replicas" in self.welcome or len(self._settings.addresses.all()) > 1
-            would_move = self._calls.is_waiting and has_others
-            self._silent_looks = self._silent_looks + 1 if would_move else 0
-            if self._silent_looks == 2:
+        """Leaves a node that answers no ping, well before the heartbeat would."""
+        while True:
+            await asyncio.sleep(LOOK_INTERVAL)
+            step = self._silence.look(self._awaited(), self.has_live_subscriptions())
+            if step == "ping":
                 self.send({"op": "ping"})
-        self._farewell = FlowbusError("HEARTBEAT_TIMEOUT", "The broker answered no ping while a call waited.")
+            elif step == "search":
+                self._begin_search()
+            elif step == "give up":
+                return self._leave_silent(socket, "The broker answered no ping while a call waited.")
+
+    def _awaited(self) -> Awaited:
+        if "replicas" not in self.welcome and len(self._settings.addresses.all()) == 1:
+            return None
+        return "answer" if self._calls.is_waiting else "jobs" if self.takes_jobs() else None
+
+    def _leave_silent(self, socket: ClientConnection, why: str) -> None:
+        self._silent_url, self._farewell = self._url, FlowbusError("HEARTBEAT_TIMEOUT", why)
         socket.transport.abort()
 
     def _receive(self, event: Event) -> None:
@@ -451,8 +482,9 @@ class Line:
             return
         elif op == "addresses":
             self._settings.addresses.learn(event["urls"], self._url)
-            if "trouble" in event and self._settings.reconnect:
-                self._search = self._search or self.spawn(self._move_away(event["trouble"]))
+            self._trouble = event.get("trouble")
+            if self._trouble is not None:
+                self._begin_search()
             elif self._search is not None:
                 self._search.cancel()
                 self._search = None
@@ -464,19 +496,30 @@ class Line:
             log.warning("The broker tells %s: %s: %s", self.agent_id, event["code"], event["message"])
         self._tell(self._listeners.get(op, []), event)
 
-    async def _move_away(self, trouble: str) -> None:
+    def _begin_search(self) -> None:
+        if self._settings.reconnect and (self._search is None or self._search.done()):
+            self._search = self.spawn(self._move_away())
+
+    def _must_leave(self) -> bool:
+        return self._closing is None and (self._trouble is not None or self._silence.stage == "silent")
+
+    async def _move_away(self) -> None:
         """Stays connected until it has found a node that can serve, and then reconnects there."""
         if self.loop.time() - self.reconnected_at > _SETTLED:
             self._first_wait = _FIRST_WAIT
         wait, socket = self._first_wait, self._socket
-        while socket is not None and socket is self._socket:
+        while socket is not None and socket is self._socket and self._must_leave():
             await asyncio.sleep(jittered(wait))
             # The present URL is tried too, because it may be that of a load balancer.
-            for url in self._settings.addresses.all():
-                if await serves(url, self._settings.tls) and self._closing is None:
+            urls = self._settings.addresses.all()
+            for url in sorted(urls, key=lambda url: (url == self._url, url == self._silent_url)):
+                # The node may recover while another is probed.
+                if self._must_leave() and await serves(url, self._settings.tls) and self._must_leave():
                     self._target = url
                     self._first_wait = backoff(1, self._first_wait, math.inf)
-                    self._farewell = FlowbusError("DISCONNECTED", f"Its node cannot serve: {trouble}")
+                    if self._silence.stage == "silent":
+                        return self._leave_silent(socket, "The broker is silent, while another node answers.")
+                    self._farewell = FlowbusError("DISCONNECTED", f"Its node cannot serve: {self._trouble}")
                     return socket.transport.abort()
             wait = backoff(1, wait, _LONGEST_WAIT)
 

@@ -11,6 +11,8 @@ TEMPORARY = frozenset(
     """CONNECT_FAILED DISCONNECTED LIMIT_REACHED MAILBOX_UNAVAILABLE OVERLOADED RATE_LIMITED SHUTTING_DOWN
     TIMEOUT""".split()
 )
+# This many short pauses outlast a failover. A longer outage may go on for hours.
+_SHORT_PAUSES = 50
 
 
 def is_worth_repeating(error: FlowbusError) -> bool:
@@ -32,3 +34,9 @@ def backoff(failures: int, first: float, longest: float) -> float:
 def jittered(pause: float, least: float = 0.5) -> float:
     """Between the share `least` of `pause` and all of it, so that callers do not all return together."""
     return pause * random.uniform(least, 1)
+
+
+def outage_pause(failures: int, calls: int) -> float:
+    """The pause of a call whose mailbox is unavailable. Many `calls` pause longer, to spare the node."""
+    longest = min(max(0.2, calls / 2000), 2.0) if failures < _SHORT_PAUSES else 2.0
+    return jittered(backoff(failures, 0.025, longest))

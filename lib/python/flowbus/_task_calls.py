@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 from ._content import Content
 from ._errors import FlowbusError, Timeout
 from ._large import call_with
-from ._line import Event, Line, pause_after
+from ._line import Event, Line
 from ._repeating import is_worth_repeating
 
 LONGEST_READ = 10.0
@@ -91,7 +91,8 @@ class TaskCalls:
                 elif now() >= end:
                     problem = f"The call has failed for {patience:g} s. {error.message}"
                     raise FlowbusError("TIMEOUT", problem) from error
-            await asyncio.sleep(pause_after(failures, 2.0))
+                pause = line.pause_for(error, failures, 2.0)
+            await line.pause(pause)
             failures += 1
 
     async def ask(self, op: Event, content: Content) -> Event:

@@ -147,7 +147,7 @@ async def test_only_a_call_that_is_safe_is_repeated_and_it_keeps_its_order(url, 
 
 
 async def test_a_waiting_call_moves_from_a_silent_node_to_another(url, proxy, monkeypatch):
-    monkeypatch.setattr("flowbus._line._LOOK_INTERVAL", 0.1)
+    monkeypatch.setattr("flowbus._line.LOOK_INTERVAL", 0.1)
     async with flowbus.connect([proxy.url, url]) as bus:
         proxy.passes_to_broker.clear()
         try:
