@@ -12,8 +12,9 @@ import { BusMissing, type BusServer } from './bus.js';
 const START_LIMIT = 10_000;
 const POLL_INTERVAL = 20;
 
-export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
+/** Rejects if the `wanted` port is taken. */
+export async function freePort(wanted = 0): Promise<number> {
+  const server = createServer().listen(wanted, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address() as { port: number };
   server.close();

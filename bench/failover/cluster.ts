@@ -1,5 +1,6 @@
 /** Three servers of a bus on this machine, and the faults that hit them. It needs Linux, but no root. Tests use it too. */
 import { type ChildProcess, spawn } from 'node:child_process';
+import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -14,7 +15,9 @@ import { Wires } from './wires.js';
 export const FAULTS = ['kill', 'power-cut', 'isolation', 'rolling-restart'] as const;
 export type Fault = (typeof FAULTS)[number];
 
-export const NAMES = ['a', 'b', 'c'];
+const NAMES = ['a', 'b', 'c'];
+/** The system picks higher ports, so no connection takes that of a server which restarts. */
+const PORTS = [11_000, 32_000] as const;
 /** How long a cluster may take to become whole, and how often to check (ms). */
 const WHOLE_LIMIT = 90_000;
 const POLL_INTERVAL = 200;
@@ -65,7 +68,10 @@ export class Cluster {
   /** Starts the processes. They listen somewhat later. */
   async start(): Promise<void> {
     const free = new Set<number>();
-    while (free.size < 2 * NAMES.length) free.add(await freePort());
+    while (free.size < 2 * NAMES.length) {
+      const port = await freePort(randomInt(...PORTS)).catch(() => null);
+      if (port !== null) free.add(port);
+    }
     const inner = [...free];
     this.ports.push(...inner.splice(NAMES.length));
     const wires = this.#fault === 'isolation' ? this.#wires : null;
