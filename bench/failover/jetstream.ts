@@ -19,6 +19,8 @@ const NAME = 'bench';
 const TRY_LIMIT = 1000;
 const CLIENT = {
   noRandomize: true,
+  // It dials the silent server again, which would take 20 s by default.
+  timeout: TRY_LIMIT,
   pingInterval: 1000,
   maxPingOut: 2,
   reconnectTimeWait: 100,
@@ -72,7 +74,7 @@ export function jetstream(program: string): Contestant {
       for (const node of servers.keys()) {
         const join = async () =>
           jetstreamOf(await connect({ ...CLIENT, servers: startingAt(servers, node) }));
-        const [worker, caller] = [await join(), await join()];
+        const [worker, caller] = [await cluster.until(join), await cluster.until(join)];
         const consumer = await cluster.until(() => worker.consumers.get(NAME, NAME));
         await consumer.consume({
           callback: (message) => {
