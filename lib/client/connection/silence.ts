@@ -1,6 +1,6 @@
 /**
  * Notices a node that answers no ping, well before the heartbeat would. The agent leaves early only for a node that does
- * answer. So it keeps its session if the fault is in its own network. lib/python/flowbus/_silence.py has the same rules.
+ * answer. A break of its own network thus costs no session. lib/python/flowbus/_silence.py has the same rules.
  */
 
 /** It counts looks and not time, so that a process which was paused does not blame the broker. */
@@ -14,7 +14,7 @@ const SUBSCRIBER_SEARCHES_AFTER = 6;
 /** While a call waits, the connection ends this many looks after the ping, even if the search has found no node. */
 const GIVE_UP_AFTER = 12;
 
-/** What an agent waits for that another node could give it too. */
+/** The agent waits for this, and another node could provide it. */
 export type Awaited = keyof typeof PING_AFTER | null;
 
 interface Watched {

@@ -15,7 +15,7 @@ _SUBSCRIBER_SEARCHES_AFTER = 6
 # While a call waits, the connection ends this many looks after the ping, even if no node was found.
 _GIVE_UP_AFTER = 12
 
-# What an agent waits for that another node could give it too.
+# The agent waits for this, and another node could provide it.
 Awaited = Literal["answer", "jobs"] | None
 
 

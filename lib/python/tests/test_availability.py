@@ -29,6 +29,8 @@ console.log('hit');
 """
 TO = flowbus.capability("review")
 PATIENCE = 120
+# Each fault needs a cluster of its own, so only `.ci/run --release` tries them all.
+FAULTS = ["power-cut", *(["kill", "isolation", "rolling-restart"] if os.getenv("ALL_FAULTS") else [])]
 
 
 async def review(task):
@@ -59,7 +61,7 @@ async def calls_of(bus):
 
 
 @pytest.mark.time_limit(240)
-@pytest.mark.parametrize("fault", ["kill", "power-cut", "isolation", "rolling-restart"])
+@pytest.mark.parametrize("fault", FAULTS)
 async def test_no_call_fails(fault, run_typescript, cleanup):
     cluster = run_typescript(CLUSTER, "", fault)
     cleanup.callback(until_sync, lambda: cluster.has_ended)
@@ -85,7 +87,9 @@ async def test_no_call_fails(fault, run_typescript, cleanup):
         await asyncio.gather(*map(repeat, calls))
 
 
-async def test_only_a_worker_leaves_a_silent_node_while_idle(url, proxy, start_proxy, broker, name, monkeypatch):
+async def test_only_a_worker_leaves_a_silent_node_while_idle(
+    url, proxy, start_proxy, broker, name, monkeypatch
+):
     monkeypatch.setattr("flowbus._line.LOOK_INTERVAL", 0.1)
     other = start_proxy(broker)
     urls = [proxy.url, other.url, url]
