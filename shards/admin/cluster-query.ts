@@ -275,8 +275,12 @@ export class ClusterQuery {
       if (isFor('payloads', query)) return await this.#payloads.answer(query);
       const home = 'mailbox' in query ? this.#table.named(query.mailbox)?.home : null;
       // The journal of a home is closed only while its shard stops.
-      if (!this.#mailboxes.isOpen)
+      if (!this.#mailboxes.isOpen) {
+        // After NO_JOURNAL, a list would seem whole without this shard.
+        if (rowOf(query).needs === 'homes' && this.#table.countIn(this.#exchange.settings.slot) > 0)
+          throw new FlowbusError('MAILBOX_UNAVAILABLE', 'A shard with mailboxes is stopping. Ask again.');
         throw home ? notServedHere(home.notice.name) : new FlowbusError('NO_JOURNAL');
+      }
       if (home?.notice.placement && rowOf(query).needsMajority) await confirmHome(home);
       if (isFor('tasks', query)) return await this.#tasks.answerQuery(query);
       if (isFor('archive', query)) return await this.#tasks.archive.answer(query);

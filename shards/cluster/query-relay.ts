@@ -7,7 +7,14 @@ import { Ability } from '../../lib/wire/flow.js';
 import { failed } from '../admin/answers.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { QUOTA_SHARD } from '../control/queries/quotas.js';
-import { isFor, isNodeQuery, type NodeQuery, type Query, type QueryEnvelope } from '../control/query.js';
+import {
+  isFor,
+  isNodeQuery,
+  type NodeQuery,
+  type Query,
+  type QueryEnvelope,
+  rowOf,
+} from '../control/query.js';
 import { decodeWithPayload, encodeWithPayload } from '../control/query-payload.js';
 import { MAX_RECORD, RecordKind } from '../links/links.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
@@ -85,7 +92,8 @@ export class QueryRelay {
     const hasNoMailboxes = this.#foreign.wasGivenUp(node) && this.#foreign.isEmpty(node);
     if (ask.op === 'route' || ask.op === 'mailboxes') return hasNoMailboxes;
     if (ask.op === 'stats') return hasNoMailboxes && this.#foreign.hasNoLetters(node);
-    return 'filter' in ask && this.#foreign.hasNoLetters(node);
+    // Lists of tasks and schedules have a filter too.
+    return 'filter' in ask && rowOf(ask).needs !== 'homes' && this.#foreign.hasNoLetters(node);
   }
 
   /** A local shard shuts down without dead letters. Once all shards have, the other nodes are told. */

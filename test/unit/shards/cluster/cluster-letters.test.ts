@@ -4,6 +4,7 @@ import { mock } from 'node:test';
 import type { BrokerConfig } from '../../../../lib/config/index.js';
 import type { LetterPage, LetterSummary } from '../../../../lib/dead-letter.js';
 import { Ability } from '../../../../lib/wire/flow.js';
+import { expectAnswer } from '../../../../shards/admin/answers.js';
 import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { C } from '../../../../shards/telemetry/counters.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -309,6 +310,23 @@ describe('dead letters of a cluster', () => {
     cluster.cut('a', 'b');
     cluster.tellState('b', 'dead');
     assert.deepEqual((await list(a)).missing, ['b', 'c']);
+  });
+
+  it('do not decide whether a stopped node is missing from a list of tasks', async () => {
+    const [a, b] = await begin(['a', 'b']);
+    await groupOn(b, a, 0);
+    const query = { op: 'task-list', filter: {}, cursor: null, limit: 1, room: 8192, owner: null } as const;
+    const tasks = async () => expectAnswer(await answered(a.shards[0].queries.all(query)), 'task-list').page;
+    for (const shard of b.shards) shard.close();
+    await assert.rejects(tasks(), { code: 'MAILBOX_UNAVAILABLE' });
+    for (const slot of b.shards.keys()) {
+      b.wires.kill(slot);
+      b.gateway.peerDown(slot, 1);
+    }
+    await cluster.run();
+    cluster.tellState('b', 'left');
+    cluster.cut('a', 'b');
+    assert.deepEqual((await tasks()).missing, ['b']);
   });
 
   it('are listed without a silent node once the time limit has passed', async () => {
