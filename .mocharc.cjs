@@ -21,7 +21,6 @@ const MAIN_FAULTS = [
   'mesh-mailboxes',
   'partition',
   'standby',
-  'takeover-log',
   'tasks',
   'task-load',
   'task-workers',

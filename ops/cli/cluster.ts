@@ -30,7 +30,7 @@ The node that answers is listed first. The columns are:
   MAILBOXES  the number of mailboxes that live on the node
   COPIES     with replicas 2, "ok" when each mailbox has a complete copy on another node, or else the
              number of missing copies. A "partial" copy has all open work, but not yet all finished tasks.
-             With replicas 1, "off".
+             "cold" counts large mailboxes whose standby is not filled yet. With replicas 1, "off".
   ADDRESSES  the addresses at which other nodes can join it
   ANNOUNCES  the URL at which agents reach it. The column appears if a node has the setting announce.
   ZONE       its zone. The column appears if a node has the setting zone.

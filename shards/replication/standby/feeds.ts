@@ -9,6 +9,7 @@ import { isAmong, nodeOf } from '../../control/placement.js';
 import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
 import type { OffsetRange } from '../../mailbox-queue/offset-index.js';
 import type { Assured } from '../../mailboxes/assured.js';
+import { unavailable } from '../../mailboxes/errors.js';
 import type { Home } from '../../mailboxes/home.js';
 import type { MailboxRef } from '../../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
@@ -157,7 +158,9 @@ export class Feeds {
     if (!mayFeed()) return false;
     if (standby() === undefined && this.#lacking(home, []).next().done) return true;
     const ask: AskStandby = (node, query) =>
-      mayFeed() ? this.#nodes.ask(node, query) : Promise.reject(new FlowbusError('MAILBOX_UNAVAILABLE'));
+      mayFeed()
+        ? this.#nodes.ask(node, query)
+        : Promise.reject(unavailable('The mailbox has lost its copy meanwhile.'));
     const lacking = this.#lacking(home, (await compare(ask, feed.node, 'feed', home)).has);
     const end = this.#exchange.clock + ROUND;
     for (let to = standby(); to !== undefined && mayFeed() && this.#exchange.clock < end; to = standby()) {
