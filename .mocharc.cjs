@@ -21,6 +21,7 @@ const MAIN_FAULTS = [
   'mesh-mailboxes',
   'partition',
   'standby',
+  'takeover-log',
   'tasks',
   'task-load',
   'task-workers',

@@ -43,7 +43,7 @@ export function replicatedTiming(failoverAfter: number): MeshTiming {
       suspectAfter: failoverAfter,
       deadAfter: patience + DEAD_AFTER_BROKEN - failoverAfter,
     },
-    // The second between two heartbeats would add to a stall. A node of any release and setting answers pings.
+    // Heartbeats are 1 s apart, so a stall could look 1 s longer. Pings fill that gap, and every release answers them.
     links: { ...LINK_TIMING, patience, ping: Math.min(LINK_TIMING.ping, failoverAfter / 8) },
   };
 }

@@ -36,7 +36,7 @@ const CHECK_INTERVAL = 250;
 const JOIN_INTERVAL = 20;
 /** Milliseconds for which agents, and then assured messages and `/readyz`, wait for nodes that do not answer. */
 const JOIN_TIMEOUT = 10_000;
-const ASSURED_JOIN_TIMEOUT = 60_000;
+const READY_TIMEOUT = 60_000;
 
 class MeshWorker {
   readonly #boot: BootData;
@@ -178,7 +178,7 @@ class MeshWorker {
         'some nodes do not answer: assured messages are refused until they do, for at most a minute';
       this.#log.warn(reason);
       await this.#admitAgents(reason);
-      if (!(await until(() => gateway.knowsCluster, begun + ASSURED_JOIN_TIMEOUT)))
+      if (!(await until(() => gateway.knowsCluster, begun + READY_TIMEOUT)))
         this.#log.warn(
           'some nodes still do not answer: assured messages may miss mailboxes that were created there meanwhile',
         );
@@ -187,7 +187,7 @@ class MeshWorker {
     gateway.joined();
     if (!gateway.values.hasAll) {
       await this.#admitAgents('the last values of other nodes are still arriving');
-      if (!(await until(() => gateway.values.hasAll, begun + ASSURED_JOIN_TIMEOUT)))
+      if (!(await until(() => gateway.values.hasAll, begun + READY_TIMEOUT)))
         this.#log.warn('the last values of other nodes are still arriving after a minute: check the network');
     }
     await this.#admitAgents(null);
@@ -203,7 +203,7 @@ class MeshWorker {
 
   #checkReplicas(): void {
     if (!this.#boot.adoptsReplicas || this.#stage === 'adopting' || this.#channel.isStopping) return;
-    if (!this.#gateway.adoptsReplicas(this.#stage === 'starting')) return;
+    if (!this.#gateway.shouldAdoptReplicas(this.#stage === 'starting')) return;
     this.#stage = 'adopting';
     // After a farewell, the other nodes do not take the restart for a failure.
     this.#mesh!.close()

@@ -4,12 +4,11 @@
  */
 import {
   AckPolicy,
-  type JetStreamClient,
   type JetStreamManager,
   jetstreamManager,
   jetstream as jetstreamOf,
 } from '@nats-io/jetstream';
-import { connect } from '@nats-io/transport-node';
+import { connect, type NatsConnection } from '@nats-io/transport-node';
 import { FAILOVER_PATIENCE, outagePause } from '../../lib/client/connection/outage.js';
 import { now, sleep } from '../clock.js';
 import { type Caller, type Contestant, startingAt } from './load.js';
@@ -17,6 +16,8 @@ import { type Caller, type Contestant, startingAt } from './load.js';
 const NAME = 'bench';
 /** How long one try waits for its answer (ms). */
 const TRY_LIMIT = 1000;
+/** An isolated server still answers pings, so a client without an ack for this long (ms) goes to the next one. */
+const LEAVE_AFTER = 4000;
 const CLIENT = {
   noRandomize: true,
   // It dials the silent server again, which would take 20 s by default.
@@ -36,16 +37,26 @@ async function managing<T>(port: number, use: (manager: JetStreamManager) => Pro
   }
 }
 
-async function publish(client: JetStreamClient, n: number): Promise<unknown> {
-  const end = now() + FAILOVER_PATIENCE;
-  for (let failures = 0; ; failures++) {
-    try {
-      return await client.publish(NAME, String(n), { msgID: String(n), timeout: TRY_LIMIT });
-    } catch (cause) {
-      if (now() >= end) throw Object.assign(new Error('No try succeeded.', { cause }), { code: 'TIMEOUT' });
+function publisherOn(connection: NatsConnection): Caller {
+  const client = jetstreamOf(connection);
+  let ackedAt: number | undefined;
+  return async (n) => {
+    const end = now() + FAILOVER_PATIENCE;
+    for (let failures = 0; ; failures++) {
+      try {
+        await client.publish(NAME, String(n), { msgID: String(n), timeout: TRY_LIMIT });
+        ackedAt = now();
+        return;
+      } catch (cause) {
+        if (now() >= end) throw Object.assign(new Error('No try succeeded.', { cause }), { code: 'TIMEOUT' });
+      }
+      if (now() - (ackedAt ?? now()) > LEAVE_AFTER) {
+        ackedAt = now();
+        await connection.reconnect();
+      }
+      await sleep(outagePause(failures, 1));
     }
-    await sleep(outagePause(failures, 1));
-  }
+  };
 }
 
 export function jetstream(program: string): Contestant {
@@ -72,17 +83,16 @@ export function jetstream(program: string): Contestant {
       const servers = cluster.ports.map((port) => `127.0.0.1:${port}`);
       const publishes: Caller[] = [];
       for (const node of servers.keys()) {
-        const join = async () =>
-          jetstreamOf(await connect({ ...CLIENT, servers: startingAt(servers, node) }));
+        const join = () => connect({ ...CLIENT, servers: startingAt(servers, node) });
         const [worker, caller] = [await cluster.until(join), await cluster.until(join)];
-        const consumer = await cluster.until(() => worker.consumers.get(NAME, NAME));
+        const consumer = await cluster.until(() => jetstreamOf(worker).consumers.get(NAME, NAME));
         await consumer.consume({
           callback: (message) => {
             onMessage(Number(message.string()));
             message.ack();
           },
         });
-        publishes.push((n) => publish(caller, n));
+        publishes.push(publisherOn(caller));
       }
       return { publishes };
     },

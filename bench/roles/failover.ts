@@ -66,6 +66,7 @@ const operations = {
     end = Math.max(now(), from + seconds * 1000);
     const [published, asked] = await Promise.all([publishing, asking]);
     const publishes = runOf(published, hit, from);
+    // Only flowbus's deliveries are checked. Waiting for JetStream's redeliveries would add nothing to the table.
     if (asked === undefined) return { publishes };
 
     // Delivery is at least once, so a repeat is no failure here.

@@ -82,7 +82,7 @@ const MESSAGE_BYTES = 32 * 1024;
 /** Messages that are gossiped for one burst of changes. Other nodes pull the rest. */
 const BURST_MESSAGES = 16;
 /** Neighbours that are asked about silent nodes. */
-const WITNESSES = 3;
+const PROBED_NEIGHBOURS = 3;
 /** They are asked from this share of `suspectAfter` on, with this pause (ms), until the node is heard or suspect. */
 const PROBE_FROM = 0.6;
 const PROBE_INTERVAL = 450;
@@ -106,7 +106,7 @@ export class DirectoryReplica {
   #beatAt: number;
   #comparedAt: number;
   #tickedAt: number;
-  /** When witnesses were last asked about silent nodes. */
+  /** When neighbours were last asked about silent nodes. */
   #probedAt = Number.NEGATIVE_INFINITY;
   #hasLeft = false;
   /**
@@ -414,7 +414,7 @@ export class DirectoryReplica {
   #probe(now: number): void {
     if (now - this.#probedAt < PROBE_INTERVAL) return;
     this.#probedAt = now;
-    this.#ask(WITNESSES);
+    this.#ask(PROBED_NEIGHBOURS);
   }
 
   #randomNeighbours(count: number): string[] {

@@ -13,7 +13,7 @@ import { note, signalled } from './client.js';
 import { addDeclareLost } from './declare-lost.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
-import { describeMovingHistory } from './moving-history.js';
+import { describeCopying } from './moving-history.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { addRebalance } from './rebalance.js';
@@ -239,7 +239,7 @@ async function moveAll(
 
 async function describeWait(client: HttpClient, { node = '', paused }: Retirement): Promise<string> {
   if (paused) return 'nothing moves: too few other nodes can take mailboxes, see "flowbus cluster"';
-  const history = await describeMovingHistory(client, [node]);
+  const history = await describeCopying(client, [node]);
   if (history !== null) return escapeControl(history);
   return 'nothing moves: a job still runs, a large mailbox is on its way, or the other nodes have no room';
 }

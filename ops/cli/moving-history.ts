@@ -3,11 +3,8 @@ import type { ClusterNode } from '../../lib/mesh.js';
 import { counted } from '../../lib/telemetry/format.js';
 import type { HttpClient } from './http-client.js';
 
-/** Says which of the nodes `givers` still sends either. Null if none does, or if the cluster does not answer. */
-export async function describeMovingHistory(
-  client: HttpClient,
-  givers: readonly string[],
-): Promise<string | null> {
+/** Says which of the nodes `givers` still copies archived tasks or fills standbys. Null if none does, or if the cluster does not answer. */
+export async function describeCopying(client: HttpClient, givers: readonly string[]): Promise<string | null> {
   const answer = await client.ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster').catch(() => null);
   for (const { node, archiveUncopied, cold } of answer?.nodes ?? []) {
     if (!givers.includes(node)) continue;

@@ -5,7 +5,7 @@ import { counted } from '../../lib/telemetry/format.js';
 import { note } from './client.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
-import { describeMovingHistory } from './moving-history.js';
+import { describeCopying } from './moving-history.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
@@ -38,7 +38,7 @@ function isUnfinished({ left, moves, agents }: Rebalance): boolean {
 
 async function describeWait(client: HttpClient, open: readonly MailboxMove[]): Promise<string> {
   const givers = open.map(({ from }) => from);
-  return (await describeMovingHistory(client, givers)) ?? `${open[0].mailbox} ${STALLED}`;
+  return (await describeCopying(client, givers)) ?? `${open[0].mailbox} ${STALLED}`;
 }
 
 function describeStayed({ stayed, unannounced }: AgentBalance): string {

@@ -54,7 +54,7 @@ import { NodeMailboxes } from './node-mailboxes.js';
 import { NodeRevocations } from './node-revocations.js';
 import { NodeValues } from './node-values.js';
 import { RemoteNode } from './remote-node.js';
-import { adoptsReplicas, ReplicasWatch } from './replicas-watch.js';
+import { ReplicasWatch, shouldAdoptReplicas } from './replicas-watch.js';
 
 export interface GatewayBoot {
   /** The gateway's slot follows the slots of the shards. */
@@ -264,10 +264,10 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   }
 
   /** Whether this node should change to `replicas: 2`, given that it has no setting of its own. */
-  adoptsReplicas(isStarting: boolean): boolean {
+  shouldAdoptReplicas(isStarting: boolean): boolean {
     // A restarted gateway does not know at once whether the node has mailboxes, and whether all others agree.
     if (!isStarting && !this.knowsCluster) return false;
-    return adoptsReplicas(this.mailboxes.statusOf(this.#node)!, this.#connected, isStarting);
+    return shouldAdoptReplicas(this.mailboxes.statusOf(this.#node)!, this.#connected, isStarting);
   }
 
   /**

@@ -19,7 +19,7 @@ function othersIn(connected: Connected): (NodeStatus & { node: string })[] {
  * Whether a node without a setting of its own changes to `replicas: 2` now. That restarts its workers. So a running
  * node does it only if it has no mailbox, and all others agree: one new node must not restart a whole cluster.
  */
-export function adoptsReplicas(own: NodeStatus, connected: Connected, isStarting: boolean): boolean {
+export function shouldAdoptReplicas(own: NodeStatus, connected: Connected, isStarting: boolean): boolean {
   if (!own.journal || own.replicas > 1) return false;
   const others = othersIn(connected);
   if (!others.some(({ replicas }) => replicas > 1)) return false;

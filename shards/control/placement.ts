@@ -14,7 +14,7 @@ export interface Placement {
   readonly epoch: number;
   readonly home: Member;
   readonly copy: Member;
-  /** It votes, and stores no messages. Null if there was no third node. */
+  /** It votes, and takes no part in an ack. Null if there was no third node. */
   readonly witness: Member | null;
   /** The two sets of messages that count. Their nodes may also have outdated or half-filled ones. */
   readonly homeStore: string;

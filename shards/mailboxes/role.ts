@@ -4,7 +4,7 @@ export type RoleName =
   | 'restoring'
   | 'serving'
   | 'draining'
-  | 'flushing'
+  | 'awaitingCopy'
   | 'handingOver'
   | 'merging'
   | 'superseded'
@@ -50,11 +50,11 @@ export const Role: Readonly<Record<RoleName, Role>> = {
   draining: role(
     'draining',
     ['takesWrites', 'holdsJobs'],
-    ['serving', 'flushing', 'handingOver', 'merging', 'superseded', 'removed'],
+    ['serving', 'awaitingCopy', 'handingOver', 'merging', 'superseded', 'removed'],
   ),
   /** It is ready to move, and refuses new messages so that its copy can confirm the last ones. */
-  flushing: role(
-    'flushing',
+  awaitingCopy: role(
+    'awaitingCopy',
     ['holdsJobs'],
     ['serving', 'draining', 'handingOver', 'merging', 'superseded', 'removed'],
   ),

@@ -33,7 +33,7 @@ const LULL_WAIT = 400;
 const STANDSTILL = 2500;
 const RETRY = 10_000;
 const MAX_TRANSFERS = 64;
-const MOVABLE: readonly Role[] = [Role.serving, Role.draining, Role.flushing, Role.handingOver];
+const MOVABLE: readonly Role[] = [Role.serving, Role.draining, Role.awaitingCopy, Role.handingOver];
 /** A request lapses unless it is repeated within this time (ms). So a rebalance needs no cancellation. */
 const REQUEST_LIFE = 15_000;
 
@@ -157,8 +157,8 @@ export class Transfers {
         this.#mailboxes.writer.fanOut.finishFor(home.number);
         if (replica.held.size === 0) this.#replication.handOver(replica);
         else if (clock - transfer.suspendedSince > LULL_WAIT)
-          home.become(Role.flushing, 'new messages keep its copy from catching up');
-      } else if (home.role === Role.flushing) home.become(Role.draining, 'a consumer has a job again');
+          home.become(Role.awaitingCopy, 'new messages keep its copy from catching up');
+      } else if (home.role === Role.awaitingCopy) home.become(Role.draining, 'a consumer has a job again');
       return;
     }
     transfer.suspendedSince = null;

@@ -372,7 +372,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   standbysCold: gauge('standbys_cold', 'Large mailboxes whose standby is still to be filled.'),
   standbysRefused: gauge(
     'standbys_refused',
-    'Large mailboxes whose witness keeps no standby, as for lack of room.',
+    'Large mailboxes whose witness keeps no standby, for example because it lacks room.',
   ),
   standbysClaimed: counter('standbys_claimed', 'Standbys that have become copies.'),
   archiveUncopied: gauge(

@@ -9,14 +9,18 @@ describe('Three nodes with the default failoverAfter (alone)', function () {
   this.timeout(120_000);
   const cluster = new ProxiedCluster(['a', 'b', 'c']);
   const byRole = async () => (await cluster.byHomes()).map((name) => cluster.member(name));
-  const logged = (text: RegExp) => cluster.members.some(({ run }) => text.test(run!.err));
+  let marks: number[];
+  const logged = (text: RegExp) => cluster.members.some(({ run }, i) => text.test(run!.err.slice(marks[i])));
 
   before(async () => {
     await cluster.start(['--shards=1', '--stop-delay=0s', '--log-level=info', '--announce=auto']);
     await (await join(cluster.members[0].url)).work('review', () => 'done');
     await closeAgents();
   });
-  beforeEach(() => cluster.untilWhole(1));
+  beforeEach(async () => {
+    await cluster.untilWhole(1);
+    marks = cluster.members.map(({ run }) => run!.err.length);
+  });
   afterEach(closeAgents);
   after(() => cluster.stop());
 
@@ -55,6 +59,7 @@ describe('Three nodes with the default failoverAfter (alone)', function () {
       await until('the listener to be online', isOnline);
       assert.deepEqual(heard, ['before', 'after']);
       assert.ok(pause < 5000, `a pause of ${pause} ms`);
+      if (role === 'home') assert.ok(logged(/is suspect/), cluster.logs);
       assert.ok(!logged(/is dead|connection to node . has ended/), cluster.logs);
     });
 });

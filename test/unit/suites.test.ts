@@ -76,9 +76,9 @@ describe('.ci/run', () => {
     assert.deepEqual([suites.wire.files.sort(), suites.wire.filter], [files.sort(), undefined]);
   });
 
-  it('runs about twelve files of faults for every change, and a release runs these too', () => {
+  it('runs ten to fifteen files of faults for every change, and a release runs these too', () => {
     const { faults, chaos } = suites;
-    assert.ok(faults.files.length >= 10 && faults.files.length <= 14, String(faults.files.length));
+    assert.ok(faults.files.length >= 10 && faults.files.length <= 15, String(faults.files.length));
     assert.deepEqual(
       faults.files.filter((file) => !chaos.files.includes(file)),
       [],

@@ -1,7 +1,7 @@
 /** How calls wait for a mailbox that is unavailable. lib/python/flowbus/_repeating.py has the same pauses. */
 import { backoff, jittered } from '../../repeating.js';
 
-/** How long a call waits by default if mailboxes have copies (ms). A failover and a change of node take less. */
+/** How long a call waits by default if mailboxes have copies (ms). That outlasts the default `failoverAfter` many times. */
 export const FAILOVER_PATIENCE = 60_000;
 
 /** Milliseconds. */

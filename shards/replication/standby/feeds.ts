@@ -21,8 +21,9 @@ import { type AskStandby, compare, gapsOf } from './comparing.js';
 /** A round sends for at most this long (ms). After one that has sent everything, the next waits as long. */
 const ROUND = 1000;
 const ROUNDS_AT_ONCE = 4;
-/** Messages for the copy may wait behind a batch. Each message counts with at least the second size. */
+/** A batch is small, because messages for the copy may wait behind it. */
 const BATCH_BYTES = 512 * 1024;
+/** Each message counts as at least this many bytes. */
 const SMALLEST = 1024;
 /** This many failed rounds in a row count as a refusal. */
 const MAX_FAILURES = 10;
@@ -44,7 +45,7 @@ interface Feed {
 }
 
 export class Feeds {
-  /** A mailbox is large from either size on, until it has shrunk to half. Messages stay for `age` ms before they are sent. */
+  /** A mailbox is large from `bytes` or `messages` on, until it is below half of both. Only messages older than `age` ms are sent. */
   limits = { bytes: 8 * 1024 * 1024, messages: 5000, age: 5000 };
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
@@ -70,14 +71,14 @@ export class Feeds {
   }
 
   count(state: Feed['state']): number {
-    return this.#feeds.size && [...this.#feeds.values()].filter((feed) => feed.state === state).length;
+    return [...this.#feeds.values()].filter((feed) => feed.state === state).length;
   }
 
   /** Whether a planned move should wait for the standby. */
   isFilling(home: Home): boolean {
     this.review(home);
     const feed = this.#feeds.get(home);
-    return feed?.state === 'cold' && this.#isOpen(feed.node);
+    return feed?.state === 'cold' && this.#isHost(feed.node);
   }
 
   /** Begins, redirects or ends the feed of a home. A node drops a standby that is no longer fed. */
@@ -100,10 +101,8 @@ export class Feeds {
     return isAmong(placement.witness, placements.reach.lost) ? null : nodeOf(placement.witness);
   }
 
-  #isOpen(node: string): boolean {
-    return (
-      this.#nodes.keepsStandbys(node) && this.#relocation.placements.reach.hosts.map(nodeOf).includes(node)
-    );
+  #isHost(node: string): boolean {
+    return this.#relocation.placements.reach.hosts.map(nodeOf).includes(node);
   }
 
   /** Called periodically. */
@@ -114,10 +113,9 @@ export class Feeds {
   *#checkAll(): Steps {
     for (const [home, feed] of this.#feeds) {
       this.review(home);
-      if (!this.#isOpen(feed.node)) {
-        const isOlder = this.#relocation.placements.reach.hosts.map(nodeOf).includes(feed.node);
-        feed.state = isOlder ? 'refused' : 'cold';
-      } else if (feed.dueAt <= this.#exchange.clock) {
+      if (!this.#isHost(feed.node)) feed.state = 'cold';
+      else if (!this.#nodes.keepsStandbys(feed.node)) feed.state = 'refused';
+      else if (feed.dueAt <= this.#exchange.clock) {
         feed.dueAt = Number.POSITIVE_INFINITY;
         void this.#rounds.run(() => this.#tryRound(home, feed));
       }

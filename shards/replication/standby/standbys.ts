@@ -21,10 +21,13 @@ import { checksumOf, digestWith, gapsOf } from './comparing.js';
 
 /** Standbys leave this share of the journal free. With less, the limits of the node's own mailboxes would shrink. */
 const FREE_SHARE = 1 / 3;
-/** A standby is dropped if no home has compared it for this long (ms). After a lack of room, none begins for as long. */
+/** A standby is dropped if no home has compared it for this long (ms). */
 const ABANDONED = 60_000;
-/** Deleted tasks leave their home within the first time (ms). An erasure waits up to the second for a comparison after that. */
+/** After a lack of room, no standby begins for this long (ms). */
+const AFTER_NO_ROOM = 60_000;
+/** A deleted task leaves its home within this time (ms). */
 const DELETION_TIME = 1000;
+/** An erasure waits this long (ms) for a standby's next comparison. Then the standby is dropped. */
 const ERASURE_WAIT = 10_000;
 
 interface Standby {
@@ -148,7 +151,7 @@ export class Standbys {
     this.#erasureWaitsSince = since;
     erasure.isHeld = false;
     const lacksRoom = this.#byNumber.size > 0 && !this.#hasRoom(0);
-    if (lacksRoom) this.#refusesUntil = clock + ABANDONED;
+    if (lacksRoom) this.#refusesUntil = clock + AFTER_NO_ROOM;
     for (const standby of this.#byNumber.values()) {
       const mayHaveDeleted = since !== null && standby.comparedAt < since + DELETION_TIME;
       const isLate = clock - standby.askedAt > ABANDONED || (mayHaveDeleted && clock - since > ERASURE_WAIT);

@@ -49,7 +49,7 @@ describe('a mailbox that always waits for its copy to confirm a message', () => 
   it('takes messages again if its next node dies before the handover', async () => {
     const { home, to, publisher, round } = await beginMove();
     for (let n = 0; n < 8 && home.role.takesWrites; n++) await round(n);
-    assert.equal(home.role.name, 'flushing');
+    assert.equal(home.role.name, 'awaitingCopy');
     await kill(to);
     for (let n = 0; n < 4; n++) await checkAfter(500);
     await assured(publisher, 'job', 'last');

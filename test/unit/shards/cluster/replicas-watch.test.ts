@@ -39,7 +39,10 @@ describe('nodes whose replicas differ', () => {
   ] as const)
     it(`the first of ${replicas} adopts 2 at its start: ${atStart}, and later: ${later}`, async () => {
       const [{ gateway }] = await begin(...replicas);
-      assert.deepEqual([gateway.adoptsReplicas(true), gateway.adoptsReplicas(false)], [atStart, later]);
+      assert.deepEqual(
+        [gateway.shouldAdoptReplicas(true), gateway.shouldAdoptReplicas(false)],
+        [atStart, later],
+      );
     });
 
   it("a node without a data directory tells its clients the cluster's replicas", async () => {
@@ -51,7 +54,10 @@ describe('nodes whose replicas differ', () => {
     const [a] = await begin(1, 2);
     await groupOn('a', open(a, 0, 'consumer'));
     await checkAfter(250);
-    assert.deepEqual([a.gateway.adoptsReplicas(true), a.gateway.adoptsReplicas(false)], [true, false]);
+    assert.deepEqual(
+      [a.gateway.shouldAdoptReplicas(true), a.gateway.shouldAdoptReplicas(false)],
+      [true, false],
+    );
   });
 
   it('a node with 1 gets no new mailbox while two others have 2', async () => {

@@ -80,7 +80,7 @@ describe('a new task with a copy and an idle worker', () => {
       );
       assert.ok(counts.length <= 3, String(counts));
     }
-    assert.ok(shard.cluster.plainRowNodes.has(copy.name));
+    assert.ok(shard.cluster.nodesSince04.has(copy.name));
   });
 
   it('reaches the worker after one round trip to the copy, and not before', async () => {

@@ -221,7 +221,7 @@ describe('A standby', () => {
 
   it('is not offered to a node of 0.3.0', async () => {
     const { witness, shard } = await groupWith(30);
-    shard.cluster.plainRowNodes = new Set();
+    shard.cluster.nodesSince04 = new Set();
     await checkAfter(5001);
     await skipUntil(() => counted(C.standbysRefused) === 1);
     assert.equal(standbysOf(witness).length, 0);
