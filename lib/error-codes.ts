@@ -565,8 +565,8 @@ export const ERRORS = {
     409,
   ),
   CANNOT_REBALANCE: http.permanent(
-    'A node of the cluster is away or retiring.',
-    'Start that node. Stop a node that has retired, or cancel its retirement. "flowbus cluster" lists the nodes.',
+    'A node of the cluster is away or retiring, or has another setting replicas.',
+    'Start a node that is away. Stop a node that has retired, or cancel its retirement. "flowbus cluster" lists the nodes.',
     409,
   ),
   CANNOT_ACT: http.permanent(

@@ -15,6 +15,7 @@ import { askToMove } from '../agents/moves.js';
 import type { Sessions } from '../agents/sessions.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { freshRef, PendingRequests } from '../control/pending-requests.js';
+import { type Member, nodeOf } from '../control/placement.js';
 import { letterId } from '../control/queries/letters.js';
 import { QUOTA_SHARD } from '../control/queries/quotas.js';
 import {
@@ -181,7 +182,15 @@ export class ClusterQuery {
 
   /** The connected nodes have changed. Calls to a lost one fail now, so that their repeats reach the quota's next home. */
   connected(nodes: readonly string[]): void {
-    for (const lost of this.#quotas.setConnected(nodes)) this.announced(quotasAt(lost));
+    for (const lost of this.#quotas.setConnected(nodes)) {
+      this.announced(quotasAt(lost));
+      this.announced(mailboxesAt(lost));
+    }
+  }
+
+  /** The mailboxes of a suspect node fail over, so a list or a claim of a standby must not wait for its answer. */
+  suspected(members: readonly Member[]): void {
+    for (const member of members) this.announced(mailboxesAt(nodeOf(member)));
   }
 
   knows(mailbox: string): boolean {
@@ -417,9 +426,11 @@ export class ClusterQuery {
   }
 }
 
-/** Agents make these queries, so they are many. Returns who answers: '' for a pool. Null for all other queries. */
+/** These queries are many, or must end when their callee fails over. Returns who answers: '' for a pool. Null for all other queries. */
 function calleeOf(query: Query, target: number | string): string | null {
   if (query.op === 'quota') return quotasAt(target);
+  if (typeof target === 'string' && (rowOf(query).needs === 'homes' || isFor('standbys', query)))
+    return mailboxesAt(target);
   if (!isFor('payloads', query) && !isFor('schedules', query) && !isFor('shares', query)) return null;
   return 'mailbox' in query ? query.mailbox : '';
 }
@@ -427,6 +438,10 @@ function calleeOf(query: Query, target: number | string): string | null {
 /** No mailbox has such a name. */
 function quotasAt(target: number | string): string {
   return `quotas at ${target}`;
+}
+
+function mailboxesAt(node: string): string {
+  return `mailboxes at ${node}`;
 }
 
 function silent(source: string): Answer {

@@ -465,7 +465,7 @@ export class Copies {
     const node = copy.record.copyOf!;
     this.#exchange.counters[C.mailboxTakeovers]++;
     this.onTakeover(node);
-    this.#promote(copy, false, `its home on node ${node} is gone`);
+    this.#promote(copy, false, `it takes over from node ${node}, which is away`);
   }
 
   #promote(copy: Copy, isFresh: boolean, cause: string): void {

@@ -1,6 +1,7 @@
 /** A node falls silent, and keeps its connections. What they hold arrives when the node returns. */
 import assert from 'node:assert/strict';
 import { LANE_NORMAL } from '../../../../lib/wire/frame.js';
+import { expectAnswer } from '../../../../shards/admin/answers.js';
 import { membersOf, nodeOf } from '../../../../shards/control/placement.js';
 import {
   add,
@@ -66,6 +67,21 @@ describe('a mailbox beside a suspect node', () => {
     late.node.shards[0].consuming.leave(late.session, tag);
     await pass(500);
     assert.deepEqual(early.sink.texts, ['one']);
+  });
+
+  it('ends a list of tasks that waits for the suspect node', async () => {
+    const [home, copy, witness] = await begin();
+    const query = { op: 'task-list', filter: {}, cursor: null, limit: 1, room: 8192, owner: null } as const;
+    let missing: readonly string[] | undefined;
+    setLinks(home, copy + witness, 'silent');
+    void cluster
+      .named(witness)
+      .shards[0].queries.all(query)
+      .then((answer) => (missing = expectAnswer(answer, 'task-list').page.missing));
+    await pass(250);
+    setLinks(home, copy + witness, 'suspect');
+    await pass(500);
+    assert.deepEqual(missing, [home]);
   });
 
   it('replaces a suspect copy at once, and acks the message that waited for it', async () => {
