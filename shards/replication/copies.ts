@@ -361,7 +361,8 @@ export class Copies {
     const { kind, copyOf, disk } = copy.record;
     const home = memberOf(copyOf!, disk!);
     // Nobody repeats the live messages that wait on the connection to a suspect home, so a takeover would lose them.
-    const expectsLive = kind === 'group' && copy.usedAt - copy.liveAt < LIVE_MEMORY;
+    const isUnused = copy.usedAt === Number.NEGATIVE_INFINITY;
+    const expectsLive = kind === 'group' && (isUnused || copy.usedAt - copy.liveAt < LIVE_MEMORY);
     if (expectsLive && placements.reach.suspects.includes(home)) return false;
     return placements.isGone(home) || this.#isAbandoned(copy);
   }

@@ -28,6 +28,9 @@ const SMALLEST = 1024;
 /** This many failed rounds in a row count as a refusal. */
 const MAX_FAILURES = 10;
 const AFTER_REFUSAL = 10_000;
+/** A standby may never catch up with a busy mailbox. So a move waits this long (ms), plus 1 ms for so many bytes. */
+const MOVE_WAIT = 15_000;
+const SLOWEST_FEED = 2000;
 
 export interface StandbyNodes {
   readonly ask: AskStandby;
@@ -39,6 +42,8 @@ interface Feed {
   readonly node: string;
   /** `warm`: the last round has left no older message unsent. Nothing waits for a standby that was `refused`. */
   state: 'cold' | 'warm' | 'refused';
+  /** When a planned move began to wait for this filling (monotonic ms). */
+  awaitedSince?: number | undefined;
   failures: number;
   /** Monotonic ms, and infinite during a round. */
   dueAt: number;
@@ -78,7 +83,10 @@ export class Feeds {
   isFilling(home: Home): boolean {
     this.review(home);
     const feed = this.#feeds.get(home);
-    return feed?.state === 'cold' && this.#isHost(feed.node);
+    if (feed?.state !== 'cold' || !this.#isHost(feed.node)) return false;
+    const { clock } = this.#exchange;
+    feed.awaitedSince ??= clock;
+    return clock - feed.awaitedSince < MOVE_WAIT + home.mailbox.bytes / SLOWEST_FEED;
   }
 
   /** Begins, redirects or ends the feed of a home. A node drops a standby that is no longer fed. */
@@ -129,6 +137,7 @@ export class Feeds {
       feed.state = (await this.#round(home, feed)) ? 'warm' : 'cold';
       feed.failures = 0;
       if (feed.state === 'cold') pause = 0;
+      else feed.awaitedSince = undefined;
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
       const { name: mailbox, epoch } = home.notice;

@@ -3,6 +3,7 @@
  * copy needs only the rest. It is a cache: no placement names it, and it is dropped whenever it is in the way.
  */
 import { FlowbusError } from '../../../lib/errors.js';
+import { jittered } from '../../../lib/repeating.js';
 import { idOfFrame } from '../../../lib/wire/delivery.js';
 import { endOfExtension } from '../../../lib/wire/extensions.js';
 import type { HomeRecord } from '../../control/consume-spec.js';
@@ -23,7 +24,7 @@ import { checksumOf, digestWith, gapsOf } from './comparing.js';
 const FREE_SHARE = 1 / 3;
 /** A standby is dropped if no home has compared it for this long (ms). */
 const ABANDONED = 60_000;
-/** After a lack of room, no standby begins for this long (ms). */
+/** After a lack of room, no standby begins for up to this long (ms). */
 const AFTER_NO_ROOM = 60_000;
 /** A deleted task leaves its home within this time (ms). */
 const DELETION_TIME = 1000;
@@ -151,11 +152,13 @@ export class Standbys {
     this.#erasureWaitsSince = since;
     erasure.isHeld = false;
     const lacksRoom = this.#byNumber.size > 0 && !this.#hasRoom(0);
-    if (lacksRoom) this.#refusesUntil = clock + AFTER_NO_ROOM;
+    if (lacksRoom) this.#refusesUntil = clock + jittered(AFTER_NO_ROOM);
+    // The newer half goes first. If all went, they would begin together again, and again not fit.
+    let spared = lacksRoom ? this.#byNumber.size >> 1 : this.#byNumber.size;
     for (const standby of this.#byNumber.values()) {
       const mayHaveDeleted = since !== null && standby.comparedAt < since + DELETION_TIME;
       const isLate = clock - standby.askedAt > ABANDONED || (mayHaveDeleted && clock - since > ERASURE_WAIT);
-      if (lacksRoom || isLate || this.#relocation.copies.isRetired) this.#drop(standby);
+      if (spared-- <= 0 || isLate || this.#relocation.copies.isRetired) this.#drop(standby);
       else erasure.isHeld ||= mayHaveDeleted;
     }
   }

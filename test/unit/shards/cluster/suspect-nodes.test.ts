@@ -4,6 +4,7 @@ import { LANE_NORMAL } from '../../../../lib/wire/frame.js';
 import { expectAnswer } from '../../../../shards/admin/answers.js';
 import { membersOf, nodeOf } from '../../../../shards/control/placement.js';
 import {
+  ack,
   add,
   assured,
   checkAfter,
@@ -25,11 +26,18 @@ async function pass(ms: number): Promise<void> {
   for (let passed = 0; passed < ms; passed += 250) await checkAfter(250);
 }
 
-async function begin(settings = {}): Promise<string[]> {
+/** The group has had one assured message, unless it `isUnused`. */
+async function begin(settings = {}, isUnused = false): Promise<string[]> {
   for (const name of 'abc') await add(name, { ...copiedSettingsOf(name), ...settings });
   const agent = agentOn('a');
-  agent.node.shards[0].consuming.leave(agent.session, await consume(agent, 'g', 'job'));
+  const tag = await consume(agent, 'g', 'job');
   await pass(1000);
+  if (!isUnused) {
+    await assured(agent, 'job', 'first');
+    await ack(agent, tag, agent.sink.got[0].offset);
+  }
+  agent.node.shards[0].consuming.leave(agent.session, tag);
+  await cluster.run();
   return membersOn('a');
 }
 
@@ -109,6 +117,13 @@ describe('a mailbox beside a suspect node', () => {
     setLinks(home, copy + witness, 'alive');
     await pass(1000);
     assert.deepEqual([membersOn(witness)[0], publisher.sink.stored], [home, ['one=1']]);
+  });
+
+  it('stays if its copy has seen no message, because the first may be a live one', async () => {
+    const [home, copy, witness] = await begin({}, true);
+    setLinks(home, copy + witness, 'suspect');
+    await pass(1000);
+    assert.equal(membersOn(witness)[0], home);
   });
 
   it('loses no live message of a group in a break, and fails over when the connection ends', async () => {

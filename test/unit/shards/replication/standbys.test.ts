@@ -208,6 +208,15 @@ describe('A standby', () => {
     assert.equal(pass.mock.calls.filter((call) => !call.arguments[5]).length, 0);
   });
 
+  it('holds a move up only for a limited time', async () => {
+    const { home, shard } = await groupWith(30);
+    const feeds = shard.mailboxes.relocation.feeds!;
+    mock.method(feeds, 'check', () => {});
+    assert.ok(feeds.isFilling(home));
+    await checkAfter(16_000);
+    assert.ok(!feeds.isFilling(home));
+  });
+
   it('gives its room back when the journal fills, and nothing waits for it then', async () => {
     const { witness, shard } = await warmGroup();
     const refusals = mock.method(shard.mailboxes.relocation, 'onRefusal');
