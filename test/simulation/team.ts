@@ -340,6 +340,7 @@ class Program {
     }
     const { life } = attempt;
     life.process.stillUntil = this.#stage.world.now + 1.2 * this.#lease;
-    life.troubledUntil = life.process.stillUntil;
+    // A job that has waited through the block begins a round trip later, and its lease may be nearly over.
+    life.troubledUntil = life.process.stillUntil + 100;
   }
 }
