@@ -18,7 +18,7 @@ describe('mailboxes of a cluster', function () {
 
   const runs: Run[] = [];
   let dir: string;
-  /** Mailboxes on the first two nodes have a copy on another node. */
+  /** Only the mailboxes on `b` have a copy, which takes over without a vote. */
   let a: Member;
   let b: Member;
   let lone: Member;
@@ -33,10 +33,10 @@ describe('mailboxes of a cluster', function () {
       dir,
       runs,
       'a',
-      ...['--data-dir', 'a', '--shards=2', '--min-shards=2', '--replicas', '2', '--mesh-port', String(seed)],
+      ...['--data-dir', 'a', '--shards=2', '--min-shards=2', '--replicas', '1', '--mesh-port', String(seed)],
     );
     b = new Member(dir, runs, 'b', ...['--data-dir', 'b', '--shards', '1', '--replicas', '2'], ...others);
-    lone = new Member(dir, runs, 'lone', ...['--data-dir', 'lone', '--shards', '1'], ...last);
+    lone = new Member(dir, runs, 'lone', ...['--data-dir', 'lone', '--shards=1', '--replicas=1'], ...last);
     members = [a, b, lone];
     // Start them in sequence, because starting all at once is slow on few cores.
     for (const member of members) await member.start();
