@@ -199,7 +199,9 @@ export class MeshNode implements RunningMesh {
     if (this.#isClosing) return;
     this.#isClosing = true;
     const end = clock() + this.#timing.drain;
-    while (this.#links.isBusy && clock() < end) await sleep(CLOSING_POLL);
+    // Each link must be asked from the start.
+    const isBusy = (): boolean => this.#links.outgoing.map((queue) => queue.isDrained()).includes(false);
+    while (isBusy() && clock() < end) await sleep(CLOSING_POLL);
     this.#links.settle();
     this.#replica.leave();
     // A peer hangs up when it reads the farewell. Closing first could discard the farewell unread.

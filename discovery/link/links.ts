@@ -8,6 +8,7 @@ import type { MeshGateway } from '../../lib/mesh.js';
 import { Conversation, type PeerStream } from './conversation.js';
 import { isSameLink, type LinkGreeting } from './greeting.js';
 import { Link } from './link.js';
+import type { Outgoing } from './outgoing.js';
 
 export interface LinkTiming {
   /** The peer must greet within this time. All values are milliseconds. */
@@ -189,11 +190,9 @@ export class MeshLinks {
     this.#traffic.delete(node);
   }
 
-  /** Whether some link has batches that were not acknowledged, and a stream to send them on. */
-  get isBusy(): boolean {
-    for (const { link } of this.#conversations.values())
-      if (link !== null && link.outgoing.unsent + link.outgoing.inFlight > 0) return true;
-    return false;
+  /** The queues of the links that have a stream. */
+  get outgoing(): Outgoing[] {
+    return [...this.#conversations.values()].flatMap(({ link }) => link?.outgoing ?? []);
   }
 
   // Called by conversations.

@@ -17,6 +17,8 @@ import { Slabs } from './slabs.js';
 export const WINDOW = 4 << 20;
 /** Batches share a write up to the size of a record of either version, because a write has a high fixed cost. */
 const WRITE_BYTES = 65_000;
+/** See `isDrained`. */
+const TRICKLE = 64 * 1024;
 const NONE = Buffer.alloc(0);
 
 export class Outgoing {
@@ -31,6 +33,9 @@ export class Outgoing {
   /** Bytes of batches, without headers. */
   unsent = 0;
   inFlight = 0;
+  /** All bytes so far, and their number when `isDrained` began its present wait. */
+  #appended = 0;
+  #awaited: number | undefined;
   readonly #slabs = new Slabs();
 
   /** The number of the last batch sent, or 0. */
@@ -51,6 +56,7 @@ export class Outgoing {
     frame.set(src.subarray(start, end), FRAME_HEADER);
     this.#frames.push(frame);
     this.unsent += length;
+    this.#appended += length;
   }
 
   /**
@@ -99,6 +105,16 @@ export class Outgoing {
     this.inFlight = 0;
     this.#next = this.#first;
     return true;
+  }
+
+  /**
+   * A closing node polls this. It goes on refusing its peer's calls, so some batch may always be in flight. The link is
+   * drained once the earlier batches are acknowledged, and only a trickle has followed them.
+   */
+  isDrained(): boolean {
+    this.#awaited ??= this.#appended;
+    if (this.#appended - this.#awaited > TRICKLE) this.#awaited = this.#appended;
+    return this.unsent === 0 && this.#appended - this.inFlight >= this.#awaited;
   }
 
   /** The batches that were not acknowledged, oldest first. */

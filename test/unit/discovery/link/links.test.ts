@@ -73,7 +73,10 @@ describe('MeshLinks', () => {
         wire.open();
         wire.flow();
         for (const each of sides) {
-          assert.equal(each.links.isBusy, false);
+          assert.deepEqual(
+            each.links.outgoing.flatMap((queue) => queue.kept()),
+            [],
+          );
           assert.equal(each.life.unacknowledged, null);
           assert.deepEqual(each.wrong, []);
         }

@@ -79,3 +79,22 @@ describe('Outgoing', () => {
     assert.deepEqual([outgoing.sent, outgoing.inFlight, outgoing.kept().length], [5000, 100, 10]);
   });
 });
+
+describe('The outgoing batches of a closing node', () => {
+  for (const [what, size, isDrained] of [
+    ['a trickle of refusals', 10, true],
+    ['the rest of a backlog', 30_000, false],
+  ] as const)
+    it(`are ${isDrained ? '' : 'not '}drained while ${what} is in flight`, () => {
+      const outgoing = new Outgoing();
+      const send = () => {
+        outgoing.append(new Uint8Array(size), 0, size);
+        outgoing.take();
+      };
+      send();
+      assert.equal(outgoing.isDrained(), false);
+      for (const _ of [1, 2, 3]) send();
+      outgoing.acknowledge(1);
+      assert.equal(outgoing.isDrained(), isDrained);
+    });
+});
