@@ -46,8 +46,11 @@ export function segmentsIn(dir: string): number[] {
 /** Whether a slot has ever stored a mailbox or a dead letter that its files may still hold. */
 export function hasRecords(dataDir: string, slot: number): boolean {
   const dir = journalDir(dataDir, slot);
+  // The compaction of a running shard may just have replaced a file.
   return [dir, lettersDir(dir)].some((journal) =>
-    segmentsIn(journal).some((number) => statSync(segmentPath(journal, number)).size > 0),
+    segmentsIn(journal).some(
+      (number) => statSync(segmentPath(journal, number), { throwIfNoEntry: false })?.size !== 0,
+    ),
   );
 }
 

@@ -28,7 +28,7 @@ describe('A large mailbox on three nodes of four shards', function () {
     const inputs = Array.from({ length: TASKS }, () => randomBytes(SIZE / 2).toString('hex'));
     const tasks = await Promise.all(inputs.map((input) => asker.task({ capability: 'echo' }, input)));
     const stored = () => witness.metric('flowbus_journal_bytes');
-    await until('the standby', async () => (await stored()) > TASKS * SIZE, 60_000);
+    await until('the standby', async () => (await stored()) > TASKS * SIZE, { limit: 60_000 });
     home.run!.child.kill('SIGTERM');
     await home.run!.exit();
     await asker.task({ capability: 'echo' }, 'after');
