@@ -2232,7 +2232,8 @@ components:
         - `breaker`: the circuit breakers of all workers are open.
         - `pause`: recovery has paused its mailbox, or routes around its workers.
         - `quota`: its handler waits for a shared rate limit. Its state is `working`.
-      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota]
+        - `room`: its mailbox or node is full, so begun tasks must end first. If it is `working`, a step or a subtask waits.
+      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota, room]
     Suspension:
       type: object
       description: Present while a durable task waits without occupying a worker.
@@ -3230,7 +3231,7 @@ components:
           type: array
           items: { $ref: '#/components/schemas/Waiting' }
           description: >-
-            The reasons to wait that mean trouble, which are `no-worker`, `breaker`, `backoff`, `pause` and `quota`.
+            The reasons to wait that mean trouble, which are `no-worker`, `breaker`, `backoff`, `pause`, `quota` and `room`.
         failing:
           type: [object, 'null']
           description: Null unless at least three, and half, of the last 20 tasks within 15 minutes have failed.

@@ -6,7 +6,9 @@ const MIB = 1024 * KIB;
 /** The defaults of the settings that take memory. */
 export interface SettingBudgets {
   readonly shards: number;
+  /** For a journal whose messages stay in memory, see `journalOnDisk`. */
   readonly journalSize: number;
+  readonly mailboxMessages: number;
   readonly deadLetterSize: number;
   readonly historySize: number;
   readonly retainedSize: number;
@@ -23,6 +25,8 @@ export interface Budgets {
   readonly segment: number;
   /** For the message ids by which one shard recognises duplicates. */
   readonly knownIds: number;
+  /** The messages of open tasks in one mailbox: a task's input, and each of its events. */
+  readonly taskMessages: number;
   /** The least that V8 must allow the heap of a worker. */
   readonly heap: number;
   /** A shard may allocate this much between two small collections. V8 takes up to three times as much for it. */
@@ -41,6 +45,7 @@ export function budgetsFor(memory: number): Budgets {
       shards: Math.max(1, Math.floor(memory / (256 * MIB))),
       // Acked messages stay in memory until compaction, so a journal can take twice its size.
       journalSize: share(6, 16, 512),
+      mailboxMessages: share(800, 1, 1_000_000, 1),
       deadLetterSize: share(32, 16, 64),
       historySize: share(64, 1, 16),
       retainedSize: share(32, 1, 48),
@@ -51,6 +56,8 @@ export function budgetsFor(memory: number): Budgets {
     nodeBacklogs: share(8, 32, 1024),
     segment: share(8, 1, 1024),
     knownIds: share(32, 4, 128),
+    // Each takes about 1.6 kB. They get half of the memory, and must fit into the heap of their shard.
+    taskMessages: share(2 * 1600, 1, 2_000_000, 1),
     // In a container V8 allows only a part of the limit. It would end a busy shard before the guard acts.
     heap: share(1, 256, 4096),
     // With 8 MiB, tasks are a fifth faster than with 2. With V8's default of 16, one collection can take 30 ms.
@@ -58,15 +65,28 @@ export function budgetsFor(memory: number): Budgets {
   };
 }
 
+/** The default of `journalSize` on a disk of this size. The files may take twice as much, and so may a new copy. */
+export function journalOnDisk(disk: number): number {
+  return Math.min(64 * 1024, Math.floor(disk / 4 / MIB)) * MIB;
+}
+
+/** A shard keeps about this much of a journal in memory, if the rest can stay on the disk. */
+const UNPAGED = 48 * MIB;
+
 /** An idle process of the node takes about this much, with its rings. */
 const PROCESS = 40 * MIB;
 
-/** The bytes that a node takes when all its settings are used up. `processes` includes the primary. */
+/** The bytes that a node takes when all its settings are used up. `processes` includes the primary. For `isPaged` see disk.ts. */
 export function memoryNeeded(
   settings: SettingBudgets & { readonly history: readonly string[] },
   processes: number,
+  isPaged = false,
 ): number {
-  const { journalSize, deadLetterSize, historySize, retainedSize, payloadPool, history } = settings;
+  const journal = Math.min(
+    settings.journalSize,
+    isPaged ? settings.shards * UNPAGED : Number.POSITIVE_INFINITY,
+  );
+  const { deadLetterSize, historySize, retainedSize, payloadPool, history } = settings;
   const shared = retainedSize + (history.length === 0 ? 0 : historySize);
-  return processes * PROCESS + journalSize + deadLetterSize + payloadPool + shared;
+  return processes * PROCESS + journal + deadLetterSize + payloadPool + shared;
 }

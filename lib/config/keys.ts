@@ -122,10 +122,11 @@ const SETTINGS = {
     'interval',
     'when journals are flushed: before each ack, every second, or when the system decides; all survive a killed process; only "always" survives a power cut',
   ),
-  journalSize: budget(
+  journalSize: computed(
     kind.size(16 * MiB, 64 * 1024 * MiB),
-    'journalSize',
-    'total size of the messages in all mailboxes of the node, held in memory and on disk; the disk may need twice this, plus 64 MiB per shard',
+    () => LARGE.journalSize,
+    'a quarter of the disk; outside Linux and on tmpfs 512MiB, or less with little memory',
+    'total size of the messages in all mailboxes of the node; begun tasks may exceed it; the disk may need twice this, plus 64 MiB per shard',
   ),
   replicas: computed(
     kind.integer(1, 2),
@@ -138,14 +139,15 @@ const SETTINGS = {
     2500,
     'with replicas 2, how long a node may be silent before its mailboxes and copies move to other nodes',
   ),
-  mailboxMessages: setting(
+  mailboxMessages: budget(
     kind.integer(1, 100_000_000),
-    1_000_000,
+    'mailboxMessages',
     'maximum number of messages in one mailbox',
   ),
-  mailboxSize: setting(
+  mailboxSize: computed(
     kind.size(64 * KiB, 64 * 1024 * MiB),
-    256 * MiB,
+    () => 256 * MiB,
+    'half of journalSize, and at least 256MiB; outside Linux and on tmpfs 256MiB',
     'maximum size of one mailbox; capped at three quarters of journalSize, and lower when other mailboxes need the space',
   ),
   mailboxAge: setting(

@@ -7,8 +7,9 @@ import { resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
 import { PROVIDER_TOLERANCE } from '../security/clocks.js';
 import { textOfFile } from '../wire/text.js';
-import { budgetsFor } from './budgets.js';
+import { budgetsFor, journalOnDisk } from './budgets.js';
 import { memoryLimit } from './cgroup.js';
+import { pagingDiskOf } from './disk.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigKey, type ConfigName } from './keys.js';
 import { byteLength } from './kinds.js';
 import { isLoopback } from './loopback.js';
@@ -378,6 +379,16 @@ function fitToMemory(config: Record<ConfigName, unknown>, given: ReadonlyMap<Con
     if (!given.has(name)) config[name] = Math.min(config[name] as number, most[name]);
 }
 
+/** Raises the default limits of mailboxes, if their messages can stay on the disk. Values that the user has `given` stay. */
+function fitToDisk(config: Record<ConfigName, unknown>, given: ReadonlyMap<ConfigName, unknown>): void {
+  const { dataDir, journalSize, mailboxSize } = config as BrokerConfig;
+  const disk = pagingDiskOf(dataDir);
+  if (disk === null) return;
+  if (!given.has('journalSize')) config.journalSize = Math.max(journalSize, journalOnDisk(disk));
+  if (!given.has('mailboxSize'))
+    config.mailboxSize = Math.max(mailboxSize, Math.floor((config.journalSize as number) / 2));
+}
+
 function build(
   { found, complete }: Gathered,
   problems: Problems,
@@ -408,6 +419,7 @@ function build(
   // An operator may have set taskAge so that payloads are not kept for longer.
   if (values.has('taskAge') && !values.has('archiveAge')) config.archiveAge = config.taskAge;
   config.dataDir ??= defaultDataDir?.(config.port as number);
+  fitToDisk(config, values);
   const known = (names: readonly ConfigName[]): boolean => !names.some((name) => wrong.has(name));
   if (complete && problems.count === before) {
     const whole = config as BrokerConfig;

@@ -39,6 +39,7 @@ export function showReason({ reason, until, name }: Waiting, now: number): strin
     breaker: `the circuit breaker of ${name} is open after repeated failures${left(', next try in')}`,
     pause: `delivery is paused${left(' for')}`,
     quota: `the quota ${name} is ${left('paused for') || 'spent'}`,
+    room: 'its mailbox or node is full, so begun tasks must end first',
   }[reason];
 }
 

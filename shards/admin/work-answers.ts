@@ -54,15 +54,12 @@ function* waitsOf(
   const waits: WaitOf[] = [];
   const workers = new Map<string, string | null>();
   for (const { address, state, worker } of query.tasks) {
-    if (isWorking({ state })) {
-      workers.set(address, worker);
-      continue;
-    }
     const home = table.named(mailboxOfTask(address) ?? '')?.home;
     const index = home && tasks.findIndex(home);
     const task = index?.byAddress.get(address);
     const waiting = task && waitingOf(index!, task, mailboxes.withholding.isPaused(task.record.to));
     if (waiting) waits.push({ of: address, waiting });
+    else if (isWorking({ state })) workers.set(address, worker);
     yield;
   }
   if (workers.size > 0)

@@ -10,9 +10,18 @@ const PIECE = 5000;
 export type Survey = NodeMessage & { t: 'survey' };
 
 export function* surveysOf({ slot, ref, ask, answer }: NodeQuery): Generator<Survey> {
-  const text = JSON.stringify(mapPayload({ ask, answer }, (bytes) => toBase64(bytes as Uint8Array)));
+  const query = mapPayload({ ask, answer }, (bytes) => toBase64(bytes as Uint8Array));
+  const text = JSON.stringify(
+    query,
+    answer?.op === 'work' || answer?.op === 'task-waits' ? withOlderReasons : undefined,
+  );
   for (let at = 0; at < text.length; at += PIECE)
     yield { t: 'survey', slot, ref, piece: text.slice(at, at + PIECE), last: at + PIECE >= text.length };
+}
+
+/** An older node would refuse the reason `room` for a task's wait. */
+function withOlderReasons(key: string, value: unknown): unknown {
+  return key === 'reason' && value === 'room' ? 'pause' : value;
 }
 
 /** `text` joins the pieces. Throws if it is no JSON, and checks nothing else. */

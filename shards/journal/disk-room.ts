@@ -3,7 +3,7 @@
  * before it frees anything, and then compaction needs space too. So the journals of a node never take new work into
  * the last quarter of the space that they have. As free space shrinks, these things happen in turn:
  *
- * 1. Compaction starts early, and finished tasks begin to be evicted.
+ * 1. Compaction starts early, finished tasks begin to be evicted, and begun tasks go before new ones.
  * 2. New messages and tasks are refused.
  * 3. Running tasks keep only their latest text, and their steps wait for compaction.
  */
@@ -68,6 +68,11 @@ export class DiskRoom {
     return this.#free + this.#segments.garbage - bytes >= this.#space * SHORT;
   }
 
+  /** The bytes of new work that it takes before the second stage. */
+  get room(): number {
+    return this.#free - this.#space * FULL;
+  }
+
   /** The size at which a new segment is due. */
   get segmentSize(): number {
     return Math.min(this.#segments.size, Math.max(MIN_SEGMENT, this.#space / SEGMENTS / this.#pool.shards));
@@ -97,7 +102,7 @@ export class DiskRoom {
   /** Whether a new message or task of `size` bytes fits. */
   takesWork(size: number): boolean {
     this.#evictable += EVICTED_PER_BYTE * size;
-    return this.#free - size >= this.#space * FULL;
+    return size <= this.room;
   }
 
   /** Whether a step fits. It needs its size twice, because compaction may have to write it again. */

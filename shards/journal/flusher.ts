@@ -176,6 +176,11 @@ export class Flusher {
     this.flush();
   }
 
+  /** Whether the file is complete, and all its bytes are on the disk. */
+  isDone(path: string): boolean {
+    return this.#files.every((file) => file.path !== path);
+  }
+
   /** The last flush has failed. */
   get hasFailed(): boolean {
     return this.#files.some(({ hasFailed }) => hasFailed);

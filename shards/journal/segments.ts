@@ -18,6 +18,7 @@ import {
 import { flushDirectory, segmentPath, segmentsIn } from './directory.js';
 import { Flusher, type Sync } from './flusher.js';
 import type { Inventory } from './inventory.js';
+import type { Pager } from './pager.js';
 import { type JournalVisitor, readSegment } from './records.js';
 
 /**
@@ -38,6 +39,8 @@ export interface SegmentSettings {
   sync?: Sync;
   /** Reports unreadable bytes in a file, from a torn last write or a damaged disk. */
   cutOff?: (path: string, bytes: number) => void;
+  /** Without one, all messages stay in memory. */
+  pager?: Pager;
 }
 
 export const SEGMENT_BYTES = 16 * 1024 * 1024;
@@ -67,6 +70,8 @@ export interface Segment {
   liveBytes: number;
   /** The bytes of all messages that it has had. A segment of an earlier process counts whole. */
   messageBytes: number;
+  /** The pager has had it. */
+  isPaged: boolean;
 }
 
 export class Segments {
@@ -77,6 +82,8 @@ export class Segments {
   /** Oldest first. Only the last segment is written to. */
   readonly #all: Segment[] = [];
   readonly #byNumber = new Map<number, Segment>();
+  /** So many of the oldest segments need no paging out. */
+  #paged = 0;
   /** Bytes in the files. */
   bytes = 0;
   readonly #write: typeof writeSync;
@@ -84,6 +91,7 @@ export class Segments {
   readonly #flusher: Flusher | null;
   readonly #cutOff: SegmentSettings['cutOff'];
   readonly #inventory: Inventory | undefined;
+  readonly #pager: Pager | undefined;
   /** Caches the last result of `#find`. */
   #lastFound: Segment | undefined = undefined;
   #fd = -1;
@@ -101,7 +109,7 @@ export class Segments {
   /** Starts the next flush: periodically with `interval`, and after a commit with `always`. */
   #timer: NodeJS.Timeout | null;
 
-  constructor({ dir, fsync: policy, segmentBytes, write, sync, cutOff, inventory }: SegmentSettings) {
+  constructor({ dir, fsync: policy, segmentBytes, write, sync, cutOff, inventory, pager }: SegmentSettings) {
     this.#dir = dir;
     this.#fsync = policy;
     this.size = segmentBytes ?? SEGMENT_BYTES;
@@ -110,6 +118,7 @@ export class Segments {
       policy === 'never' ? null : new Flusher(sync ?? ((fd, done) => this.#sync(fd, done)), this.#write);
     this.#cutOff = cutOff;
     this.#inventory = inventory;
+    this.#pager = pager;
     this.#timer = policy === 'interval' ? setInterval(() => this.#flusher?.flush(), SYNC_INTERVAL) : null;
     this.#timer?.unref();
   }
@@ -136,6 +145,19 @@ export class Segments {
     return this.#all[this.#all.length - 1];
   }
 
+  /**
+   * The next segment whose messages should leave the memory. The two newest stay, because most of their messages are
+   * about to leave, and some may not have entered their mailbox yet. After a failed flush, the system may forget a page.
+   */
+  get toPageOut(): Segment | undefined {
+    if (this.#pager === undefined || this.liveBytes < this.size) return undefined;
+    const all = this.#all;
+    while (all[this.#paged]?.isPaged || (this.#paged < all.length - 2 && all[this.#paged].live === 0))
+      this.#paged++;
+    const next = all[this.#paged];
+    return this.#paged < all.length - 2 && (this.#flusher?.isDone(next.path) ?? true) ? next : undefined;
+  }
+
   /** Reads all segments, oldest first. See `Journal.open`. */
   read(visitor: JournalVisitor, onSegment: (segment: number, read: number, total: number) => void): void {
     mkdirSync(this.#dir, { recursive: true, mode: 0o700 });
@@ -147,12 +169,13 @@ export class Segments {
     const memory = Buffer.allocUnsafeSlow(Math.max(0, ...sizes));
     let read = 0;
     for (const number of numbers) {
-      const path = segmentPath(this.#dir, number);
-      const segment: Segment = { number, path, bytes: 0, live: 0, liveBytes: 0, messageBytes: 0 };
+      const segment = this.#newSegment(number);
+      const { path } = segment;
       this.#add(segment);
       onSegment(number, read, total);
       const file = this.#readFile(path, memory);
-      const { end, damaged } = readSegment(file, visitor);
+      const staysOnDisk = total > 2 * this.size && number !== numbers.at(-1) && !this.isUnsafe;
+      const { end, damaged } = readSegment(file, visitor, staysOnDisk ? this.#pager?.map(segment) : null);
       segment.bytes = end;
       this.bytes += end;
       this.added(end);
@@ -197,10 +220,14 @@ export class Segments {
 
   /** Begins a new segment. Throws if the disk is full. */
   begin(number: number): void {
-    const path = segmentPath(this.#dir, number);
-    const segment = { number, path, bytes: 0, live: 0, liveBytes: 0, messageBytes: 0 };
+    const segment = this.#newSegment(number);
     this.#writeTo(segment);
     this.#add(segment);
+  }
+
+  #newSegment(number: number): Segment {
+    const path = segmentPath(this.#dir, number);
+    return { number, path, bytes: 0, live: 0, liveBytes: 0, messageBytes: 0, isPaged: false };
   }
 
   /** Returns false if the disk is full or broken. */
@@ -266,6 +293,8 @@ export class Segments {
     const oldest = this.#all.shift();
     if (oldest === undefined) return;
     this.#byNumber.delete(oldest.number);
+    this.#paged = Math.max(0, this.#paged - 1);
+    this.#pager?.dropped(oldest);
     this.bytes -= oldest.bytes;
     this.#messageBytes -= oldest.messageBytes;
     if (this.#inventory === undefined) this.#delete(oldest);

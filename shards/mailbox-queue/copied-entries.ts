@@ -51,10 +51,13 @@ export class CopiedEntries {
 
   /** In the order of their offsets, only to read. */
   *entries(): Generator<MailboxEntry> {
-    for (const offset of this.#index.keys()) {
-      const found = this.#index.get(offset)!;
-      yield found instanceof EntryBlock ? found.get(found.rowOf(offset))! : found;
-    }
+    for (const offset of this.#index.keys()) yield this.peek(offset)!;
+  }
+
+  /** As `Mailbox.peek`. */
+  peek(offset: number): MailboxEntry | null {
+    const found = this.#index.get(offset) ?? null;
+    return found instanceof EntryBlock ? found.get(found.rowOf(offset)) : found;
   }
 
   /** Adds a message at an offset that has none. */

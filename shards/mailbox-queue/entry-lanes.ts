@@ -6,6 +6,7 @@
 import type { Shares } from '../../lib/mailbox.js';
 import { LANE_COUNT } from '../../lib/wire/frame.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
+import type { Bypass } from './bypass.js';
 import { FairLane } from './fair-lane.js';
 import { EntryState, type MailboxEntry } from './mailbox-entry.js';
 import { OffsetIndex } from './offset-index.js';
@@ -73,6 +74,8 @@ const FIRST_BOOSTED = 3;
 export class EntryLanes {
   /** Low and background get more. */
   boosted = false;
+  /** Hears of each message that becomes ready. */
+  bypass: Bypass | null = null;
   readonly #shares: Shares;
   readonly #index: EntryIndex;
   /** Lanes and deadlines are made when they are first used: most mailboxes need one lane and no deadline. */
@@ -106,16 +109,19 @@ export class EntryLanes {
   append(entry: MailboxEntry): void {
     this.watch(entry);
     this.#laneOf(entry).append(entry);
+    this.bypass?.add(entry.offset);
   }
 
   /** Puts a returned message ahead of the messages that were never handed out. */
   prepend(entry: MailboxEntry): void {
     this.#laneOf(entry).prepend(entry);
+    this.bypass?.add(entry.offset);
   }
 
   /** Puts an undelivered message back in its old position, in offset order among others like it. */
   restore(entry: MailboxEntry): void {
     this.#laneOf(entry).restore(entry);
+    this.bypass?.add(entry.offset);
   }
 
   /** Adds a stand-in that was removed from its lane. From now on only its readers see it. */

@@ -18,6 +18,8 @@
  *
  * A kept message is stored and never delivered. Tasks consist of these.
  *
+ * While its `gate` holds new tasks back, the other jobs pass them, oldest first.
+ *
  * A stand-in goes only to a consumer that reads these. Until one has room, it is set aside and keeps its key.
  *
  * A consumer that loses its connection may come back. It keeps its messages in flight until the wait ends.
@@ -49,6 +51,7 @@ import {
   Suspects,
 } from './attempts.js';
 import { Balancer } from './balance.js';
+import { Bypass, type Gate, Hold } from './bypass.js';
 import { Ban, type Consumer } from './consumer.js';
 import { EntryBlock } from './entry-block.js';
 import { EntryLanes } from './entry-lanes.js';
@@ -76,6 +79,8 @@ export interface MailboxPolicy extends RetryPolicy {
 
 /** One `take` skips at most this many messages that it cannot hand out. The search continues in the next turn. */
 const MAX_SKIPPED_PER_TAKE = 64;
+/** As that, for the messages that a bypass only looks at. */
+const MAX_BYPASSED_PER_TAKE = 1024;
 /**
  * Only this many messages of a crashed consumer become suspects, oldest first. It has hardly started more.
  */
@@ -101,6 +106,8 @@ export interface MailboxOwner {
   onCount?(entry: MailboxEntry, change: 1 | -1): void;
   /** Whether the handler of a leased message only waits. Then it has neither crashed nor blocked its consumer. */
   onlyWaits?(entry: MailboxEntry): boolean;
+  /** Returns true if the job must be read from the disk first. The owner then calls `resume`. */
+  defersWake?(entry: MailboxEntry): boolean;
   /** The message has left the mailbox without an ack. */
   onDead(entry: MailboxEntry, cause: Cause): void;
   /** The message has left the mailbox, because a consumer acked it after its lease had expired. */
@@ -128,6 +135,11 @@ export class Mailbox {
   messages = 0;
   /** Bytes of kept messages that their owner removes when others need the room. They count towards no limit here. */
   spareBytes = 0;
+  spareMessages = 0;
+  /** Null until a task has stored a step that lasts. */
+  gate: Gate | null = null;
+  /** When the gate last held tasks back (ms since the epoch, without clock changes). Their age counts from then. */
+  #heldAt = 0;
   #kept = 0;
   /** See `Demand`. Before the first consumer, it is what `work()` runs at once by default. */
   #lastPrefetch = 1;
@@ -720,8 +732,13 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
-  /** Ends a suspension. The job's age counts from now. */
+  /** Ends a suspension, perhaps only after a read of the disk. */
   wake(entry: MailboxEntry, wall: number): void {
+    if (entry.state === EntryState.suspended && !this.#owner.defersWake?.(entry)) this.resume(entry, wall);
+  }
+
+  /** Ends a suspension at once. The job's age counts from now. */
+  resume(entry: MailboxEntry, wall: number): void {
     if (entry.state !== EntryState.suspended) return;
     entry.followClock(this.#owner.clockShift).readyAt = wall;
     this.#pauses.end(entry);
@@ -782,8 +799,16 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
-  /** Called periodically. Gives blocked consumers another try. */
+  /** Whether the gate has held a task back since the last `retry`. Nobody tells the mailbox when there is room again. */
+  get isBypassing(): boolean {
+    return this.#lanes.bypass !== null;
+  }
+
+  /** Called periodically. Gives blocked consumers and skipped jobs another try. */
   retry(): void {
+    const { bypass } = this.#lanes;
+    if (bypass !== null && (this.gate?.hold ?? Hold.none) < bypass.hold) this.#lanes.bypass = null;
+    else bypass?.retry();
     for (const consumer of this.consumers) {
       consumer.retry();
       if (!consumer.isSidelined) continue;
@@ -798,6 +823,7 @@ export class Mailbox {
    */
   expire(wall: number, most: number): number {
     let steps = 0;
+    this.#holdAt(wall);
     for (; steps < most; steps++) {
       const entry = this.#lanes.popOver(wall - this.#owner.clockShift);
       if (entry === null) break;
@@ -947,9 +973,37 @@ export class Mailbox {
 
   /** The next message to hand out. It stays in its lane. */
   #next(consumer: Consumer, wall: number): MailboxEntry | null {
+    const hold = this.#holdAt(wall);
+    if (hold !== Hold.none) return this.#nextPassing(consumer, hold);
     // A message that has failed before is a poor probe for a consumer.
     const fresh = consumer.breaker.state === 'half-open' ? this.#lanes.fresh() : null;
     return fresh ?? this.#lanes.next(wall - this.#owner.clockShift, consumer.readsStandIns);
+  }
+
+  /** Asks the gate, and notes the time of a hold. */
+  #holdAt(wall: number): Hold {
+    const hold = this.gate?.hold ?? Hold.none;
+    if (hold !== Hold.none) this.#heldAt = wall - this.#owner.clockShift;
+    return hold;
+  }
+
+  /** The oldest ready job that the gate admits. */
+  #nextPassing(consumer: Consumer, hold: Hold): MailboxEntry | null {
+    this.#lanes.bypass ??= new Bypass(this.#index);
+    const { bypass } = this.#lanes;
+    if (hold > bypass.hold) bypass.hold = hold;
+    for (let skipped = 0; skipped < MAX_BYPASSED_PER_TAKE; skipped++) {
+      const offset = bypass.first;
+      if (offset === Number.POSITIVE_INFINITY) return null;
+      const entry = this.gate!.admits(offset, hold) ? this.find(offset) : null;
+      const isReady = entry?.state === EntryState.ready;
+      if (isReady && (entry.key === '' || entry.holdsKey || this.#lanes.isFirstOfKey(entry))) return entry;
+      const isSetAside = entry?.state === EntryState.setAside;
+      if (isSetAside && consumer.readsStandIns) return entry;
+      bypass.skip(isReady || isSetAside);
+    }
+    this.#owner.onDue();
+    return null;
   }
 
   /** Null for a stand-in whose readers have no room. */
@@ -1061,8 +1115,9 @@ export class Mailbox {
 
   /** When the message expires. */
   #endOf(entry: MailboxEntry): number {
-    const { deadline, readyAt } = entry.followClock(this.#owner.clockShift);
-    return Math.min(deadline, readyAt + this.policy.maxAge);
+    const { deadline, readyAt, clockShift } = entry.followClock(this.#owner.clockShift);
+    const since = this.gate === null ? readyAt : Math.max(readyAt, this.#heldAt + clockShift);
+    return Math.min(deadline, since + this.policy.maxAge);
   }
 
   /** The lease never gets shorter, because its consumer renews it at the pace that the delivery named. */

@@ -108,6 +108,10 @@ export class Copy implements MailboxKeeper, Destination {
     }
   }
 
+  peek(offset: number): MailboxEntry | null {
+    return this.byOffset.peek(offset);
+  }
+
   moved(entry: MailboxEntry): void {
     this.byOffset.save(entry);
   }

@@ -51,6 +51,7 @@ interface CopySide {
 /** Holds the standbys of other nodes' mailboxes. */
 interface StandbySide {
   open(journal: Journal): void;
+  find(number: number): Copy | undefined;
   findOpen(number: number): Copy | undefined;
   all(): IterableIterator<Copy>;
 }

@@ -62,10 +62,7 @@ export class Keeper {
     const all = this.#coming.get(home) ?? new Map<string, Coming>();
     if (all.has(secret)) return all.get(secret)!.kept;
     if (home.payloads?.has(standIn)) return;
-    // All of it must fit at the start. Otherwise many payloads could fill the mailbox with halves.
-    let bytes = standIn.length + this.#exchange.settings.maxPayload;
-    for (const { left } of all.values()) bytes += left;
-    refuse(home, this.#writer.refusalOfOwn(home, bytes, kind));
+    refuse(home, this.#writer.refusalOfOwn(home, this.roomFor(home, standIn), kind));
     const release = from === null ? undefined : home.storedLimit?.reserveParts(from, standIn.length, step);
     const end = (): void => {
       all.delete(secret);
@@ -75,11 +72,18 @@ export class Keeper {
     };
     const coming: Coming = {
       left: standIn.length,
-      kind: kind === 'result' ? kind : 'stream',
+      kind: kind === 'result' || kind === 'step' ? kind : 'stream',
       kept: this.#copies.run(() => this.#copy(home, standIn, source, coming)).finally(end),
     };
     this.#coming.set(home, all.set(secret, coming));
     return coming.kept;
+  }
+
+  /** The bytes that must be free before a payload is fetched. Otherwise many could fill the mailbox with halves. */
+  roomFor(home: Home, standIn: InParts): number {
+    let bytes = standIn.length + this.#exchange.settings.maxPayload;
+    for (const { left } of this.#coming.get(home)?.values() ?? []) bytes += left;
+    return bytes;
   }
 
   async #copy(home: Home, standIn: InParts, source: string, coming: Coming): Promise<void> {

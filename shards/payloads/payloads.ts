@@ -176,7 +176,7 @@ export class Payloads {
 
   async answer(query: QueryTo<'payloads'>): Promise<Answer<'part' | 'subscribers' | 'passed'>> {
     if (query.op === 'subscribers') return subscribersReply(this.#subscribersHere(query.topic));
-    if (query.op === 'part') return { op: 'part', part: this.#readHere(query) };
+    if (query.op === 'part') return { op: 'part', part: await this.#readHere(query) };
     if (query.op === 'keep') await this.#keepHere(query);
     else this.pool.done(query.reader, query.secret);
     return { op: 'passed' };
@@ -190,8 +190,14 @@ export class Payloads {
       .map(({ sender, agent }) => (sender.number === 0 ? UNKNOWN_READER : agent.agentId));
   }
 
-  #readHere(query: Query<'part'>): Part {
+  async #readHere(query: Query<'part'>): Promise<Part> {
     const { secret, offset, length } = query;
+    const home = 'mailbox' in query ? this.#host.table.named(query.mailbox)?.home : null;
+    if (home?.pager.isActive && home.payloads !== null) {
+      const parts = home.payloads.partsAt(secret, offset, length);
+      await home.pager.fetch(parts);
+      for (const part of parts) home.pager.verify(part);
+    }
     const ref = 'mailbox' in query ? this.#host.table.named(query.mailbox) : null;
     const inMemory = (ref === null ? this.pool : ref?.home?.payloads)?.read(secret, offset, length);
     const part = inMemory ?? (ref?.home && this.#host.archive.read(readPart, secret, offset, length));

@@ -5,6 +5,7 @@
 import { fstatSync } from 'node:fs';
 import { budgetsFor, memoryNeeded } from '../../lib/config/budgets.js';
 import { type MemoryLimit, memoryLimit, type ReadFile, usableMemory } from '../../lib/config/cgroup.js';
+import { pagingDiskOf } from '../../lib/config/disk.js';
 import { type BrokerConfig, formatSize } from '../../lib/config/index.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { letterBytesIn } from '../journal/directory.js';
@@ -98,7 +99,7 @@ export class MemoryGuard {
     const { log } = this.#options;
     const { bytes: limit, source } = this.#limit;
     log.info({ limit, source }, `the node may use ${rounded(limit)} of memory, ${SOURCES[source]}`);
-    const needed = memoryNeeded(config, processes);
+    const needed = memoryNeeded(config, processes, pagingDiskOf(config.dataDir) !== null);
     if (needed <= limit) return;
     log.warn(
       { setting: 'memory', limit, needed },

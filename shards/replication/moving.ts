@@ -140,6 +140,7 @@ export class Mover {
   #send(move: Move, entry: MailboxEntry, to: MailboxRef): void {
     const { home } = move;
     move.inTransit++;
+    home.pager.verify(entry);
     this.#assured.pass(entry, this.#relocation.marks.frameFor(to, home, entry), to, 0, (_stored, code) => {
       move.inTransit--;
       if (code !== null) {

@@ -709,6 +709,7 @@ export class Replication {
   #send(replica: MailboxReplica, stream: CopyStream, entry: MailboxEntry, lacked: boolean): void {
     if (lacked) stream.inTransit++;
     const { offset } = entry;
+    replica.home.pager.verify(entry);
     const frame = this.#relocation.marks.frameFor(replica.place!, replica.home, entry);
     this.#assured.pass(entry, frame, replica.place!, offset, (_stored, code) => {
       if (lacked) stream.inTransit--;

@@ -17,6 +17,8 @@ export interface ExchangeSettings {
   budget?: Budget;
   /** The memory for the message ids that this worker's mailboxes remember (bytes). */
   knownIds?: number;
+  /** The messages of open tasks that one mailbox may have, for the memory of their index. */
+  taskMessages?: number;
   /** How long a backlog that makes no progress may hold its publishers (ms). */
   stallLimit: number;
   /** How long an agent that reports no `warnAfter` may show no progress (ms). */

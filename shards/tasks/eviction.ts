@@ -182,6 +182,7 @@ export class Eviction {
     this.#messages += change * messages;
     this.#bytes += change * bytes;
     mailbox.spareBytes += change * bytes;
+    mailbox.spareMessages += change * messages;
   }
 
   /** The next task that exceeds the limits of its mailbox. There a finished task counts as one message. */
@@ -200,7 +201,8 @@ export class Eviction {
     const { read, readChildren, unread } = order;
     const tooOld = wall.now() - wall.shift - this.#maxAge;
     if (unread.hasDue(tooOld)) return unread.peek()!.task;
-    if (this.#messages > MAX_MESSAGES || read.hasDue(tooOld)) return order.first;
+    const most = Math.min(MAX_MESSAGES, (settings.taskMessages ?? Number.POSITIVE_INFINITY) / 2);
+    if (this.#messages > most || read.hasDue(tooOld)) return order.first;
     if (memory.isShort && read.size + readChildren.size > 0) return order.first;
     const { surplus } = this.#ofAskers;
     if (surplus !== undefined) return surplus;

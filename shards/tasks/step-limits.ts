@@ -4,8 +4,9 @@ import { showBytes } from '../../lib/telemetry/format.js';
 import { type Body, MAX_CHECKPOINT_BYTES, type StepKind } from '../../lib/wire/task.js';
 import type { OwnKind } from '../mailboxes/mailbox-writer.js';
 import { hasEnded } from './life.js';
-import { partsOfBody } from './messages.js';
+import { sizeOfBody } from './messages.js';
 import type { Task } from './task.js';
+import type { TaskIndex } from './task-index.js';
 
 /** Checkpoints, questions, answers, notes and subtasks of one task. */
 const MAX_LASTING_STEPS = 20_000;
@@ -22,22 +23,36 @@ export function checkStepCount({ steps, writes, record }: Task): void {
 }
 
 export function checkCheckpointBytes({ steps, record }: Task, body: Body): void {
-  if (steps.checkpointBytes + (partsOfBody(body)?.length ?? body.data.length) > MAX_CHECKPOINT_BYTES)
+  if (steps.checkpointBytes + sizeOfBody(body) > MAX_CHECKPOINT_BYTES)
     throw new FlowbusError(
       'TASK_FULL',
       `The checkpoints of the task ${record.id} would exceed ${showBytes(MAX_CHECKPOINT_BYTES)}. Store large values elsewhere, and return their address from the step.`,
     );
 }
 
-/** A full mailbox takes every step but a note, or its running tasks could never end. `size` is that of its payload. */
-export function spaceFor(task: Task, kind: StepKind, isInParts: boolean, size: number): OwnKind {
-  if (kind === 'note') return 'note';
+/** A full mailbox takes the steps that a task needs, or it could never end. `size` is that of the payload. */
+export function spaceFor(
+  index: TaskIndex,
+  task: Task,
+  kind: StepKind,
+  isInParts: boolean,
+  size: number,
+): OwnKind {
+  if (kind === 'note') return mayAwaitNote(task) ? 'step' : 'note';
+  const isText = kind === 'text' || kind === 'progress';
+  if (!isText && kind !== 'done') return 'step';
+  // Checkpoints and subtasks may have taken the journal far beyond its limit, and only their end changes that.
+  if (task.footprint !== null || (task.record.parent !== null && index.isArchiving)) return 'step';
   // Only a new step drops old text. So a task must be able to replace what it has, or no space would ever be freed.
-  if (kind === 'text' || kind === 'progress') return size <= 2 * task.steps.streamBytes ? 'step' : 'stream';
-  if (kind !== 'done') return isInParts ? 'stream' : 'step';
-  // An unread result of a subtask is never evicted. So it must leave space for the result that its parent waits for.
+  if (isText) return size <= 2 * task.steps.streamBytes ? 'step' : 'stream';
+  // Without the archive, an unread result of a subtask stays. So it must leave space for the one that its parent waits for.
   if (task.isNeededByParent && !task.holdsUpParent) return 'stream';
   return isInParts ? 'result' : 'step';
+}
+
+/** The task has begun, and has made a step since its last note. */
+function mayAwaitNote({ record, steps, writes }: Task): boolean {
+  return record.startedAt !== null && (writes.at(-1)?.mark ?? steps.all.at(-1))?.kind !== 'note';
 }
 
 /** Whose limit `stored` the parts of a step must fit. A parent frees no space until it gets the result that it waits for. */

@@ -28,6 +28,7 @@ import { BUS_NAME } from '../routing/sender-ids.js';
 import { C } from '../telemetry/counters.js';
 import type { ArchivedTasks } from './archiving/archived.js';
 import type { Archiver } from './archiving/archiver.js';
+import { BegunWork } from './begun-work.js';
 import { budgetOf } from './budgets.js';
 import type { FinishedTasks } from './finished.js';
 import {
@@ -39,7 +40,7 @@ import {
   type TaskEvent,
   transition,
 } from './life.js';
-import { type Input, inputOf, jsonBody, type TaskFrames } from './messages.js';
+import { type Input, inputOf, jsonBody, sizeOfBody, type TaskFrames } from './messages.js';
 import { spaceFor } from './step-limits.js';
 import type { FreeSpace } from './steps.js';
 import { Strays } from './strays.js';
@@ -101,6 +102,7 @@ export class TaskIndex {
   readonly reservations = new Map<number, Consumer>();
   readonly lists = new TaskLists();
   readonly clock = new WorkClock();
+  readonly begun: BegunWork;
   /** By offset: the messages that have not entered the mailbox yet. */
   readonly #writing = new CountedMap<number, Write>();
   /** By address, because an archived task has no object that lasts: its deletion, or its way back from the archive. */
@@ -116,6 +118,7 @@ export class TaskIndex {
   constructor(home: Home, services: TaskServices) {
     this.home = home;
     this.#services = services;
+    this.begun = new BegunWork(this, services);
     this.#archivedKeys = services.archive.archived.filterOf(home, services.isClustered);
   }
 
@@ -129,6 +132,11 @@ export class TaskIndex {
 
   get unstoredBegins(): UnstoredBegins {
     return this.#services.unstoredBegins;
+  }
+
+  /** Whether finished tasks soon leave the journal. */
+  get isArchiving(): boolean {
+    return this.#services.archive.archiver.isWorking;
   }
 
   /** Whether a node of 0.2.0 may take the mailbox over. */
@@ -178,22 +186,35 @@ export class TaskIndex {
     );
   }
 
-  #checkJob({ task }: Head, frame: Uint8Array): void {
-    this.#check(frame.length, 'job');
+  /** Throws unless a job of `size` bytes can be stored. It takes the room of a `step` if it exceeds the limits. */
+  spaceForJob(parent: string | null, size: number, isBegun = false): 'job' | 'step' {
+    const code = this.#prepareWrite(size, 'job');
+    if (code === null && !this.begun.fillsMemory) return 'job';
+    if (code === 'MAILBOX_UNAVAILABLE') throw errorOfWrite(this.home, code);
+    if (!isBegun) this.begun.checkOverdraft(parent, code);
+    this.#check(size, 'step');
+    return 'step';
+  }
+
+  /** Returns whether the job exceeds the limits of the mailbox. */
+  #checkJob({ task }: Head, frame: Uint8Array, isBegun: boolean): boolean {
+    const kind = this.spaceForJob(task.parent, frame.length, isBegun);
     const job = { from: task.asker, bytes: frame, start: 0, end: frame.length };
     if (this.home.storedLimit?.admits(this.home, job) === false)
       throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
+    return kind !== 'job';
   }
 
   create(head: Head, input: Input): Task {
     const frame = this.#services.frames.job(head, input);
-    this.#checkJob(head, frame);
+    const exceedsLimits = this.#checkJob(head, frame, false);
     if (this.transitOf(head.task.address) === 'returning')
       throw unavailable(`An earlier task with the id ${head.task.id} is being retried.`);
     const ofEarlierParent = this.byAddress.get(head.task.address);
     if (ofEarlierParent !== undefined) this.drop(ofEarlierParent);
     const task = new Task(this.home, head);
     this.byAddress.set(head.task.address, task);
+    if (exceedsLimits) this.begun.overdraw(task, sizeOfBody(input.body));
     this.#store(task, head, frame, input.deadline);
     return task;
   }
@@ -230,7 +251,8 @@ export class TaskIndex {
     };
     const { frames } = this.#services;
     const frame = frames.step(mark, failure === undefined ? body : jsonBody(failure));
-    this.#check(frame.length, spaceFor(task, kind, false, body?.data.length ?? 0));
+    const code = this.#prepareWrite(frame.length, spaceFor(this, task, kind, false, body?.data.length ?? 0));
+    if (code !== null) this.begun.refuse(task, errorOfWrite(this.home, code));
     this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
     if (isStopped(task.record)) this.#services.finished.reopen(task);
     // The record leaves with the payload, unless the last step takes it over.
@@ -352,7 +374,8 @@ export class TaskIndex {
       jsonBody({ ...(head.task.error ?? WAS_CANCELLED), fresh }),
     );
     const job = this.#services.frames.job(next, input);
-    this.#checkJob(next, job);
+    // The steps of a stopped task may be what fills the mailbox.
+    this.#checkJob(next, job, task.awaitsRetry);
     task.reported = null;
     this.#store(task, mark, frame);
     this.#store(task, next, job, input.deadline);
@@ -388,10 +411,8 @@ export class TaskIndex {
     const { writer, archive, exchange } = this.#services;
     const frames = await archive.archived.framesOf(archived);
     exchange.tick();
-    this.#check(
-      frames.reduce((sum, { length }) => sum + length, 0),
-      'job',
-    );
+    const size = frames.reduce((sum, { length }) => sum + length, 0);
+    this.spaceForJob(archived.record.parent, size);
     const first = home.mailbox.nextOffset;
     const store = (frame: Uint8Array, i: number): Promise<ErrorCode | null> => {
       this.#returned.set(first + i, null);
@@ -642,6 +663,7 @@ export class TaskIndex {
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
     else if (mark.kind !== undefined)
       for (const old of task.steps.add(entry, mark, this.spaceOf(task))) this.home.remove(old);
+    if (mark.kind !== undefined && !task.isGone) this.begun.update(task);
     if (mark.kind === 'retry') this.replace(task, 'seen', null);
     if (!isRunning(mark.task)) task.liveText = null;
     else if (mark.textEnd !== undefined) task.liveText?.stored(mark.textEnd);
@@ -683,6 +705,7 @@ export class TaskIndex {
   /** Takes a task out of the index, and leaves its messages. */
   forget(task: Task): void {
     this.forgetJob(task);
+    this.begun.forget(task);
     this.unstoredBegins.forget(task);
     this.#services.archive.archiver.withRows.delete(task);
     this.#gauge(task, -1);

@@ -14,12 +14,15 @@ const MAX_SAMPLED = 256;
 export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Waiting | undefined {
   const { mailbox } = index.home;
   const job = waitingJobOf(task);
-  if (job === undefined) return undefined;
+  if (job === undefined) return index.begun.wasRefused(task) ? { reason: 'room' } : undefined;
   if (job.state === EntryState.delayed || job.state === EntryState.resting)
     return { reason: isBackingOff(job) ? 'backoff' : 'delay', until: wallTimeOf(index, job.due) };
   if (job.state === EntryState.leased) return { reason: job.consumer!.left ? 'no-worker' : 'busy' };
   if (mailbox.waitsForKey(job)) return { reason: 'key', name: job.key };
-  return obstacleOf(index, isPaused);
+  const { gate } = mailbox;
+  return !isPaused && gate?.admits(job.offset, gate.hold) === false
+    ? { reason: 'room' }
+    : obstacleOf(index, isPaused);
 }
 
 /** Says why no worker gets a task that is due. */
@@ -47,6 +50,7 @@ export function troubleOf(
   const failed = hasDue ? failedJobsOf(index) : [];
   const causes: Waiting[] = [];
   if (isPaused || (hasDue && obstacle.reason !== 'busy')) causes.push(obstacle);
+  else if (hasDue && mailbox.gate?.hold) causes.push({ reason: 'room' });
   else if (open) causes.push(breakerOf(index, open));
   else if (failed.some(isBackingOff)) causes.push({ reason: 'backoff' });
   const [last] = failed.flatMap(({ attempts }) => attempts?.at(-1) ?? []).sort((a, b) => b.at - a.at);

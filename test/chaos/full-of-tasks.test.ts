@@ -153,7 +153,9 @@ describe('a journal that tasks have filled to its limit', function () {
 
   it('leaves room for the result that a parent waits for, behind more unread ones than it holds', async () => {
     const PAGES = 48;
-    await start({ dataDir: tempDir('task-journal'), shards: 1, journalSize: 16 * MIB, maxMessage: 2 * MIB });
+    // An archive would take the unread results out of the journal.
+    const limits = { journalSize: 16 * MIB, maxMessage: 2 * MIB, archiveSize: 0 };
+    await start({ dataDir: tempDir('task-journal'), shards: 1, ...limits });
     const worker = await agent();
     let pages: Task[] = [];
     const draw = async (task: RunningTask): Promise<Uint8Array> => {

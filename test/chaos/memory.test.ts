@@ -44,7 +44,8 @@ function meterOf(shards: number[]): () => number {
   const pressure = () => metric(broker, 'flowbus_memory_pressure');
 
   before(async () => {
-    dataDir = tempDir('memory');
+    // On a disk, stored messages would leave the memory.
+    dataDir = tempDir('memory', '/dev/shm');
     broker = await Broker.start({ ...SETTINGS, ...TOO_LARGE, dataDir });
     pids = (await broker.pids()) as number[];
     const use = meterOf(pids);

@@ -115,10 +115,15 @@ export class LargeBodies {
   ): Promise<TaskAnswer> {
     const { body } = call;
     const lane = call.call === 'ask' ? call.lane : (options.lane ?? LANE_NORMAL);
+    const onNoRoom = (end: Promise<void>): void => {
+      // The subtasks of other parents may be those that make room.
+      if (orderOf(call) === null) pass();
+      options.onNoRoom?.(end);
+    };
     const send = (standIn: StandIn): Promise<TaskAnswer> =>
       this.#tasks.call(
         { ...call, body: { ...body, encoding: STAND_IN_BODY, data: standInValue(standIn) } },
-        options,
+        { ...options, onNoRoom },
       );
     const forming = body && formOf(body, this.#roomOf(call), this.#isPacked(call, options));
     await this.#patiently(before, lane, options);

@@ -511,6 +511,7 @@ export class RunningTask {
         isAccepted: durable?.replay.children.subtask.has(options.id!),
         checkedValues: this.#checked,
         whileWaiting: (wait, isInLoop) => attempt.gate(this.#awaitChild(child, wait, isInLoop)),
+        onNoRoom: (end) => attempt.waitForRoom(end),
         onLoop: () => durable?.idleness.count('following'),
         onRecord: (record) => attempt.sawChild(record),
         change: (call) => this.#callBroker(call),

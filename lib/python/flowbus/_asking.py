@@ -159,7 +159,10 @@ async def task(
     if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
         check_input(to, data, content)
     answer = await submit(
-        to, lambda: scope.submit("subtask", _mailbox(to), op["id"], lambda: scope.calls.ask(op, content))
+        to,
+        lambda: scope.submit(
+            "subtask", _mailbox(to), op["id"], lambda: scope.calls.ask(op, content, scope.waiting_for_room)
+        ),
     )
     # A broker of 0.3.0 does not check this.
     if tenant is not None and answer["task"].get("tenant") != tenant:

@@ -68,7 +68,9 @@ class Attempt(Scope):
         self.priority = job.event.get("priority")
         self.open_children: dict[str, str] = {}
         """The mailbox of each child that may be open, by its address."""
-        self.writer = StepWriter(place.calls, place.pieces, self.parent or {}, self._refused)
+        self.writer = StepWriter(
+            place.calls, place.pieces, self.parent or {}, self._refused, self.waiting_for_room
+        )
         self.ended: FlowbusError | None = None
         """Why the handler may no longer act for the task."""
         self.has_external_failure = False
@@ -425,6 +427,15 @@ class Attempt(Scope):
             finally:
                 if self._waits == 0:
                     slots.reclaim(self)
+
+    @contextlib.contextmanager
+    def waiting_for_room(self) -> Iterator[None]:
+        """Only the end of another task can make room at the broker, and that task may need the slot."""
+        try:
+            with self.without_clock(), self._without_slot():
+                yield
+        finally:
+            self.tick()
 
     @contextlib.contextmanager
     def _without_slot(self) -> Iterator[None]:

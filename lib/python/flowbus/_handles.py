@@ -191,6 +191,9 @@ class Scope:
         """Runs a wait for a task: for its end without a time limit, or else while `following` it."""
         return await work
 
+    def waiting_for_room(self) -> contextlib.AbstractContextManager[None]:
+        return contextlib.nullcontext()
+
     def following(self) -> contextlib.AbstractContextManager[object]:
         return contextlib.nullcontext()
 

@@ -15,7 +15,7 @@ from ._encryption import step_context
 from ._errors import FlowbusError
 from ._line import Event
 from ._pieces import PieceWindow
-from ._task_calls import TaskCalls
+from ._task_calls import RoomWait, TaskCalls
 
 # `write` makes its caller wait while this many characters wait, and looks again after this time (s).
 _MOST_TEXT = 256 * 1024
@@ -39,11 +39,12 @@ class StepWriter:
         window: PieceWindow,
         owner: Event,
         on_refused: Callable[[FlowbusError], object],
+        waiting_for_room: RoomWait,
     ) -> None:
         """`owner` has the fields `task` and `run`. `on_refused` gets the errors of text."""
         self._calls, self._line, self._window = calls, calls.line, window
         self._owner = owner
-        self._on_refused = on_refused
+        self._on_refused, self._waiting_for_room = on_refused, waiting_for_room
         self._seq = 0
         self._turn = asyncio.Lock()
         self._steps = 0
@@ -173,4 +174,4 @@ class StepWriter:
         op = {"op": "step", **self._owner, "seq": self._seq, **fields}
         if fields["kind"] != "begin" and "final" not in fields:  # Only these two need the task's record.
             op["brief"] = True
-        return await self._calls.call(op, content)
+        return await self._calls.store(op, content, self._waiting_for_room)

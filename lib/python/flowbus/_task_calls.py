@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 import copy
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from weakref import WeakValueDictionary
 
 from ._content import Content
 from ._errors import FlowbusError, Timeout
 from ._large import call_with
-from ._line import Event, Line
+from ._line import Event, Line, pause_after
 from ._repeating import is_worth_repeating
 
 LONGEST_READ = 10.0
@@ -29,7 +29,12 @@ PATIENCE = 60.0
 _ASKS = 256
 # More waits for quotas would leave the line no room to renew and settle tickets.
 _QUOTA_WAITS = 1000
+# While one of these steps waits for room, its task lends its slot.
+_LASTING = ("checkpoint", "question")
 _ANY_TIME = contextlib.nullcontext()
+
+RoomWait = Callable[[], contextlib.AbstractContextManager[None]]
+"""Surrounds a wait for room at the broker."""
 
 
 class TaskCalls:
@@ -67,8 +72,8 @@ class TaskCalls:
         size = 0 if content is None else len(content.payload)
         limit = _ANSWER_LIMIT + op.get("wait", 0) / 1000 + size / _SLOW_LINK
         end = patience + (max(began, line.broke_at) if began and not line.connected else now())
-        # A full disk refuses new work. The steps of running work wait for space, or they would be lost.
-        waits_for_disk = op["op"] == "step" and op["kind"] not in ("retry", "note")
+        # A full disk refuses new work. The steps of running work wait for space, here or in `store`.
+        waits_for_disk = op["op"] == "step" and op["kind"] not in ("retry", "note", *_LASTING)
         failures = 0
         while True:
             sent = (_as_of(op, now() - began) if began else op) | self._behalf
@@ -95,11 +100,24 @@ class TaskCalls:
             await line.pause(pause)
             failures += 1
 
-    async def ask(self, op: Event, content: Content) -> Event:
+    async def store(self, step: Event, content: Content | None, waiting: RoomWait) -> Event:
+        """Sends a step of a worker."""
+        if step["kind"] not in _LASTING:
+            return await self.call(step, content)
+        return await self._with_room(lambda: self.call(step, content), waiting)
+
+    async def ask(self, op: Event, content: Content, waiting: RoomWait = contextlib.nullcontext) -> Event:
+        """A subtask waits for room, because its parent would fail without it."""
         began = self.line.loop.time()
         # Asks with the same key go one at a time. Otherwise one could overtake another that is repeated.
         turn = self._turns.setdefault(f"{op['to']} {op['key']}", asyncio.Lock()) if "key" in op else _ANY_TIME
-        async with turn, self._asks:
+        async with turn:
+            if "parent" not in op:
+                return await self._ask(op, content, began)
+            return await self._with_room(lambda: self._ask(op, content, began), waiting)
+
+    async def _ask(self, op: Event, content: Content, began: float) -> Event:
+        async with self._asks:
             try:
                 return await self.call(op, content, patience=PATIENCE, began=began)
             except Timeout as error:
@@ -107,6 +125,20 @@ class TaskCalls:
                     f"The task {op['id']} was not confirmed, but it may exist. Submit it again with this id."
                 )
                 raise FlowbusError("TIMEOUT", f"{problem} {error.message}") from None
+
+    async def _with_room(self, call: Callable[[], Awaitable[Event]], waiting: RoomWait) -> Event:
+        failures = 0
+        with contextlib.ExitStack() as stack:
+            while True:
+                try:
+                    return await call()
+                except FlowbusError as error:
+                    if error.code != "JOURNAL_FULL":
+                        raise
+                if failures == 0:
+                    stack.enter_context(waiting())
+                await self.line.pause(pause_after(failures, 2.0))
+                failures += 1
 
     async def read(self, op: Event, wait: float = LONGEST_READ) -> Event:
         """Waits for steps. It may come back without any before `wait` is over."""

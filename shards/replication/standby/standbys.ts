@@ -64,6 +64,10 @@ export class Standbys {
     return this.#byNumber.has(number);
   }
 
+  find(number: number): Copy | undefined {
+    return this.#byNumber.get(number)?.copy;
+  }
+
   /** The standby with this number, if it admits a message now. */
   findOpen(number: number): Copy | undefined {
     const standby = this.#byNumber.get(number);

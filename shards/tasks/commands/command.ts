@@ -44,28 +44,33 @@ export type Command<Call extends TaskCall = TaskCall> = (
  * The command then ends, and starts again afterwards. `task` is null for a submission.
  */
 export function fetchesPayloadFirst(
-  { home }: TaskIndex,
+  index: TaskIndex,
   task: Task | null,
   query: Query<AskCall | AddingCall>,
   reply: Reply,
   { keeper, restart }: CommandParts,
 ): boolean {
+  const { home, begun } = index;
   const { caller, call } = query;
   const payload = partsOfBody(call.body);
   if (payload === null || home.payloads?.has(payload)) return false;
+  const room = keeper.roomFor(home, payload);
   const fetched =
     call.call === 'ask'
-      ? keeper.keep(home, payload, 'job', caller.name)
+      ? keeper.keep(home, payload, index.spaceForJob(caller.parent?.address ?? null, room), caller.name)
       : keeper.keep(
           home,
           payload,
-          spaceFor(task!, call.kind, true, payload.length),
+          spaceFor(index, task!, call.kind, true, payload.length),
           payerOfParts(task!, call.kind),
           payload.address,
           call.kind,
         );
   replyWith(
-    fetched.then(() => answerOf(restart, query).finally(() => home.payloads?.discard(payload))),
+    fetched.then(
+      () => answerOf(restart, query).finally(() => home.payloads?.discard(payload)),
+      task && ((error) => begun.refuse(task, error)),
+    ),
     reply,
   );
   return true;

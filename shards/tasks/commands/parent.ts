@@ -24,7 +24,7 @@ import { noteChildFailure } from '../budgets.js';
 import { cleanUpOf, packCleanUp } from '../clean-up-steps.js';
 import { answerOf, type Forward, recordOf } from '../forward.js';
 import { hasEnded } from '../life.js';
-import { jsonBody, partsOfBody } from '../messages.js';
+import { jsonBody, partsOfBody, sizeOfBody } from '../messages.js';
 import { untilSafe, whenSafe } from '../safe-wait.js';
 import { renewLease } from '../settling.js';
 import { checkCheckpointBytes, checkStepCount } from '../step-limits.js';
@@ -66,6 +66,7 @@ async function recordAndSubmit(
     // Later readers shall see the subtask behind the text that led to it.
     if (parent.liveText?.isOnDemand) index.storePieces(parent);
     index.addStep(parent, { kind: 'child', from: BUS_NAME, body: jsonBody(child), token: child.address });
+    index.begun.addSubtask(parent, sizeOfBody(call.body));
   }
   await untilSafe(index, parent);
   const left = heldParent(index, query).findJob()!.followClock(index.home.clockShift).deadline - index.now;
@@ -73,6 +74,8 @@ async function recordAndSubmit(
   const deadline = Number.isFinite(least) ? least : undefined;
   try {
     return await answerOf(forward, { mailbox: to, caller, call: { ...call, deadline }, room: query.room });
+  } catch (error) {
+    return index.begun.refuse(parent, error);
   } finally {
     // The parent's cancel may have reached that home before the subtask did.
     void subtasks.cancelOne(parent, child.address);

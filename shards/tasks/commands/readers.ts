@@ -2,8 +2,9 @@
  * The commands that read a task. A read adds no step of its own, and changes no state. It may make the home store a
  * `begin` or text early that it would store later anyway, and the home notes when the asker has got the result.
  */
-import type { ReadCall } from '../../../lib/wire/task.js';
+import { isWanted, type ReadCall } from '../../../lib/wire/task.js';
 import { type Caller, type Reply, refuse } from '../../control/task-query.js';
+import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
 import { find, findHeld } from '../access.js';
 import { Follower, skipsBegin } from '../follower.js';
 import { isDone } from '../life.js';
@@ -58,7 +59,36 @@ export function answerRead(
     );
 }
 
+/** Waits for the messages that lie only on the disk, so that the shard need not. */
 function serve(
+  index: TaskIndex,
+  task: Task,
+  query: Query<ReadCall>,
+  reply: Reply,
+  parts: CommandParts,
+): void {
+  const { pager } = index.home;
+  if (pager.isActive) {
+    const { call, room } = query;
+    const entries = call.input ? inputOf(task) : task.steps.entriesFor(call, room);
+    // The end of a task touches all its messages, also those that its replay skips.
+    const beginsReplay = call.run !== undefined && call.after === 0 && isWanted('checkpoint', call.only);
+    const proceed = (): void => {
+      for (const entry of entries) pager.verify(entry);
+      serveNow(index, task, query, reply, parts);
+    };
+    const fetched = pager.fetch(beginsReplay ? task.kept : entries);
+    if (fetched === null) proceed();
+    else void fetched.then(proceed);
+  } else serveNow(index, task, query, reply, parts);
+}
+
+function inputOf({ home, job, input }: Task): MailboxEntry[] {
+  const entry = home.mailbox.peek(job) ?? input;
+  return entry === null ? [] : [entry];
+}
+
+function serveNow(
   index: TaskIndex,
   task: Task,
   query: Query<ReadCall>,

@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict';
+import { join } from 'node:path';
 import { budgetsFor, memoryNeeded } from '../../../../lib/config/budgets.js';
 import { memoryLimit } from '../../../../lib/config/cgroup.js';
+import { pagingDiskOf } from '../../../../lib/config/disk.js';
 import { makeConfig } from '../../../../lib/config/index.js';
+import { tempDir } from '../../../support/temp-dir.js';
 
 const MIB = 1024 * 1024;
 const GIB = 1024 * MIB;
@@ -41,6 +44,24 @@ describe('the budgets of memory', () => {
     assert.deepEqual([small.shards, small.journalSize, small.payloadPool], [1, 40 * MIB, 24 * MIB]);
     const set = makeConfig({ memory: 192 * MIB, shards: 3, journalSize: GIB, maxMessage: 32 * MIB });
     assert.deepEqual([set.shards, set.journalSize, set.payloadPool], [3, GIB, 32 * MIB]);
+  });
+
+  it('give mailboxes a quarter of the disk, and keep the limits that the user has set', function () {
+    const dataDir = join(tempDir('budgets'), 'not', 'yet');
+    const disk = pagingDiskOf(dataDir);
+    if (disk === null || disk < 4 * GIB) this.skip();
+    const { journalSize, mailboxSize } = makeConfig({ memory: 192 * MIB, dataDir });
+    assert.ok(Math.abs(journalSize - Math.min(disk / 4, 64 * GIB)) < MIB);
+    assert.equal(mailboxSize, journalSize / 2);
+    const set = makeConfig({ dataDir, journalSize: 512 * MIB });
+    assert.deepEqual([set.journalSize, set.mailboxSize], [512 * MIB, 256 * MIB]);
+    assert.equal(makeConfig({ dataDir, mailboxSize: MIB }).mailboxSize, MIB);
+  });
+
+  it('follow the memory if the data directory lies in memory', function () {
+    if (process.platform !== 'linux') this.skip();
+    const { journalSize, mailboxSize } = makeConfig({ memory: 192 * MIB, dataDir: '/dev/shm/flowbus' });
+    assert.deepEqual([journalSize, mailboxSize], [40 * MIB, 256 * MIB]);
   });
 
   it('leave room in the journal for the largest task beside the largest result', () => {

@@ -42,3 +42,11 @@ for (const [what, bodyWith] of Object.entries(QUERIES))
       for (const data of [undefined, 'AAAA', [1], { length: 1 }]) assert.ok(!isNodeQuery(queryWith(data)));
     });
   });
+
+describe('The reason room', () => {
+  it('reaches a node of 0.3.0 as a pause, because that node would refuse the answer', () => {
+    const answer = { op: 'task-waits', waits: [{ of: 'a task', waiting: { reason: 'room' } }] } as const;
+    const [{ piece }] = surveysOf({ slot: 0, ref: 1, ask: null, answer });
+    assert.deepEqual(JSON.parse(piece).answer.waits[0].waiting, { reason: 'pause' });
+  });
+});

@@ -1,0 +1,195 @@
+/**
+ * Counts what the begun tasks of one mailbox have stored, and decides whether new tasks may start.
+ *
+ * A task is admitted by its input, but grows by its steps. One that waits frees its slot, so a whole batch would start
+ * and outgrow the node. Steps must not be refused, because only the end of a task frees its room. So a full mailbox
+ * starts no new task instead, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
+ */
+import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { type Gate, Hold } from '../mailbox-queue/bypass.js';
+import { errorOfWrite } from '../mailboxes/errors.js';
+import { hasEnded, isRunning } from './life.js';
+import type { Task } from './task.js';
+import type { TaskIndex, TaskServices } from './task-index.js';
+
+/** Begun tasks may take this share of a full mailbox. So a node exceeds its limits by about as much. */
+const BEGUN_SHARE = 1 / 8;
+/** Begun tasks may always take this much, so that a small mailbox goes on when others have filled the node. */
+const LEAST_BYTES = 1024 * 1024;
+const LEAST_MESSAGES = 1024;
+/** A step takes about this many bytes besides its payload. */
+const STEP_BYTES = 170;
+/** A full mailbox takes this many bytes of open subtasks from each parent. A subtask counts as 64 KiB at least. */
+const PARENT_OVERDRAFT = 4 * 1024 * 1024;
+const LEAST_SUBTASK = 64 * 1024;
+
+/** Workers repeat a refused call within this time (ms). */
+const REPEAT_TIME = 3000;
+
+/** What one begun task has stored. */
+export interface Footprint {
+  bytes: number;
+  messages: number;
+  /** Its subtasks lie in any mailbox. Their inputs are counted only since the last restart or takeover. */
+  subtasks: number;
+  subtaskBytes: number;
+}
+
+class Sum implements Footprint {
+  bytes = 0;
+  messages = 0;
+  subtasks = 0;
+  subtaskBytes = 0;
+
+  add({ bytes, messages, subtasks, subtaskBytes }: Footprint, sign: 1 | -1): void {
+    this.bytes += sign * bytes;
+    this.messages += sign * messages;
+    this.subtasks += sign * subtasks;
+    this.subtaskBytes += sign * subtaskBytes;
+  }
+}
+
+export class BegunWork implements Gate {
+  readonly #index: TaskIndex;
+  readonly #services: Pick<TaskServices, 'exchange' | 'writer'>;
+  readonly #all = new Sum();
+  /** The subtasks without subtasks of their own. None of them waits for a task that is held back. */
+  readonly #leaves = new Sum();
+  /** The open subtasks that the mailbox has taken although it was full, and their sums by the parent's address. */
+  readonly #overdrawn = new Map<Task, number>();
+  readonly #overdrafts = new Map<string, number>();
+  /** When a step or a subtask of a running task was last refused for lack of room (monotonic ms). */
+  readonly #refusedAt = new WeakMap<Task, number>();
+
+  constructor(index: TaskIndex, services: TaskServices) {
+    this.#index = index;
+    this.#services = services;
+  }
+
+  /** The messages of open tasks and of their subtasks. Each takes memory for its index, wherever its bytes are. */
+  get #messages(): number {
+    const { home, byJob } = this.#index;
+    const { messages, jobs, spareMessages } = home.mailbox;
+    return byJob.size + messages - jobs - spareMessages + this.#all.subtasks;
+  }
+
+  /** Whether the mailbox has used up its share of the node's memory. */
+  get fillsMemory(): boolean {
+    return this.#messages >= (this.#services.exchange.settings.taskMessages ?? Number.POSITIVE_INFINITY);
+  }
+
+  get hold(): Hold {
+    if (!this.#causesShortage(this.#all)) return Hold.none;
+    return this.#causesShortage(this.#leaves) ? Hold.subtasks : Hold.roots;
+  }
+
+  /** Whether bytes or memory are short, and these tasks take a good part of what the mailbox has of that. */
+  #causesShortage({ bytes, messages, subtasks, subtaskBytes }: Footprint): boolean {
+    const { mailbox, pager } = this.#index.home;
+    const { exchange, writer } = this.#services;
+    const hasManyMessages = messages + subtasks >= Math.max(LEAST_MESSAGES, this.#messages * BEGUN_SHARE);
+    if (hasManyMessages && (exchange.memory.isShort || this.fillsMemory)) return true;
+    const least = Math.min(LEAST_BYTES, mailbox.policy.maxBytes * BEGUN_SHARE);
+    const share = Math.max(least, (mailbox.bytes - mailbox.spareBytes) * BEGUN_SHARE);
+    if (bytes + STEP_BYTES * messages + subtaskBytes < share) return false;
+    const bytesFillMemory = exchange.memory.isShort && !pager.isActive;
+    return bytesFillMemory || writer.isDiskShort || !mailbox.hasBytes(this.#all.subtaskBytes);
+  }
+
+  admits(offset: number, hold: Hold): boolean {
+    const task = this.#index.byJob.get(offset);
+    if (task === undefined || task.record.startedAt !== null || task.footprint !== null) return true;
+    return hold < (task.record.parent === null ? Hold.roots : Hold.subtasks);
+  }
+
+  /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
+  update(task: Task): void {
+    const { steps } = task;
+    if (hasEnded(task.safe!)) {
+      this.forget(task);
+      return;
+    }
+    if (steps.lasting === 0 && task.footprint === null) return;
+    this.#change(task, (footprint) => {
+      footprint.bytes = steps.bytes;
+      footprint.messages = steps.all.length;
+      footprint.subtasks = steps.subtasks;
+    });
+  }
+
+  /** The parent submits a subtask with an input of this size. */
+  addSubtask(parent: Task, size: number): void {
+    this.#change(parent, (footprint) => {
+      footprint.subtaskBytes += size;
+    });
+  }
+
+  #change(task: Task, change: (footprint: Footprint) => void): void {
+    if (task.footprint === null) task.footprint = { bytes: 0, messages: 0, subtasks: 0, subtaskBytes: 0 };
+    else this.#count(task, -1);
+    change(task.footprint);
+    this.#count(task, 1);
+    this.#index.home.mailbox.gate = this;
+  }
+
+  #count({ footprint, record }: Task, sign: 1 | -1): void {
+    this.#all.add(footprint!, sign);
+    if (record.parent !== null && footprint!.subtasks === 0) this.#leaves.add(footprint!, sign);
+  }
+
+  /**
+   * Throws unless the full mailbox takes a job all the same. `code` is the writer's refusal, or null if the mailbox
+   * `fillsMemory`. A parent cannot end without its subtasks, so some are taken. Further ones get JOURNAL_FULL, after
+   * which workers repeat their call.
+   */
+  checkOverdraft(parent: string | null, code: ErrorCode | null): void {
+    const { home } = this.#index;
+    if (parent !== null && (this.#overdrafts.get(parent) ?? 0) < PARENT_OVERDRAFT) return;
+    const { name } = home.notice;
+    if (parent !== null)
+      throw new FlowbusError(
+        'JOURNAL_FULL',
+        `The mailbox ${name} has no room for more subtasks of this task. Try again when its earlier ones have ended.`,
+      );
+    if (code !== null) throw errorOfWrite(home, code);
+    throw new FlowbusError(
+      'MAILBOX_FULL',
+      `The open tasks of ${name} take its whole share of the node's memory. Try again when some have ended, or give the node more memory.`,
+    );
+  }
+
+  /** The full mailbox has taken this subtask, whose input has `size` bytes. */
+  overdraw(subtask: Task, size: number): void {
+    const parent = subtask.record.parent!;
+    const counted = Math.max(LEAST_SUBTASK, size);
+    this.#overdrawn.set(subtask, counted);
+    this.#overdrafts.set(parent, (this.#overdrafts.get(parent) ?? 0) + counted);
+  }
+
+  /** Notes a refusal for lack of room, for `wasRefused`. Throws the error again. */
+  refuse(task: Task, error: unknown): never {
+    if (error instanceof FlowbusError && error.code === 'JOURNAL_FULL')
+      this.#refusedAt.set(task, performance.now());
+    throw error;
+  }
+
+  /** Whether the task's handler waits for room. */
+  wasRefused(task: Task): boolean {
+    return (
+      isRunning(task.record) && performance.now() - (this.#refusedAt.get(task) ?? -REPEAT_TIME) < REPEAT_TIME
+    );
+  }
+
+  /** The task has ended, or has left the index. */
+  forget(task: Task): void {
+    if (task.footprint !== null) this.#count(task, -1);
+    task.footprint = null;
+    const counted = task.record.parent === null ? undefined : this.#overdrawn.get(task);
+    if (counted === undefined) return;
+    const parent = task.record.parent!;
+    const left = this.#overdrafts.get(parent)! - counted;
+    this.#overdrawn.delete(task);
+    if (left > 0) this.#overdrafts.set(parent, left);
+    else this.#overdrafts.delete(parent);
+  }
+}
