@@ -32,6 +32,13 @@ export function errorOfWrite({ notice, replica, role }: Home, code: ErrorCode): 
     : copyIsAway(notice.name);
 }
 
+export function fillsMemory({ notice }: Home): FlowbusError {
+  return new FlowbusError(
+    'MAILBOX_FULL',
+    `The open tasks of ${notice.name} take its whole share of the node's memory. Try again when some have ended, or give the node more memory.`,
+  );
+}
+
 export function neverServed(mailbox: string): FlowbusError {
   return new FlowbusError(
     'NO_MAILBOX',

@@ -5,10 +5,10 @@
  * and outgrow the node. Steps must not be refused, because only the end of a task frees its room. So a full mailbox
  * starts no new task instead, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
  */
-import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { FlowbusError } from '../../lib/errors.js';
 import { type Gate, Hold } from '../mailbox-queue/bypass.js';
-import { errorOfWrite } from '../mailboxes/errors.js';
 import { hasEnded, isRunning } from './life.js';
+import { Overdrafts } from './overdrafts.js';
 import type { Task } from './task.js';
 import type { TaskIndex, TaskServices } from './task-index.js';
 
@@ -19,10 +19,6 @@ const LEAST_BYTES = 1024 * 1024;
 const LEAST_MESSAGES = 1024;
 /** A step takes about this many bytes besides its payload. */
 const STEP_BYTES = 170;
-/** A full mailbox takes this many bytes of open subtasks from each parent. A subtask counts as 64 KiB at least. */
-const PARENT_OVERDRAFT = 4 * 1024 * 1024;
-const LEAST_SUBTASK = 64 * 1024;
-
 /** Workers repeat a refused call within this time (ms). */
 const REPEAT_TIME = 3000;
 
@@ -50,14 +46,12 @@ class Sum implements Footprint {
 }
 
 export class BegunWork implements Gate {
+  readonly overdrafts = new Overdrafts();
   readonly #index: TaskIndex;
   readonly #services: Pick<TaskServices, 'exchange' | 'writer'>;
   readonly #all = new Sum();
   /** The subtasks without subtasks of their own. None of them waits for a task that is held back. */
   readonly #leaves = new Sum();
-  /** The open subtasks that the mailbox has taken although it was full, and their sums by the parent's address. */
-  readonly #overdrawn = new Map<Task, number>();
-  readonly #overdrafts = new Map<string, number>();
   /** When a step or a subtask of a running task was last refused for lack of room (monotonic ms). */
   readonly #refusedAt = new WeakMap<Task, number>();
 
@@ -137,35 +131,6 @@ export class BegunWork implements Gate {
     if (record.parent !== null && footprint!.subtasks === 0) this.#leaves.add(footprint!, sign);
   }
 
-  /**
-   * Throws unless the full mailbox takes a job all the same. `code` is the writer's refusal, or null if the mailbox
-   * `fillsMemory`. A parent cannot end without its subtasks, so some are taken. Further ones get JOURNAL_FULL, after
-   * which workers repeat their call.
-   */
-  checkOverdraft(parent: string | null, code: ErrorCode | null): void {
-    const { home } = this.#index;
-    if (parent !== null && (this.#overdrafts.get(parent) ?? 0) < PARENT_OVERDRAFT) return;
-    const { name } = home.notice;
-    if (parent !== null)
-      throw new FlowbusError(
-        'JOURNAL_FULL',
-        `The mailbox ${name} has no room for more subtasks of this task. Try again when its earlier ones have ended.`,
-      );
-    if (code !== null) throw errorOfWrite(home, code);
-    throw new FlowbusError(
-      'MAILBOX_FULL',
-      `The open tasks of ${name} take its whole share of the node's memory. Try again when some have ended, or give the node more memory.`,
-    );
-  }
-
-  /** The full mailbox has taken this subtask, whose input has `size` bytes. */
-  overdraw(subtask: Task, size: number): void {
-    const parent = subtask.record.parent!;
-    const counted = Math.max(LEAST_SUBTASK, size);
-    this.#overdrawn.set(subtask, counted);
-    this.#overdrafts.set(parent, (this.#overdrafts.get(parent) ?? 0) + counted);
-  }
-
   /** Notes a refusal for lack of room, for `wasRefused`. Throws the error again. */
   refuse(task: Task, error: unknown): never {
     if (error instanceof FlowbusError && error.code === 'JOURNAL_FULL')
@@ -184,12 +149,6 @@ export class BegunWork implements Gate {
   forget(task: Task): void {
     if (task.footprint !== null) this.#count(task, -1);
     task.footprint = null;
-    const counted = task.record.parent === null ? undefined : this.#overdrawn.get(task);
-    if (counted === undefined) return;
-    const parent = task.record.parent!;
-    const left = this.#overdrafts.get(parent)! - counted;
-    this.#overdrawn.delete(task);
-    if (left > 0) this.#overdrafts.set(parent, left);
-    else this.#overdrafts.delete(parent);
+    this.overdrafts.delete(task);
   }
 }

@@ -14,7 +14,7 @@ import { type Caller, ignoreRefusal, type Tally } from '../control/task-query.js
 import { Format } from '../journal/lock.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
-import { errorOfWrite, unavailable } from '../mailboxes/errors.js';
+import { errorOfWrite, fillsMemory, unavailable } from '../mailboxes/errors.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter, OwnKind } from '../mailboxes/mailbox-writer.js';
 import { STORED_REFUSAL } from '../mailboxes/stored-limit.js';
@@ -191,7 +191,8 @@ export class TaskIndex {
     const code = this.#prepareWrite(size, 'job');
     if (code === null && !this.begun.fillsMemory) return 'job';
     if (code === 'MAILBOX_UNAVAILABLE') throw errorOfWrite(this.home, code);
-    if (!isBegun) this.begun.checkOverdraft(parent, code);
+    if (parent !== null) this.begun.overdrafts.check(parent, this.home.notice.name);
+    else if (!isBegun) throw code === null ? fillsMemory(this.home) : errorOfWrite(this.home, code);
     this.#check(size, 'step');
     return 'step';
   }
@@ -214,7 +215,7 @@ export class TaskIndex {
     if (ofEarlierParent !== undefined) this.drop(ofEarlierParent);
     const task = new Task(this.home, head);
     this.byAddress.set(head.task.address, task);
-    if (exceedsLimits) this.begun.overdraw(task, sizeOfBody(input.body));
+    if (exceedsLimits) this.begun.overdrafts.add(task, sizeOfBody(input.body));
     this.#store(task, head, frame, input.deadline);
     return task;
   }

@@ -44,7 +44,7 @@ describe('Tasks that wait on the disk', function () {
   /** Each task stores 200 kB. */
   async function suspend(count: number, settings: Partial<BrokerConfig> = {}, steps = STEPS): Promise<void> {
     dataDir = settings.dataDir ?? tempDir('paging');
-    broker = await Broker.start({ shards: 1, dataDir, ...settings });
+    broker = await Broker.start({ shards: 1, lease: 60_000, dataDir, ...settings });
     const agent = async () =>
       (await join(broker!.url, { reconnect: { minDelay: 10, maxDelay: 100 } })).on('error', () => {});
     asker = await agent();
@@ -167,7 +167,7 @@ describe('Tasks that wait on the disk', function () {
       );
     } finally {
       await stop();
-      spawnSync('umount', [disk]);
+      spawnSync('umount', ['--lazy', disk]);
     }
   });
 });

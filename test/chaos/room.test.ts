@@ -22,7 +22,7 @@ let asker: Agent;
 let worker: Agent;
 
 async function start(settings: Partial<BrokerConfig>): Promise<void> {
-  broker = await Broker.start({ dataDir: tempDir('room'), shards: 1, ...settings });
+  broker = await Broker.start({ dataDir: tempDir('room'), shards: 1, lease: 60_000, ...settings });
   const agent = async () =>
     (await join(broker.url, { reconnect: { minDelay: 10, maxDelay: 100 } })).on('error', () => {});
   [asker, worker] = [await agent(), await agent()];
@@ -227,7 +227,7 @@ describe('A mailbox that begun tasks have filled', function () {
     } finally {
       await closeAgents();
       await broker.stop();
-      spawnSync('umount', [disk]);
+      spawnSync('umount', ['--lazy', disk]);
     }
   });
 
