@@ -29,6 +29,15 @@ export interface SoughtTopic {
   readonly isWhole?: boolean;
 }
 
+/** Selects frames of any topics. It reads each chunk once, until more frames join that chunk. */
+export interface Sieve {
+  readonly keys: null;
+  readonly isWhole: true;
+  /** Whether to read the chunk that has this filter and `size` bytes. */
+  opens(filter: TopicFilter, size: number): boolean;
+  isOne(bytes: Uint8Array, start: number): boolean;
+}
+
 /** A message of the topic. */
 interface Found {
   readonly chunk: Chunk;
@@ -45,7 +54,7 @@ const MAX_CUTS = 16;
  * because publishers rely on the order of their messages. `hasOffsets`: each message follows a place frame with
  * its history offset.
  */
-export function advance(lane: Lane, to: Lane, topic: SoughtTopic, hasOffsets: boolean): void {
+export function advance(lane: Lane, to: Lane, topic: SoughtTopic | Sieve, hasOffsets: boolean): void {
   const found = search(lane, topic, hasOffsets);
   if (!topic.isWhole) found.length = found.findLastIndex(({ chunk, at }) => isValue(chunk.bytes, at)) + 1;
   if (found.length === 0) return;
@@ -58,7 +67,7 @@ export function advance(lane: Lane, to: Lane, topic: SoughtTopic, hasOffsets: bo
   to.backdate(since);
 }
 
-function search(lane: Lane, { keys, isOne }: SoughtTopic, hasOffsets: boolean): Found[] {
+function search(lane: Lane, sought: SoughtTopic | Sieve, hasOffsets: boolean): Found[] {
   const found: Found[] = [];
   // The first message's place frame may be sent already. A frame that moves ahead would be mistaken for it.
   const mayPlace = !beginsWithPublish(lane);
@@ -68,10 +77,14 @@ function search(lane: Lane, { keys, isOne }: SoughtTopic, hasOffsets: boolean): 
     chunk.filter ??= new TopicFilter(chunk.size + chunk.room);
     const { filter } = chunk;
     filter.update(bytes, start, end);
-    const first = keys.some((key) => filter.mayHave(key)) ? start : end;
-    for (let at = first; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
+    const isRead =
+      sought.keys === null
+        ? sought.opens(filter, chunk.size)
+        : sought.keys.some((key) => filter.mayHave(key));
+    for (let at = isRead ? start : end; at < end; at += readU32(bytes, at + OFFSET_TOTAL)) {
       const type = bytes[at + OFFSET_TYPE];
-      if (type !== FrameType.place && keys.includes(keyAt(bytes, at)) && isOne(bytes, at)) {
+      const hasKey = type !== FrameType.place && (sought.keys?.includes(keyAt(bytes, at)) ?? true);
+      if (hasKey && sought.isOne(bytes, at)) {
         const hasNoPlace = !isBehindPlace && (!hasOffsets || type !== FrameType.publish);
         found.push({
           chunk,

@@ -6,7 +6,7 @@
 
 import { readTimeToLive } from '../../lib/wire/extensions.js';
 import { LANE_COUNT, LANE_CRITICAL, OFFSET_TOTAL, readU32 } from '../../lib/wire/frame.js';
-import { advance, type SoughtTopic } from './advance.js';
+import { advance, type Sieve, type SoughtTopic } from './advance.js';
 import type { Chunk, ChunkPool } from './chunks.js';
 import { Lane, UNUSED_LANE } from './lane.js';
 
@@ -15,6 +15,9 @@ import { Lane, UNUSED_LANE } from './lane.js';
  * connection hold about 2 KiB of background.
  */
 const QUANTUM = [16 * 1024, 8 * 1024, 4 * 1024, 2 * 1024, 1024];
+
+/** Stands for the lane `ahead` in `append` and `share`. */
+export const AHEAD = -1;
 
 const NO_LANES: readonly Lane[] = Array.from({ length: LANE_COUNT }, () => UNUSED_LANE);
 
@@ -97,12 +100,11 @@ export class Lanes {
   }
 
   /** Lets the sought messages in `lane` leave before all other messages. See `advance` for `hasOffsets`. */
-  advance(lane: number, topic: SoughtTopic, hasOffsets: boolean): void {
+  advance(lane: number, topic: SoughtTopic | Sieve, hasOffsets: boolean): void {
     const queue = this.lanes[lane];
     if (queue.bytes === 0) return;
-    if (this.ahead === UNUSED_LANE) this.ahead = new Lane(this.#pool);
     const before = queue.bytes + this.ahead.bytes;
-    advance(queue, this.ahead, topic, hasOffsets);
+    advance(queue, this.#own(AHEAD), topic, hasOffsets);
     // The move may have added place frames.
     this.bytes += queue.bytes + this.ahead.bytes - before;
   }
@@ -170,6 +172,10 @@ export class Lanes {
 
   /** Creates the lane at its first use. */
   #own(lane: number): Lane {
+    if (lane === AHEAD) {
+      if (this.ahead === UNUSED_LANE) this.ahead = new Lane(this.#pool);
+      return this.ahead;
+    }
     if (this.lanes[lane] !== UNUSED_LANE) return this.lanes[lane];
     const begun = new Lane(this.#pool);
     this.lanes = this.lanes.with(lane, begun);

@@ -44,6 +44,8 @@ export class TopicFilter {
   end: number = 0;
   /** The last of these frames is a place frame. It belongs to the first message of the next chunk. */
   endsInPlace: boolean = false;
+  /** The sieve that has taken all that it seeks from these frames, see advance.ts. */
+  siftedBy: object | null = null;
   readonly #words: Int32Array;
 
   /** `size`: bytes of the chunk. The filter takes a sixteenth of that. */
@@ -59,6 +61,7 @@ export class TopicFilter {
       words[(key >>> 0) % words.length] |= bitsOf(key);
       this.endsInPlace = bytes[at + OFFSET_TYPE] === FrameType.place;
     }
+    if (end > this.end) this.siftedBy = null;
     this.end = end;
   }
 

@@ -100,15 +100,15 @@ export class Run {
     this.#slice = null;
   }
 
-  appendTo(lanes: Lanes): void {
+  appendTo(lanes: Lanes, into: number = this.lane): void {
     const { copies, lane, bytes, start, end, frames, expires, stamp } = this;
     if (copies !== null) {
       const { plain } = copies;
-      lanes.share(lane, plain.current ?? plain.add(lane, bytes, start, end, frames), expires, stamp);
+      lanes.share(into, plain.current ?? plain.add(lane, bytes, start, end, frames), expires, stamp);
       return;
     }
     this.#slice ??= bytes.subarray(start, end);
-    lanes.append(lane, this.#slice, 0, this.size, frames, expires, stamp);
+    lanes.append(into, this.#slice, 0, this.size, frames, expires, stamp);
   }
 
   get size(): number {

@@ -1,11 +1,16 @@
 /** How much an agent has got, how much more its connection accepts, and which gaps it may not know of. */
 
-export type WindowState = Pick<SendWindow, 'handed' | 'sendLimit' | 'delivered' | 'toldMissed' | 'unread'>;
+export type WindowState = Pick<
+  SendWindow,
+  'handed' | 'sendLimit' | 'overtakeLimit' | 'delivered' | 'toldMissed' | 'unread'
+>;
 
 export class SendWindow {
   /** Bytes handed to this connection, and the limit for them. The agent raises the limit as it works. */
   handed = 0;
   sendLimit = Number.POSITIVE_INFINITY;
+  /** The limit for the messages that overtake the backlog, see overtaking.ts. */
+  overtakeLimit = 0;
   /** Messages handed to its connections since the session began. */
   delivered = 0;
   /**
@@ -16,6 +21,11 @@ export class SendWindow {
   /** Gap notices that the agent may not have read. Each has the missed count, and `delivered` at that time. */
   unread: { readonly missed: number; readonly delivered: number }[] = [];
 
+  /** The higher of the two limits. The allowance of critical messages begins there. */
+  get reach(): number {
+    return Math.max(this.sendLimit, this.overtakeLimit);
+  }
+
   limit(sendLimit: number): void {
     // More may have left before the first limit came. That must not use up the allowance of critical messages.
     this.sendLimit = Math.max(sendLimit, Math.min(this.sendLimit, this.handed));
@@ -25,6 +35,7 @@ export class SendWindow {
   renew(): void {
     this.handed = 0;
     this.sendLimit = Number.POSITIVE_INFINITY;
+    this.overtakeLimit = 0;
   }
 
   /** Returns all that a resuming agent has missed. It has `received` messages, and its queue has shed `shed`. */
@@ -37,7 +48,7 @@ export class SendWindow {
     return this.toldMissed;
   }
 
-  takeOver({ handed, sendLimit, delivered, toldMissed, unread }: WindowState): void {
-    Object.assign(this, { handed, sendLimit, delivered, toldMissed, unread });
+  takeOver({ handed, sendLimit, overtakeLimit, delivered, toldMissed, unread }: WindowState): void {
+    Object.assign(this, { handed, sendLimit, overtakeLimit, delivered, toldMissed, unread });
   }
 }

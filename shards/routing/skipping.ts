@@ -119,7 +119,7 @@ export class Skipping {
     // A backlog that sheds could refuse a kept message.
     if (outgoing.pressure.state === PressureState.shedding) return;
     // Messages that go ahead may exceed the send limit. Half of that allowance stays for critical messages.
-    if (this.#window.handed - this.#window.sendLimit > URGENT_ALLOWANCE / 2) return;
+    if (this.#window.handed - this.#window.reach > URGENT_ALLOWANCE / 2) return;
     for (let topics = 0; topics < PASSING_TOPICS && lanes.ahead.bytes < PASSING_BYTES; topics++) {
       const { oldest } = this.#latest;
       if (oldest === null) return;

@@ -276,6 +276,16 @@ describe('an agent that is handed over', () => {
       assert.ok((await allow(mover, 8192)).includes('soon'));
     });
 
+    it('still gets other topics ahead of those on which it is behind', async () => {
+      const { mover, boss } = await behind();
+      mover.session.setBehind({ patterns: ['doc.*'], limit: 1 << 20 });
+      mover.onStep = () => say(boss, 'control', 'meanwhile');
+      await move(mover);
+      say(boss, 'control', 'after');
+      await cluster.run();
+      assert.deepEqual([mover.slot, mover.reader.heard], [1, ['meanwhile', 'meanwhile', 'after']]);
+    });
+
     it('gets each message once and in order, with its topic and sender', async () => {
       const { mover, boss } = await behind();
       mover.onStep = () => say(boss, 'doc.2', 'meanwhile');

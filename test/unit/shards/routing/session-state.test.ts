@@ -15,6 +15,7 @@ describe('the state of a session', () => {
       unread: [{ missed: 5, delivered: 1 }],
       handed: 6,
       sendLimit: 7,
+      overtakeLimit: 12,
       expedited: '_reply.a.1.b',
       isDraining: true,
       isBack: true,
@@ -25,7 +26,7 @@ describe('the state of a session', () => {
       hasTimedJobs: true,
     };
     const jobs = { lastJobAt: 8, lease: 9, first: 10, areMixed: true };
-    const state = { ...session.state(), carried, missed: 11, jobs };
+    const state = { ...session.state(), carried, behind: ['docs.*'], missed: 11, jobs };
     session.detach();
     session.takeOver(sink, state);
     assert.deepEqual(session.state(), state);
