@@ -48,7 +48,7 @@ export class ReceiveWindow {
    * Byte counts of this connection: received, handled, and granted to the broker. A `limit` of 0 means no
    * limit yet.
    */
-  private received = 0;
+  received = 0;
   private done = 0;
   private limit = 0;
   /** The value of `done` when the size was last computed, and the working time since then (ms). */

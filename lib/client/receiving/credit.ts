@@ -65,8 +65,10 @@ export class Credit {
 
   /** Answers a checkup, or tells the broker that a handler hangs or has recovered. A warning reaches its log. */
   reportHandlers(isWarning: boolean): void {
-    const { runs, backlog } = this.dispatch;
-    const handlers = { running: runs.size, ...runs.oldest(), queued: backlog.length };
+    const { runs, backlog, blocking } = this.dispatch;
+    let queued = backlog.length;
+    for (const { waiting } of blocking.windows) queued += waiting.length;
+    const handlers = { running: runs.size, ...runs.oldest(), queued };
     const { warnAfter } = this.settings;
     const flags = { isWarning, hangsOnJob: runs.hangsOnJob, hasFinishedLive: runs.takeFinishedLive() };
     this.line.connection?.reportHandlers({ handlers, warnAfter, ...flags });
@@ -81,6 +83,7 @@ export class Credit {
     this.startedBefore = started;
     this.partsReported = parts;
     this.withheld = this.toWithhold();
+    this.dispatch.behind.report(this.line.connection);
     this.line.connection?.progress(this.withheld, isProgress);
   }
 

@@ -118,6 +118,7 @@ export class Inbox {
     const heardAt = connection.isGreeted && this.subscriptions.hasReplaying ? this.clock.now() : null;
     // Nothing can overtake a frame that comes alone.
     this.dispatch.handlers.turn.beginBatch(isSlow && readU32(bytes, OFFSET_TOTAL) < bytes.length);
+    this.dispatch.blocking.isSlow = isSlow;
     this.read(connection, bytes);
     if (heardAt !== null && connection.isUpToDate) this.heardAt = heardAt;
     this.dispatch.proceed();

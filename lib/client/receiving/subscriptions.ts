@@ -2,7 +2,7 @@
 
 import { FlowbusError } from '../../errors.js';
 import { isSubscribable } from '../../topics/events.js';
-import { agentIdProblem, patternProblem } from '../../topics/topic.js';
+import { agentIdProblem, patternProblem, patternsOverlap } from '../../topics/topic.js';
 import { PatternTrie } from '../../topics/trie.js';
 import { WHEN_SLOW, type WhenSlow } from '../../wire/control.js';
 import type { StageNotice } from '../../wire/past.js';
@@ -98,7 +98,7 @@ export class ActiveSubscription implements EndingSubscription, NewSubscription {
   readonly whenSlow: WhenSlow;
   /** Null for `hold`, and before the first message. */
   window: SkippingWindow | null = null;
-  /** Null if it has no `maxInFlight` of its own. */
+  /** Null if it has no `maxInFlight` of its own, and its handler is not blocking. */
   limit: HandlerWindow | null = null;
   reference = 0;
   onEnd: (() => void) | null = null;
@@ -330,6 +330,17 @@ export class Subscriptions {
     if (this.kept.size >= MAX_KEPT) this.kept.clear();
     this.kept.add(text);
     return true;
+  }
+
+  /**
+   * Whether `pattern` may match only some topics of a subscription with `replay`. Its other topics must not overtake
+   * those, because it resumes behind the last message that it has got.
+   */
+  splitsReplay(pattern: string): boolean {
+    if (this.streams.size === 0) return false;
+    for (const one of this.streams.values())
+      if (one.pattern !== pattern && patternsOverlap(one.pattern, pattern)) return true;
+    return false;
   }
 
   get hasReplaying(): boolean {
