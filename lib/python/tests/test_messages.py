@@ -116,6 +116,35 @@ async def test_the_waiting_messages_have_a_bound_in_bytes(url, name, monkeypatch
         await until(lambda: slow.missed > 100)
 
 
+@pytest.mark.parametrize("blocks", [False, True])
+async def test_a_slow_handler_delays_no_request_and_no_other_topic(url, name, blocks):
+    go, handled = threading.Event(), []
+
+    def index_in_thread(message):
+        go.wait()
+        handled.append(message.data["n"])
+
+    async def index(message):
+        await until(go.is_set, 60)
+        handled.append(message.data["n"])
+
+    async with flowbus.connect(url) as indexer, flowbus.connect(url) as other:
+        try:
+            await indexer.subscribe(f"{name}.docs", index_in_thread if blocks else index)
+            await indexer.subscribe(flowbus.INBOX, lambda _: "here")
+            news = await indexer.subscribe(f"{name}.news")
+            # This is more than the broker's backlog and the sockets can take.
+            for n in range(400):
+                await other.publish(f"{name}.docs", {"n": n, "text": "x" * 50_000})
+            await other.publish(f"{name}.news", "changed")
+            assert (await other.request(indexer.agent_id, "status", timeout=20)).data == "here"
+            assert (await read(news, 1), handled) == (["changed"], [])
+        finally:
+            go.set()
+        await until(lambda: len(handled) == 400)
+        assert handled == list(range(400))
+
+
 async def test_a_read_that_is_cancelled_loses_no_message(url, name):
     async with flowbus.connect(url) as bus:
         subscription = await bus.subscribe(name)
