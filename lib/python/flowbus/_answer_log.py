@@ -7,15 +7,25 @@ from typing import NamedTuple, TypedDict
 from ._line import Event
 
 
+class Rivals(TypedDict):
+    """The `key_of` a request, and the numbers of the first and last answer that it has contested."""
+
+    key: str
+    first: int
+    last: int
+
+
 class Contest(TypedDict):
     """What is known of an answer that a request may have replaced. See `_repeats`."""
 
     steps: list[str]
     by: str
-    """The name of the request that has contested it first."""
+    """The name of the request that has contested it."""
     parts: list[str]
     onRetry: str | None
     """Both as in the `Change` of the other request."""
+    rivals: Rivals | None
+    """Only for a request that has contested others."""
 
 
 class Outage(NamedTuple):
@@ -47,6 +57,9 @@ class AnswerLog:
         """Both by the name of the answer."""
         self.outages: dict[str, Outage] = {}
         """Those after which the handler went on, by the `key_of` of their requests."""
+        # The names of the contested answers that a request of this run may have replaced.
+        self._in_force: set[str] = set()
+        self._enforced: set[tuple[int, int]] = set()
 
     def add(self, name: str, event: Event) -> None:
         self.stored[name] = event
@@ -61,6 +74,24 @@ class AnswerLog:
     def reuse(self, request: str, answer: Event) -> None:
         self.reuses[request] = answer["checkpoint"]["name"]
         self.unstored_reuses[request] = answer
+
+    def rivals_of(self, request: str) -> Rivals | None:
+        return self.contested[request].get("rivals") if request in self.contested else None
+
+    def enforce(self, request: str) -> None:
+        """Lets a request's contests count: this run has made it, has its result, or may have replaced it."""
+        rivals = self.rivals_of(request)
+        if rivals is None or (rivals["first"], rivals["last"]) in self._enforced:
+            return
+        self._enforced.add((rivals["first"], rivals["last"]))
+        for name, event in self.stored.items():
+            if rivals["first"] <= event["n"] <= rivals["last"]:
+                self._in_force.add(name)
+                self.enforce(name)
+
+    def is_contested(self, name: str) -> bool:
+        """The answer to a request that has contested others is contested in every run, for a rollback."""
+        return name in self.contested and (self.rivals_of(name) is not None or name in self._in_force)
 
     def confirm(self) -> None:
         """A successful step, a subtask or a question follows the answers so far."""

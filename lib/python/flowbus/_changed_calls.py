@@ -99,6 +99,7 @@ class ChangedCalls:
         if not was_sent and (is_answered or conversation not in self._continued):
             return None
         await self._order.turn(NEW)
+        self._contests.renew(name, key)
         if outage and outage.n > failed_at and self._repeats.has_effect_ahead(outage.n):
             return Verdict(fails_with=outage.status)
         for answer in self._answers.open():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ._answer_log import Contest
+from ._answer_log import Contest, Rivals
 from ._durable import Durable
 from ._earlier_answers import Answer, EarlierAnswers
 from ._guard import Change
@@ -14,7 +14,7 @@ from ._likeness import (
     is_edit_of,
     may_replace,
 )
-from ._outline import ON_QUESTION, FullOutline
+from ._outline import ON_QUESTION, FullOutline, key_of
 
 
 class Contests:
@@ -27,11 +27,26 @@ class Contests:
         if not (rivals := [each for each in candidates if self._is_rival(now, each)]):
             return
         change = self._guard.changes[rivals[0].n] = self.change_of(now, rivals[0])
+        log, numbers = self._durable.history.answers, [each.n for each in rivals]
+        self._durable.repeats.enforce_contests()
         for rival in rivals:
-            if rival.name not in self._durable.history.answers.contested:
-                self._note(rival.name, name, _steps_of(rival), _compare(now, rival))
+            if not log.is_contested(rival.name):
+                self._note(rival.name, _contest(name, _steps_of(rival), _compare(now, rival)))
         # After a rollback, the earlier answers take the place of this one.
-        self._note(name, rivals[0].name, self._durable.step_names, Change(change.parts))
+        own = _contest(rivals[0].name, self._durable.step_names, Change(change.parts))
+        own["rivals"] = Rivals(key=key_of(now.outline), first=min(numbers), last=max(numbers))
+        self._note(name, own)
+        log.enforce(name)
+
+    def renew(self, name: str, key: str) -> None:
+        """A request that has got no answer contests what it did before. A time stamp may change its name."""
+        log = self._durable.history.answers
+        same = [each for each in log.contested if (rivals := log.rivals_of(each)) and rivals["key"] == key]
+        if not same:
+            return
+        if log.rivals_of(name) is None:
+            self._note(name, log.contested[same[-1]])
+        log.enforce(name)
 
     def _is_rival(self, now: FullOutline, answer: Answer) -> bool:
         repeats, n, then = self._durable.repeats, answer.n, answer.outline
@@ -47,8 +62,7 @@ class Contests:
         is_removed = self._guard.has_left(n) and not (then and has_alike_instructions(now, then))
         return not is_removed and repeats.may_be_replaced(n, answer.step)
 
-    def _note(self, name: str, by: str, steps: list[str], change: Change) -> None:
-        contest = Contest(steps=steps, by=by, parts=change.parts, onRetry=change.on_retry)
+    def _note(self, name: str, contest: Contest) -> None:
         self._durable.history.answers.contested[name] = contest
         self._durable.bookkeeping.note("contested", name, contest)
 
@@ -66,6 +80,10 @@ class Contests:
         return _compare(now, answer)._replace(
             suits_position=is_reworded and has_position and not has_look_alike
         )
+
+
+def _contest(by: str, steps: list[str], change: Change) -> Contest:
+    return Contest(steps=steps, by=by, parts=change.parts, onRetry=change.on_retry, rivals=None)
 
 
 def _compare(now: FullOutline, answer: Answer) -> Change:

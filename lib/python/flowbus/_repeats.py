@@ -3,6 +3,7 @@
 These effects are found by their input, and a new answer changes that input. A request that is sent while
 stored answers are unused may be a new call, or one of theirs after a change. So it contests those answers.
 While a contested answer stays unused, no effect begins that has a finished twin behind it.
+A contest counts only in a run that has the request. After a rollback, that request replaces nothing.
 """
 
 from __future__ import annotations
@@ -54,20 +55,38 @@ class Repeats:
             effect.subtask = None
 
     def _contested_before(self, twins: list[int]) -> Event | None:
+        if not twins:
+            return None
+        self.enforce_contests()
         log = self._history.answers
-        for name, contest in log.contested.items() if twins else ():
+        for name, contest in log.contested.items():
             answer, steps = log.stored.get(name), contest["steps"]
-            if answer is None or name in log.waived or not self.is_unused(answer["n"], steps):
+            if answer is None or not self._is_replaced(name) or not self.is_unused(answer["n"], steps):
                 continue
             twin = next((n for n in twins if n > answer["n"]), 0)
             if twin and self.may_be_replaced(answer["n"], steps[-1] if steps else "", twin):
                 return answer
         return None
 
+    def enforce_contests(self) -> None:
+        """Lets the contests of an earlier request count once this run has its answer, or a step around it."""
+        log = self._history.answers
+        for name, contest in log.contested.items():
+            if log.rivals_of(name) is None:
+                continue
+            answer, steps = log.stored.get(name), contest["steps"]
+            if (answer and answer["n"] not in log.unused) or self._has_skipped(steps):
+                log.enforce(name)
+
+    def _is_replaced(self, name: str) -> bool:
+        return self._history.answers.is_contested(name) and name not in self._history.answers.waived
+
     def is_unused(self, answer: int, steps: list[str]) -> bool:
         """An answer inside a finished step counts as used once the handler has that step's result."""
-        is_skipped = any(step in self._history.skipped and step in self._durable.names for step in steps)
-        return answer in self._history.answers.unused and not is_skipped
+        return answer in self._history.answers.unused and not self._has_skipped(steps)
+
+    def _has_skipped(self, steps: list[str]) -> bool:
+        return any(step in self._history.skipped and step in self._durable.names for step in steps)
 
     def may_be_replaced(self, answer: int, step: str, up_to: int = 0) -> bool:
         """Whether a request of this run may have taken the place of this answer.
@@ -86,8 +105,9 @@ class Repeats:
 
         if any(n < answer and comes_first(n) for n in self._guard.unmet):
             return False
+        self.enforce_contests()
         return all(
-            (name in log.contested and name not in log.waived) or not comes_first(event["n"])
+            self._is_replaced(name) or not comes_first(event["n"])
             for name, event in log.stored.items()
             if event["n"] in log.unused and event["n"] < (up_to or answer)
         )

@@ -57,6 +57,8 @@ class Stage:
                 await client.post(f"{self.model.url}/embeddings", json=move["embed"] | {"input": "Otters."})
             else:
                 name, answer = move.get("text") or move["loop"], await self.talk(task, move)
+                if "rejects" in move:
+                    raise RuntimeError("This is no JSON.")
                 if "tool" in move:
                     await task.tool("send", answer, self.tools.append, name)
                 if "subtask" in move:

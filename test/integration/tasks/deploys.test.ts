@@ -6,6 +6,7 @@
  *
  * A `text` is one call and a step, a `loop` is three calls and three tools, and the name that follows these words must get
  * an answer of its own, the same in every run. A `flaky` step fails once. A `slow` tool outlasts the patience of a stop.
+ * With `rejects`, the handler throws as soon as it has the answer.
  */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -53,6 +54,7 @@ class Stage {
       else {
         const name = move.text ?? move.loop;
         const answer = await this.talk(task, move);
+        if (move.rejects) throw new Error('This is no JSON.');
         if (move.tool) await task.tool('send', answer, () => this.tools.push(name));
         if (move.subtask)
           await (await task.subtask({ capability: 'check' }, `${move.subtask} ${answer}`)).result();

@@ -8,8 +8,10 @@ export type Reuse = readonly [request: string, answer: string];
 /** The enclosing steps of a contested answer, and how the other request differed. See repeats.ts. */
 export interface Contest extends Change {
   readonly steps: readonly string[];
-  /** The name of the request that has contested it first. */
+  /** The name of the request that has contested it. */
   readonly by: string;
+  /** Only for a request that has contested others: its `keyOf`, and the numbers of the first and last of those answers. */
+  readonly rivals?: { readonly key: string; readonly first: number; readonly last: number };
 }
 
 export class AnswerLog {
@@ -28,6 +30,9 @@ export class AnswerLog {
   readonly waived = new Set<string>();
   /** The outages after which the handler went on, by the `keyOf` of their requests. */
   readonly outages = new Map<string, { readonly n: number; readonly status: number }>();
+  /** The names of the contested answers that a request of this run may have replaced. */
+  readonly #inForce = new Set<string>();
+  readonly #enforced = new Set<Contest['rivals']>();
   readonly #stored = new Map<string, Step>();
   readonly #reuses = new Map<string, string>();
   #isExcused = false;
@@ -64,6 +69,24 @@ export class AnswerLog {
   find(name: string): Step | undefined {
     const reused = this.#stored.get(this.#reuses.get(name)!);
     return this.#stored.get(name) ?? (reused && this.unused.has(reused) ? reused : undefined);
+  }
+
+  /** This run has made the request of this name, has had its result, or may have replaced it. So its contests count. */
+  enforce(request: string): void {
+    const rivals = this.contested.get(request)?.rivals;
+    if (rivals === undefined || this.#enforced.has(rivals)) return;
+    this.#enforced.add(rivals);
+    for (const [name, { n }] of this.#stored) {
+      if (n < rivals.first || n > rivals.last) continue;
+      this.#inForce.add(name);
+      this.enforce(name);
+    }
+  }
+
+  /** The answer to a request that has contested others is contested in every run, for a rollback. */
+  isContested(name: string): boolean {
+    const contest = this.contested.get(name);
+    return contest !== undefined && (contest.rivals !== undefined || this.#inForce.has(name));
   }
 
   /** A successful step, a subtask or a question follows the answers so far. */

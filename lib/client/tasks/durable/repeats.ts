@@ -4,6 +4,7 @@
  *
  * A request that is sent while stored answers are unused may be a new call, or one of theirs after a change. So it
  * contests those answers. While a contested answer stays unused, no effect begins that has a finished twin behind it.
+ * A contest counts only in a run that has the request. After a rollback, that request replaces nothing.
  */
 import { isStopped } from '../../../wire/stops.js';
 import { canRunAgain, type Step } from '../../../wire/task.js';
@@ -61,21 +62,40 @@ export class Repeats {
 
   #contestedBefore(twins: readonly number[]): Step | undefined {
     const { modelAnswers } = this.#durable.replay;
-    for (const [name, { steps }] of twins.length > 0 ? modelAnswers.contested : []) {
+    if (twins.length === 0) return undefined;
+    this.enforceContests();
+    for (const [name, { steps }] of modelAnswers.contested) {
       const answer = modelAnswers.find(name);
-      if (answer === undefined || modelAnswers.waived.has(name) || !this.isUnused(answer, steps)) continue;
+      if (answer === undefined || !this.#isReplaced(name) || !this.isUnused(answer, steps)) continue;
       const twin = twins.find((n) => n > answer.n);
       if (twin !== undefined && this.mayBeReplaced(answer, steps.at(-1), twin)) return answer;
     }
     return undefined;
   }
 
+  /** Lets the contests of an earlier run's request count once this run has had its answer, or a step around it. */
+  enforceContests(): void {
+    const { modelAnswers } = this.#durable.replay;
+    for (const [name, { steps, rivals }] of modelAnswers.contested) {
+      if (rivals === undefined) continue;
+      const answer = modelAnswers.find(name);
+      if ((answer && !modelAnswers.unused.has(answer)) || this.#hasSkipped(steps)) modelAnswers.enforce(name);
+    }
+  }
+
+  #isReplaced(name: string): boolean {
+    const { modelAnswers } = this.#durable.replay;
+    return modelAnswers.isContested(name) && !modelAnswers.waived.has(name);
+  }
+
   /** An answer inside a finished step counts as used once the handler has that step's result. */
   isUnused(answer: Step, steps: readonly string[]): boolean {
-    const { modelAnswers, skipped, checkpoints } = this.#durable.replay;
-    return (
-      modelAnswers.unused.has(answer) && steps.every((step) => !skipped.has(step) || checkpoints.has(step))
-    );
+    return this.#durable.replay.modelAnswers.unused.has(answer) && !this.#hasSkipped(steps);
+  }
+
+  #hasSkipped(steps: readonly string[]): boolean {
+    const { skipped, checkpoints } = this.#durable.replay;
+    return steps.some((step) => skipped.has(step) && !checkpoints.has(step));
   }
 
   /**
@@ -84,14 +104,13 @@ export class Repeats {
    */
   mayBeReplaced({ n }: Step, step = '', upTo = n): boolean {
     const { guard, replay, scopes } = this.#durable;
-    const { contested, waived, unused } = replay.modelAnswers;
     if (!replay.recoveries.isOnOldPath(n, scopes.names.includes(step) ? step : '')) return true;
-    const isReplaced = ({ checkpoint }: Step): boolean =>
-      contested.has(checkpoint!.name) && !waived.has(checkpoint!.name);
     const comesFirst = (event: number): boolean =>
       !guard.hasLeft(event) && !replay.recoveries.mayOvertake(n, event);
     for (const action of guard.unmet) if (action < n && comesFirst(action)) return false;
-    for (const other of unused) if (other.n < upTo && !isReplaced(other) && comesFirst(other.n)) return false;
+    this.enforceContests();
+    for (const other of replay.modelAnswers.unused)
+      if (other.n < upTo && !this.#isReplaced(other.checkpoint!.name) && comesFirst(other.n)) return false;
     return true;
   }
 

@@ -91,6 +91,7 @@ export class ChangedCalls {
     const conversation = [outline.step, outline.userWithDates, outline.system, outline.model].join();
     if (!wasSent && (isAnswered || !this.#continued.has(conversation))) return null;
     await order.turn(NEW);
+    this.#contests.renew(name, key);
     if (outage && outage.n > failedAt && repeats.hasEffectAhead(outage.n))
       return { failsWith: outage.status };
     // The handler went on to this answer because of the outage, as with a fallback to another provider.

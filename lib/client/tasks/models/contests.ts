@@ -12,7 +12,7 @@ import {
   mayReplace,
   offersAll,
 } from './likeness.js';
-import { type FullOutline, ON_QUESTION } from './outline.js';
+import { type FullOutline, keyOf, ON_QUESTION } from './outline.js';
 
 export class Contests {
   readonly #durable: Durable;
@@ -25,17 +25,34 @@ export class Contests {
 
   /** The request of this name is about to be sent, perhaps in place of one of these answers. */
   add(name: string, now: FullOutline, candidates: readonly Answer[]): void {
-    const { guard, replay, scopes } = this.#durable;
+    const { guard, repeats, replay, scopes } = this.#durable;
     // All are chosen before any is noted, so that after a recovery one request contests only the next answer.
     const rivals = candidates.filter((answer) => this.#isRival(now, answer));
     if (rivals.length === 0) return;
     const change = this.changeOf(now, rivals[0]);
     guard.changes.set(rivals[0].step, change);
+    repeats.enforceContests();
     for (const rival of rivals)
-      if (!replay.modelAnswers.contested.has(rival.name))
+      if (!replay.modelAnswers.isContested(rival.name))
         this.#note(rival.name, { steps: stepsOf(rival), by: name, ...compare(now, rival) });
+    const numbers = rivals.map(({ step }) => step.n).sort((a, b) => a - b);
     // After a rollback, the earlier answers take the place of this one.
-    this.#note(name, { steps: scopes.names, by: rivals[0].name, parts: change.parts });
+    this.#note(name, {
+      steps: scopes.names,
+      by: rivals[0].name,
+      parts: change.parts,
+      rivals: { key: keyOf(now.outline), first: numbers[0], last: numbers.at(-1)! },
+    });
+    replay.modelAnswers.enforce(name);
+  }
+
+  /** A request that has got no answer contests what it did before. A time stamp may have changed its name. */
+  renew(name: string, key: string): void {
+    const { modelAnswers } = this.#durable.replay;
+    const contest = [...modelAnswers.contested.values()].findLast(({ rivals }) => rivals?.key === key);
+    if (contest === undefined) return;
+    if (!modelAnswers.contested.get(name)?.rivals) this.#note(name, contest);
+    modelAnswers.enforce(name);
   }
 
   #isRival(now: FullOutline, answer: Answer): boolean {
