@@ -2,7 +2,7 @@
  * What no rule can tell apart. Each function returns the name of the exception that excuses a breach, or undefined.
  * docs/guides/prompts.md lists the same exceptions.
  */
-import { flatten } from './handlers.js';
+import { flatten, type Move } from './handlers.js';
 import type { Version, World } from './world.js';
 
 /** An edit of such a prompt looks like another document. */
@@ -11,6 +11,8 @@ const DOCUMENT = 'a document in the instructions';
 const OTHER_PATH = 'another path after a caught error';
 /** The user has asked for all of it to run again. */
 const RENAMED = 'a renamed step';
+/** After a recovery, that looks like the step for an item that was skipped. */
+const RENAMED_AND_EDITED = 'a renamed step with an edited request after a caught error';
 /** That looks like one call removed, and another added. */
 const MOVED = 'a call that is moved and rewritten';
 /** The earlier code could repeat those tools, so the rollback is a deploy like any other. */
@@ -26,6 +28,24 @@ const hasChanged = ({ deployed }: World): boolean => [...deployed].some((change)
 /** The calls of a loop that differ only in their instructions. */
 function lookAlikes({ moves }: World): string[] {
   return moves.flatMap((move) => (move.kind === 'call' && /\n[A-Z]/.test(move.system) ? move.id : []));
+}
+
+/** Each call with its enclosing step, if any, and its texts. */
+function callsOf(move: Move, step = ''): [id: string, step: string, texts: string][] {
+  if (move.kind === 'call') return [[move.id, step, `${move.system}|${move.user.trim()}`]];
+  if (!('moves' in move)) return [];
+  return move.moves.flatMap((inner) => callsOf(inner, move.kind === 'wrap' ? move.id : step));
+}
+
+/** The calls that have left their step and have got other texts, and all moves that depend on their answers. */
+function renamedAndEdited({ versions, moves }: World): string[] {
+  const calls = versions.flatMap(({ handler }) => callsOf(handler));
+  const ids = calls.flatMap(([id, step, texts]) =>
+    step && calls.some((other) => other[0] === id && other[1] !== step && other[2] !== texts) ? id : [],
+  );
+  for (const move of moves)
+    if (!('moves' in move) && ids.some((id) => JSON.stringify(move).includes(`{${id}}`))) ids.push(move.id);
+  return ids;
 }
 
 function excuseOtherPath(world: World): string | undefined {
@@ -59,6 +79,7 @@ export function excuseRepeat(world: World, id: string): string | undefined {
       (move) => move.kind === 'wrap' && flatten(move).some((inner) => id.endsWith(inner.id)),
     );
   if ((deployed.has('rename') || deployed.has('unwrap')) && versions.some(isInStep)) return RENAMED;
+  if (hasRecovered && renamedAndEdited(world).includes(id.replace('tool of ', ''))) return RENAMED_AND_EDITED;
   if (deployed.has('move') && (deployed.has('rewrite') || deployed.has('merge'))) return MOVED;
   const isBack = world.hasRolledBack || (deployed.has('wrap') && deployed.has('unwrap'));
   if (isBack && world.hasMendedByDeploy) return MENDED;
