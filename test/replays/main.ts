@@ -2,10 +2,10 @@
  * The property test of replays. It prints the story of each seed that breaks a property, and then exits with 1.
  *
  *     node dist/test/replays/main.js [--first 1] [--seeds 100] [--python PROGRAM] [--all]
- *                                    [--sdk CHECKOUT] [--begun-by CHECKOUT]
+ *                                    [--sdk CHECKOUT] [--begun-by CHECKOUT] [--together 80]
  *
  * `--all` prints every story. `--sdk` tests the SDK of another built checkout, and `--begun-by` gives it only the first
- * run of each task.
+ * run of each task. On a busy machine, lower `--together`, or connections and trials run out of time.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -27,11 +27,12 @@ const { values: flags } = parseArgs({
     python: { type: 'string' },
     sdk: { type: 'string', default: fileURLToPath(new URL('../../..', import.meta.url)) },
     'begun-by': { type: 'string' },
+    together: { type: 'string' },
     all: { type: 'boolean' },
   },
 });
 /** A trial mostly waits, so this many run together. */
-const TOGETHER = flags.python ? 24 : 80;
+const TOGETHER = Number(flags.together ?? (flags.python ? 24 : 80));
 
 function sketch(move: Move): string {
   if ('moves' in move)
