@@ -19,6 +19,8 @@ const MOVED = 'a call that is moved and rewritten';
 const ACTED = 'new code that has run tools';
 /** The new code has done it with another request or input, which looks like a fallback. */
 const MENDED = 'a rollback to a call or subtask that had failed';
+/** That release has stored only a digest of the message with its white space. */
+const OLD_PADDING = 'other white space around a message of 0.3.0';
 
 /** Release 0.3.0 did not note a failed call in a way that survives a time stamp. */
 const lacksOutage = ({ isUpgraded, hasSkippedCall }: World): boolean => isUpgraded && hasSkippedCall;
@@ -48,6 +50,18 @@ function renamedAndEdited({ versions, moves }: World): string[] {
   return ids;
 }
 
+/** Whether a deploy has padded a message that release 0.3.0 had stored with white space at its end. */
+function hasOtherPadding({ isUpgraded, inventor, moves, versions }: World): boolean {
+  const calls = moves.filter((move) => move.kind === 'call');
+  // Optional data that is missing leaves the space before it.
+  const paddedEnd = inventor.hasOptionalData ? /\s(\{(step|tool|subtask)\w+\})?$/ : /\s$/;
+  const isRepadded = (old: Move): boolean =>
+    old.kind === 'call' &&
+    paddedEnd.test(old.user) &&
+    calls.some(({ id, user }) => id === old.id && user !== old.user && user.trim() === old.user.trim());
+  return isUpgraded && flatten(versions[0].handler).some(isRepadded);
+}
+
 function excuseOtherPath(world: World): string | undefined {
   const { hasOptionalData, sharesNames } = world.inventor;
   return (world.hasRecovered && (hasOptionalData || sharesNames)) || lacksOutage(world)
@@ -56,6 +70,7 @@ function excuseOtherPath(world: World): string | undefined {
 }
 
 export function excuseStop(world: World): string | undefined {
+  if (world.deployed.has('pad') && hasOtherPadding(world)) return OLD_PADDING;
   if (!hasChanged(world)) return excuseOtherPath(world);
   if (world.hasRecovered || world.hasSkippedCall) return OTHER_PATH;
   return lookAlikes(world).length > 0 ? DOCUMENT : undefined;
