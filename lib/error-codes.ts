@@ -173,11 +173,11 @@ export const ERRORS = {
   ),
   MAILBOX_FULL: wire.retriable(
     'A mailbox for this assured message is full.',
-    'Retry with the same message id once consumers catch up, or raise the limits of the mailbox. A nearly full journalSize lowers them.',
+    'Retry with the same message id once consumers catch up, or raise the limits of the mailbox. A nearly full journalSize lowers them. If its open tasks fill its share of the memory, give the node more memory.',
     429,
   ),
   JOURNAL_FULL: wire.retriable(
-    'The journal has reached its size limit, or the disk is full.',
+    'The journal has reached its size limit, the disk is full, or a subtask must wait for room in its mailbox.',
     'Free disk space or raise journalSize, then retry with the same message id.',
     507,
   ),

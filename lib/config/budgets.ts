@@ -65,7 +65,7 @@ export function budgetsFor(memory: number): Budgets {
   };
 }
 
-/** The default of `journalSize` on a disk of this size. The files may take twice as much, and so may a new copy. */
+/** The default of `journalSize` on a disk of this size. Garbage can double the files, and a new copy can double them again. */
 export function journalOnDisk(disk: number): number {
   return Math.min(64 * 1024, Math.floor(disk / 4 / MIB)) * MIB;
 }

@@ -125,7 +125,7 @@ const SETTINGS = {
   journalSize: computed(
     kind.size(16 * MiB, 64 * 1024 * MiB),
     () => LARGE.journalSize,
-    'a quarter of the disk; outside Linux and on tmpfs 512MiB, or less with little memory',
+    'a quarter of the disk, up to 64GiB; outside Linux and on tmpfs 512MiB, or less with little memory',
     'total size of the messages in all mailboxes of the node; begun tasks may exceed it; the disk may need twice this, plus 64 MiB per shard',
   ),
   replicas: computed(

@@ -25,7 +25,7 @@ export interface PagedKeeper<M extends KeptMessage> extends Pick<Keeper<M>, 'mov
 type Frame = Pick<KeptMessage, 'bytes' | 'start' | 'end'>;
 
 export class Pager {
-  /** False as long as all messages are in memory. */
+  /** True once a file has been mapped. Until then, readers skip all checks. */
   isActive = false;
   /** Must end the process. Only recovery takes a damaged message out of its mailbox. */
   onDamage = (path: string): never => {
@@ -39,6 +39,7 @@ export class Pager {
   #checksSinceDrop = 0;
   /** The limits on open calls, and the number of suspended tasks, bound the reads that wait. */
   readonly #reads = new Semaphore(READS_AT_ONCE);
+  /** A read only fills the system's cache, so all reads share this buffer. */
   #scratch: Buffer | null = null;
 
   constructor(isIntact: (message: KeptMessage) => boolean) {
@@ -80,13 +81,17 @@ export class Pager {
    */
   fetch(messages: Iterable<Frame>): Promise<unknown> | null {
     if (!this.isActive) return null;
-    const cold = new Map<MappedFile, [number, number][]>();
+    let cold: Map<MappedFile, [number, number][]> | null = null;
     for (const { bytes, start, end } of messages) {
       const file = MappedFile.of(bytes);
-      const range: [number, number] = [bytes.byteOffset + start, bytes.byteOffset + end];
-      if (file?.isCached(...range) === false && !cold.get(file)?.push(range)) cold.set(file, [range]);
+      const from = bytes.byteOffset + start;
+      const to = bytes.byteOffset + end;
+      if (file === undefined || file.isCached(from, to)) continue;
+      cold ??= new Map();
+      if (!cold.has(file)) cold.set(file, []);
+      cold.get(file)!.push([from, to]);
     }
-    if (cold.size === 0) return null;
+    if (cold === null) return null;
     return Promise.allSettled(
       Array.from(cold, ([{ path }, ranges]) => this.#reads.run(() => this.#read(path, ranges))),
     );

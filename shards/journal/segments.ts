@@ -70,7 +70,7 @@ export interface Segment {
   liveBytes: number;
   /** The bytes of all messages that it has had. A segment of an earlier process counts whole. */
   messageBytes: number;
-  /** The pager has had it. */
+  /** The pager has tried to map its file, and will not try again. */
   isPaged: boolean;
 }
 
@@ -82,7 +82,7 @@ export class Segments {
   /** Oldest first. Only the last segment is written to. */
   readonly #all: Segment[] = [];
   readonly #byNumber = new Map<number, Segment>();
-  /** So many of the oldest segments need no paging out. */
+  /** The position in `#all` at which the search for a segment to page out begins. */
   #paged = 0;
   /** Bytes in the files. */
   bytes = 0;
@@ -147,7 +147,8 @@ export class Segments {
 
   /**
    * The next segment whose messages should leave the memory. The two newest stay, because most of their messages are
-   * about to leave, and some may not have entered their mailbox yet. After a failed flush, the system may forget a page.
+   * about to leave, and some may not have entered their mailbox yet.
+   * A file must be flushed first, because after a failed flush the system may drop its pages.
    */
   get toPageOut(): Segment | undefined {
     if (this.#pager === undefined || this.liveBytes < this.size) return undefined;

@@ -5,23 +5,23 @@
 import { OffsetIndex } from './offset-index.js';
 import type { EntryIndex } from './ready-lane.js';
 
-/** Which new tasks a mailbox holds back: none, those without a parent, or subtasks too. */
-export const Hold = { none: 0, roots: 1, subtasks: 2 } as const;
-export type Hold = (typeof Hold)[keyof typeof Hold];
+/** Which new tasks must wait for room: none, those without a parent, or subtasks too. */
+export const Barred = { none: 0, roots: 1, subtasks: 2 } as const;
+export type Barred = (typeof Barred)[keyof typeof Barred];
 
 export interface Gate {
-  readonly hold: Hold;
-  /** Whether the job at `offset` may go out during this hold. */
-  admits(offset: number, hold: Hold): boolean;
+  readonly barred: Barred;
+  /** Whether the job at `offset` may go out while these tasks are barred. */
+  admits(offset: number, barred: Barred): boolean;
 }
 
 export class Bypass {
-  /** The strictest hold under which it has skipped jobs. */
-  hold: Hold = Hold.none;
+  /** The most that the gate has barred while the walk skipped jobs. */
+  barred: Barred = Barred.none;
   readonly #index: EntryIndex;
   /** The walk has passed all offsets below this one. */
   #walked = 0;
-  readonly #behind = new OffsetIndex<true>();
+  readonly #revisit = new OffsetIndex<true>();
   #postponed: number[] = [];
 
   constructor(index: EntryIndex) {
@@ -30,18 +30,18 @@ export class Bypass {
 
   /** The offset of the next message to look at. Infinity if there is none. */
   get first(): number {
-    return this.#behind.size > 0 ? this.#behind.next(0) : this.#index.next(this.#walked);
+    return this.#revisit.size > 0 ? this.#revisit.next(0) : this.#index.next(this.#walked);
   }
 
   /** The job at `offset` has become ready. */
   add(offset: number): void {
-    if (offset < this.#walked) this.#behind.set(offset, true);
+    if (offset < this.#walked) this.#revisit.set(offset, true);
   }
 
   /** Goes on behind `first`. A `postponed` job comes again after the next `retry`. */
   skip(postponed: boolean): void {
     const offset = this.first;
-    if (offset < this.#walked) this.#behind.delete(offset);
+    if (offset < this.#walked) this.#revisit.delete(offset);
     else this.#walked = offset + 1;
     if (postponed) this.#postponed.push(offset);
   }

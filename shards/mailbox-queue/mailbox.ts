@@ -18,7 +18,7 @@
  *
  * A kept message is stored and never delivered. Tasks consist of these.
  *
- * While its `gate` holds new tasks back, the other jobs pass them, oldest first.
+ * While its `gate` bars new tasks, the other jobs pass them, oldest first.
  *
  * A stand-in goes only to a consumer that reads these. Until one has room, it is set aside and keeps its key.
  *
@@ -51,7 +51,7 @@ import {
   Suspects,
 } from './attempts.js';
 import { Balancer } from './balance.js';
-import { Bypass, type Gate, Hold } from './bypass.js';
+import { Barred, Bypass, type Gate } from './bypass.js';
 import { Ban, type Consumer } from './consumer.js';
 import { EntryBlock } from './entry-block.js';
 import { EntryLanes } from './entry-lanes.js';
@@ -79,7 +79,7 @@ export interface MailboxPolicy extends RetryPolicy {
 
 /** One `take` skips at most this many messages that it cannot hand out. The search continues in the next turn. */
 const MAX_SKIPPED_PER_TAKE = 64;
-/** As that, for the messages that a bypass only looks at. */
+/** One `take` looks at no more than this many messages for a job that may pass the waiting tasks. */
 const MAX_BYPASSED_PER_TAKE = 1024;
 /**
  * Only this many messages of a crashed consumer become suspects, oldest first. It has hardly started more.
@@ -138,8 +138,8 @@ export class Mailbox {
   spareMessages = 0;
   /** Null until a task has stored a step that lasts. */
   gate: Gate | null = null;
-  /** When the gate last held tasks back (ms since the epoch, without clock changes). Their age counts from then. */
-  #heldAt = 0;
+  /** When the gate last barred tasks (ms since the epoch, without clock changes). Their age counts from then. */
+  #barredAt = 0;
   #kept = 0;
   /** See `Demand`. Before the first consumer, it is what `work()` runs at once by default. */
   #lastPrefetch = 1;
@@ -799,7 +799,7 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
-  /** Whether the gate has held a task back since the last `retry`. Nobody tells the mailbox when there is room again. */
+  /** Whether new tasks may be waiting for room. Nothing signals free room, so the owner must keep calling `retry`. */
   get isBypassing(): boolean {
     return this.#lanes.bypass !== null;
   }
@@ -807,7 +807,7 @@ export class Mailbox {
   /** Called periodically. Gives blocked consumers and skipped jobs another try. */
   retry(): void {
     const { bypass } = this.#lanes;
-    if (bypass !== null && (this.gate?.hold ?? Hold.none) < bypass.hold) this.#lanes.bypass = null;
+    if (bypass !== null && (this.gate?.barred ?? Barred.none) < bypass.barred) this.#lanes.bypass = null;
     else bypass?.retry();
     for (const consumer of this.consumers) {
       consumer.retry();
@@ -823,7 +823,7 @@ export class Mailbox {
    */
   expire(wall: number, most: number): number {
     let steps = 0;
-    this.#holdAt(wall);
+    this.#askGate(wall);
     for (; steps < most; steps++) {
       const entry = this.#lanes.popOver(wall - this.#owner.clockShift);
       if (entry === null) break;
@@ -973,29 +973,29 @@ export class Mailbox {
 
   /** The next message to hand out. It stays in its lane. */
   #next(consumer: Consumer, wall: number): MailboxEntry | null {
-    const hold = this.#holdAt(wall);
-    if (hold !== Hold.none) return this.#nextPassing(consumer, hold);
+    const barred = this.#askGate(wall);
+    if (barred !== Barred.none) return this.#nextPassing(consumer, barred);
     // A message that has failed before is a poor probe for a consumer.
     const fresh = consumer.breaker.state === 'half-open' ? this.#lanes.fresh() : null;
     return fresh ?? this.#lanes.next(wall - this.#owner.clockShift, consumer.readsStandIns);
   }
 
-  /** Asks the gate, and notes the time of a hold. */
-  #holdAt(wall: number): Hold {
-    const hold = this.gate?.hold ?? Hold.none;
-    if (hold !== Hold.none) this.#heldAt = wall - this.#owner.clockShift;
-    return hold;
+  /** Notes the time, if the gate bars tasks. */
+  #askGate(wall: number): Barred {
+    const barred = this.gate?.barred ?? Barred.none;
+    if (barred !== Barred.none) this.#barredAt = wall - this.#owner.clockShift;
+    return barred;
   }
 
   /** The oldest ready job that the gate admits. */
-  #nextPassing(consumer: Consumer, hold: Hold): MailboxEntry | null {
+  #nextPassing(consumer: Consumer, barred: Barred): MailboxEntry | null {
     this.#lanes.bypass ??= new Bypass(this.#index);
     const { bypass } = this.#lanes;
-    if (hold > bypass.hold) bypass.hold = hold;
+    if (barred > bypass.barred) bypass.barred = barred;
     for (let skipped = 0; skipped < MAX_BYPASSED_PER_TAKE; skipped++) {
       const offset = bypass.first;
       if (offset === Number.POSITIVE_INFINITY) return null;
-      const entry = this.gate!.admits(offset, hold) ? this.find(offset) : null;
+      const entry = this.gate!.admits(offset, barred) ? this.find(offset) : null;
       const isReady = entry?.state === EntryState.ready;
       if (isReady && (entry.key === '' || entry.holdsKey || this.#lanes.isFirstOfKey(entry))) return entry;
       const isSetAside = entry?.state === EntryState.setAside;
@@ -1116,7 +1116,7 @@ export class Mailbox {
   /** When the message expires. */
   #endOf(entry: MailboxEntry): number {
     const { deadline, readyAt, clockShift } = entry.followClock(this.#owner.clockShift);
-    const since = this.gate === null ? readyAt : Math.max(readyAt, this.#heldAt + clockShift);
+    const since = this.gate === null ? readyAt : Math.max(readyAt, this.#barredAt + clockShift);
     return Math.min(deadline, since + this.policy.maxAge);
   }
 

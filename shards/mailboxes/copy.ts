@@ -42,7 +42,7 @@ export class Copy implements MailboxKeeper, Destination {
   liveAt = Number.NEGATIVE_INFINITY;
   /** Its home seemed lost, and has sent no request since. It takes over as soon as it may. */
   isOrphan = false;
-  /** This process has checked the checksums of all its messages, when they arrived. */
+  /** This process checked each message when it arrived. `Pager.verify` finds later damage on the disk. */
   isVerified = true;
   /** It is closed, or has become the mailbox. */
   isEnded = false;

@@ -81,6 +81,8 @@ export class Keeper {
 
   /** The bytes that must be free before a payload is fetched. Otherwise many could fill the mailbox with halves. */
   roomFor(home: Home, standIn: InParts): number {
+    // A repeated call joins the first, which has its room already.
+    if (this.#coming.get(home)?.has(secretOf(standIn.address))) return 0;
     let bytes = standIn.length + this.#exchange.settings.maxPayload;
     for (const { left } of this.#coming.get(home)?.values() ?? []) bytes += left;
     return bytes;

@@ -99,11 +99,12 @@ export class MemoryGuard {
     const { log } = this.#options;
     const { bytes: limit, source } = this.#limit;
     log.info({ limit, source }, `the node may use ${rounded(limit)} of memory, ${SOURCES[source]}`);
-    const needed = memoryNeeded(config, processes, pagingDiskOf(config.dataDir) !== null);
+    const isPaged = pagingDiskOf(config.dataDir) !== null;
+    const needed = memoryNeeded(config, processes, isPaged);
     if (needed <= limit) return;
     log.warn(
       { setting: 'memory', limit, needed },
-      `the settings allow ${rounded(needed)} of memory, so the node may refuse messages before it reaches them: give it more, or lower shards, journalSize or payloadPool`,
+      `the settings allow ${rounded(needed)} of memory, so the node may refuse messages before it reaches them: give it more, or lower ${isPaged ? 'shards' : 'shards, journalSize'} or payloadPool`,
     );
   }
 

@@ -324,7 +324,8 @@ export class Relocation implements ReplicationHooks {
   /** Returns a number for a new mailbox or copy. Throws LIMIT_REACHED. */
   allot(): number {
     let number = this.#homes.allot();
-    while (this.copies.find(number) !== undefined || this.standbys.has(number)) number = this.#homes.allot();
+    while ((this.copies.find(number) ?? this.standbys.find(number)) !== undefined)
+      number = this.#homes.allot();
     return number;
   }
 

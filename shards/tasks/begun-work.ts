@@ -6,7 +6,7 @@
  * starts no new task instead, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import { type Gate, Hold } from '../mailbox-queue/bypass.js';
+import { Barred, type Gate } from '../mailbox-queue/bypass.js';
 import { hasEnded, isRunning } from './life.js';
 import { Overdrafts } from './overdrafts.js';
 import type { Task } from './task.js';
@@ -22,18 +22,11 @@ const STEP_BYTES = 170;
 /** Workers repeat a refused call within this time (ms). */
 const REPEAT_TIME = 3000;
 
-/** What one begun task has stored. */
-export interface Footprint {
-  bytes: number;
-  messages: number;
-  /** Its subtasks lie in any mailbox. Their inputs are counted only since the last restart or takeover. */
-  subtasks: number;
-  subtaskBytes: number;
-}
-
-class Sum implements Footprint {
+/** What one begun task has stored, or several. */
+export class Footprint {
   bytes = 0;
   messages = 0;
+  /** Subtasks lie in any mailbox. Their inputs are counted only since the last restart or takeover. */
   subtasks = 0;
   subtaskBytes = 0;
 
@@ -49,9 +42,9 @@ export class BegunWork implements Gate {
   readonly overdrafts = new Overdrafts();
   readonly #index: TaskIndex;
   readonly #services: Pick<TaskServices, 'exchange' | 'writer'>;
-  readonly #all = new Sum();
-  /** The subtasks without subtasks of their own. None of them waits for a task that is held back. */
-  readonly #leaves = new Sum();
+  readonly #all = new Footprint();
+  /** The subtasks without subtasks of their own. None of them waits for a task that is barred. */
+  readonly #leaves = new Footprint();
   /** When a step or a subtask of a running task was last refused for lack of room (monotonic ms). */
   readonly #refusedAt = new WeakMap<Task, number>();
 
@@ -72,9 +65,9 @@ export class BegunWork implements Gate {
     return this.#messages >= (this.#services.exchange.settings.taskMessages ?? Number.POSITIVE_INFINITY);
   }
 
-  get hold(): Hold {
-    if (!this.#causesShortage(this.#all)) return Hold.none;
-    return this.#causesShortage(this.#leaves) ? Hold.subtasks : Hold.roots;
+  get barred(): Barred {
+    if (!this.#causesShortage(this.#all)) return Barred.none;
+    return this.#causesShortage(this.#leaves) ? Barred.subtasks : Barred.roots;
   }
 
   /** Whether bytes or memory are short, and these tasks take a good part of what the mailbox has of that. */
@@ -90,10 +83,10 @@ export class BegunWork implements Gate {
     return bytesFillMemory || writer.isDiskShort || !mailbox.hasBytes(this.#all.subtaskBytes);
   }
 
-  admits(offset: number, hold: Hold): boolean {
+  admits(offset: number, barred: Barred): boolean {
     const task = this.#index.byJob.get(offset);
     if (task === undefined || task.record.startedAt !== null || task.footprint !== null) return true;
-    return hold < (task.record.parent === null ? Hold.roots : Hold.subtasks);
+    return barred < (task.record.parent === null ? Barred.roots : Barred.subtasks);
   }
 
   /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
@@ -104,26 +97,25 @@ export class BegunWork implements Gate {
       return;
     }
     if (steps.lasting === 0 && task.footprint === null) return;
-    this.#change(task, (footprint) => {
-      footprint.bytes = steps.bytes;
-      footprint.messages = steps.all.length;
-      footprint.subtasks = steps.subtasks;
-    });
+    const footprint = this.#uncount(task);
+    footprint.bytes = steps.bytes;
+    footprint.messages = steps.all.length;
+    footprint.subtasks = steps.subtasks;
+    this.#count(task, 1);
   }
 
   /** The parent submits a subtask with an input of this size. */
   addSubtask(parent: Task, size: number): void {
-    this.#change(parent, (footprint) => {
-      footprint.subtaskBytes += size;
-    });
+    this.#uncount(parent).subtaskBytes += size;
+    this.#count(parent, 1);
   }
 
-  #change(task: Task, change: (footprint: Footprint) => void): void {
-    if (task.footprint === null) task.footprint = { bytes: 0, messages: 0, subtasks: 0, subtaskBytes: 0 };
+  /** Takes the task out of the sums, so that its footprint can change. */
+  #uncount(task: Task): Footprint {
+    if (task.footprint === null) task.footprint = new Footprint();
     else this.#count(task, -1);
-    change(task.footprint);
-    this.#count(task, 1);
     this.#index.home.mailbox.gate = this;
+    return task.footprint;
   }
 
   #count({ footprint, record }: Task, sign: 1 | -1): void {

@@ -50,7 +50,7 @@ export function spaceFor(
   return isInParts ? 'result' : 'step';
 }
 
-/** The task has begun, and has made a step since its last note. */
+/** A begun task may wait for a note, so a full mailbox takes one note after each of its other steps. */
 function mayAwaitNote({ record, steps, writes }: Task): boolean {
   return record.startedAt !== null && (writes.at(-1)?.mark ?? steps.all.at(-1))?.kind !== 'note';
 }

@@ -186,7 +186,7 @@ export class TaskIndex {
     );
   }
 
-  /** Throws unless a job of `size` bytes can be stored. It takes the room of a `step` if it exceeds the limits. */
+  /** Throws unless the job can be stored. Returns `step` if it exceeds the limits, as a subtask or a stopped task may. */
   spaceForJob(parent: string | null, size: number, isBegun = false): 'job' | 'step' {
     const code = this.#prepareWrite(size, 'job');
     if (code === null && !this.begun.fillsMemory) return 'job';

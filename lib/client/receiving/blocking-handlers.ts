@@ -12,8 +12,11 @@ import { HandlerWindow, type LiveCallee } from './handler-windows.js';
 import type { Subscriptions } from './subscriptions.js';
 
 /** A handler that gets through this many bytes per millisecond clears the broker's default backlog in a second. */
-const FAST = 4096;
-/** A subscription is blocking from this debt on, until it has none. */
+const FAST_BYTES_PER_MS = 4096;
+/**
+ * A *debt* is the time for which a handler has blocked the agent, beyond what a fast handler needs (ms). At this debt a
+ * subscription becomes blocking, until the debt is zero.
+ */
 const BLOCKING_DEBT = 250;
 const MAX_DEBT = 2 * BLOCKING_DEBT;
 /** This share of the time in which no handler blocks the agent is taken off each debt. */
@@ -23,11 +26,11 @@ const REVIEW_EVERY = 100;
 export class BlockingHandlers {
   /** The windows of the blocking subscriptions. */
   readonly windows = new Set<HandlerWindow>();
-  /** The connection finds the handlers slow. Other agents read no clock here. */
+  /** Whether the connection finds the handlers slow. Calls are timed only then, or while a debt is left. */
   isSlow = false;
   private readonly handlers: HandlerCalls;
   private readonly subscriptions: Pick<Subscriptions, 'version'>;
-  /** For how much longer than a fast handler each subscription has blocked the agent. */
+  /** By subscription. */
   private readonly debts = new Map<LiveCallee, number>();
   /** The subscription that was called last, until another handler could start, and the size of its message. */
   private current: LiveCallee | null = null;
@@ -84,7 +87,7 @@ export class BlockingHandlers {
       this.unblocked = debts.size === 0 ? 0 : this.unblocked + took;
       return;
     }
-    const debt = Math.min((debts.get(current) ?? 0) + took - this.size / FAST, MAX_DEBT);
+    const debt = Math.min((debts.get(current) ?? 0) + took - this.size / FAST_BYTES_PER_MS, MAX_DEBT);
     if (debt > 0 || debts.has(current)) debts.set(current, Math.max(0, debt));
     if (debt >= BLOCKING_DEBT && this.windows.size < MAX_BEHIND) this.setApart(current);
     if (current.limit?.isBlocking) current.limit.restsUntil = now + took;

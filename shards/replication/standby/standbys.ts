@@ -60,10 +60,6 @@ export class Standbys {
     this.#journal = journal;
   }
 
-  has(number: number): boolean {
-    return this.#byNumber.has(number);
-  }
-
   find(number: number): Copy | undefined {
     return this.#byNumber.get(number)?.copy;
   }

@@ -226,6 +226,7 @@ export class Archiver {
       const copy = copyOf(home);
       if (awaitsCopy(home) || home.role.hasSuccessor) finished.leaveInMemory(task, 'delayed');
       else {
+        if (home.pager.isActive) for (const entry of task.kept) home.pager.verify(entry);
         const row = rowOfTask(task);
         const size = sizeOf(row);
         if (size > largest) finished.leaveInMemory(task, 'oversized');

@@ -54,10 +54,10 @@ export function fetchesPayloadFirst(
   const { caller, call } = query;
   const payload = partsOfBody(call.body);
   if (payload === null || home.payloads?.has(payload)) return false;
-  const room = keeper.roomFor(home, payload);
+  const parent = caller.parent?.address ?? null;
   const fetched =
     call.call === 'ask'
-      ? keeper.keep(home, payload, index.spaceForJob(caller.parent?.address ?? null, room), caller.name)
+      ? keeper.keep(home, payload, index.spaceForJob(parent, keeper.roomFor(home, payload)), caller.name)
       : keeper.keep(
           home,
           payload,

@@ -59,7 +59,7 @@ export function answerRead(
     );
 }
 
-/** Waits for the messages that lie only on the disk, so that the shard need not. */
+/** Lets a thread fetch the messages that lie only on the disk, so that the shard does not block on them. */
 function serve(
   index: TaskIndex,
   task: Task,
@@ -68,22 +68,24 @@ function serve(
   parts: CommandParts,
 ): void {
   const { pager } = index.home;
-  if (pager.isActive) {
-    const { call, room } = query;
-    const entries = call.input ? inputOf(task) : task.steps.entriesFor(call, room);
-    // The end of a task touches all its messages, also those that its replay skips.
-    const beginsReplay = call.run !== undefined && call.after === 0 && isWanted('checkpoint', call.only);
-    const proceed = (): void => {
-      for (const entry of entries) pager.verify(entry);
-      serveNow(index, task, query, reply, parts);
-    };
-    const fetched = pager.fetch(beginsReplay ? task.kept : entries);
-    if (fetched === null) proceed();
-    else void fetched.then(proceed);
-  } else serveNow(index, task, query, reply, parts);
+  if (!pager.isActive) {
+    serveNow(index, task, query, reply, parts);
+    return;
+  }
+  const { call, room } = query;
+  const entries = call.input ? inputEntriesOf(task) : task.steps.entriesFor(call, room);
+  // The end of a task touches all its messages, also those that its replay skips.
+  const beginsReplay = call.run !== undefined && call.after === 0 && isWanted('checkpoint', call.only);
+  const proceed = (): void => {
+    for (const entry of entries) pager.verify(entry);
+    serveNow(index, task, query, reply, parts);
+  };
+  const fetched = pager.fetch(beginsReplay ? task.kept : entries);
+  if (fetched === null) proceed();
+  else void fetched.then(proceed);
 }
 
-function inputOf({ home, job, input }: Task): MailboxEntry[] {
+function inputEntriesOf({ home, job, input }: Task): MailboxEntry[] {
   const entry = home.mailbox.peek(job) ?? input;
   return entry === null ? [] : [entry];
 }

@@ -278,7 +278,7 @@ describe('an agent that is handed over', () => {
 
     it('still gets other topics ahead of those on which it is behind', async () => {
       const { mover, boss } = await behind();
-      mover.session.setBehind({ patterns: ['doc.*'], limit: 1 << 20 });
+      mover.session.setOvertaking({ patterns: ['doc.*'], limit: 1 << 20 });
       mover.onStep = () => say(boss, 'control', 'meanwhile');
       await move(mover);
       say(boss, 'control', 'after');
