@@ -82,7 +82,7 @@ export class MailboxReplica {
   hasUncopied: boolean;
   /** Another home may have taken over, so this one hands out no jobs. */
   isInDoubt: boolean;
-  /** Since when the copy is not whole (monotonic ms). */
+  /** Since when the copy is not whole, or the time of the last vote if that is later (monotonic ms). */
   brokenSince: number;
   askedAt = Number.NEGATIVE_INFINITY;
   /** The reference of the unanswered request, or 0. */

@@ -31,7 +31,7 @@ import { LEASES_PER_REQUEST, leasesOf, MAX_LEASE_REQUESTS } from '../mailboxes/p
 import type { PendingWrite } from '../mailboxes/pending-write.js';
 import { CopyStream, MailboxReplica } from '../mailboxes/replica.js';
 import { Role } from '../mailboxes/role.js';
-import { atOnce, type Steps } from '../queues/chores.js';
+import { atOnce, LONG_STEP, type Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME, type SenderId } from '../routing/sender-ids.js';
 import type { Placements } from './placements.js';
@@ -42,6 +42,11 @@ import type { AskStandby } from './standby/comparing.js';
 
 /** Messages in transit to copies that are not whole yet. All these copies share the window. */
 const WINDOW = 1024;
+/**
+ * One step of a fill skips 512 messages, or sends 64 small ones, or 256 KiB. The refused publishers of the mailbox keep
+ * the shard busy with their repeats. With a step for each message, the fill would get only a few messages into each turn.
+ */
+const FILL_COST = { step: 256 * 1024, skip: 512, send: 4096 };
 /** Copies being requested or filled at a time. A mailbox with a waiting agent skips the queue. */
 const AT_A_TIME = 64;
 /** How long publishes wait for a copy (ms), and how many may wait. */
@@ -89,6 +94,8 @@ export class Replication {
   /** Replicas that need a copy and wait for their turn to ask. */
   readonly #queued = new Set<MailboxReplica>();
   readonly #filling = new Set<MailboxReplica>();
+  /** Replicas whose waiting publishes a chore is refusing. */
+  readonly #refusing = new Set<MailboxReplica>();
   /** Replicas that must tell their copies about finished messages. */
   readonly #withGone = new Set<MailboxReplica>();
   /** The last request for a copy was refused. */
@@ -161,6 +168,8 @@ export class Replication {
   /** The home has a new placement. It acks again once the copy that this names has answered. */
   placed(replica: MailboxReplica): void {
     this.#broken(replica);
+    // The copy is filled already, so publishes wait for its answer, however long the vote has taken.
+    replica.brokenSince = this.#exchange.clock;
     replica.awaitsVote = isCandidate(replica.home.notice);
     replica.rise = 0;
     replica.unanswered = 0;
@@ -489,8 +498,15 @@ export class Replication {
       if (replica.isAwaited) this.#ask(replica);
       else if (!this.#placements.lacksMajority(replica.home)) this.#queued.add(replica);
     }
-    if (!this.#mayWait(replica))
-      this.#exchange.chores.start('refusing publishes without a copy', this.#giveUp(replica));
+    if (!this.#mayWait(replica) && !this.#refusing.has(replica))
+      this.#exchange.chores.start('refusing publishes without a copy', this.#refuseWaiting(replica));
+  }
+
+  /** Chores take turns. So if each check added one of these, they would crowd out the fill that ends the wait. */
+  *#refuseWaiting(replica: MailboxReplica): Steps {
+    this.#refusing.add(replica);
+    yield* this.#giveUp(replica);
+    this.#refusing.delete(replica);
   }
 
   /**
@@ -670,13 +686,17 @@ export class Replication {
   *#sendLacking(replica: MailboxReplica, stream: CopyStream): Steps {
     const isCurrent = (): boolean => replica.stream === stream && this.#filling.has(replica);
     stream.isSending = true;
-    while (isCurrent() && stream.inTransit < WINDOW / this.#filling.size) {
-      const next = stream.entries.next();
-      if (next.done) break;
-      if (next.value.copiedTo !== replica.copyId) this.#send(replica, stream, next.value, true);
+    for (let cost = 0; isCurrent() && stream.inTransit < WINDOW / this.#filling.size; ) {
+      const { done, value: entry } = stream.entries.next();
+      if (done) break;
+      const isLacked = entry.copiedTo !== replica.copyId;
+      cost += isLacked ? Math.max(FILL_COST.send, entry.end - entry.start) : FILL_COST.skip;
+      if (isLacked) this.#send(replica, stream, entry, true);
       // The copy is not silent while it has nothing to answer.
       else if (stream.inTransit === 0) replica.heardAt = this.#exchange.clock;
-      yield;
+      if (cost < FILL_COST.step) continue;
+      cost = 0;
+      yield LONG_STEP;
     }
     stream.isSending = false;
     if (!isCurrent() || stream.inTransit !== 0) return;
