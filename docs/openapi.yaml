@@ -2221,7 +2221,7 @@ components:
       properties:
         reason: { $ref: '#/components/schemas/WaitReason' }
         until: { $ref: '#/components/schemas/Time', description: 'When the wait ends, if that is known.' }
-        name: { type: string, description: 'The key, the quota, or the worker whose circuit breaker is open.' }
+        name: { type: string, description: 'The key, the quota, the worker whose circuit breaker is open, or the limit that leaves no room.' }
     WaitReason:
       type: string
       description: |

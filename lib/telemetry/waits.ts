@@ -39,8 +39,16 @@ export function showReason({ reason, until, name }: Waiting, now: number): strin
     breaker: `the circuit breaker of ${name} is open after repeated failures${left(', next try in')}`,
     pause: `delivery is paused${left(' for')}`,
     quota: `the quota ${name} is ${left('paused for') || 'spent'}`,
-    room: 'its mailbox or node is full, so begun tasks must end first',
+    room:
+      name === undefined ? 'a step or a subtask waits for room, until other tasks end' : showShortage(name),
   }[reason];
+}
+
+/** `limit` is a setting, or `disk`. */
+export function showShortage(limit: string): string {
+  return limit === 'disk'
+    ? 'begun tasks fill the disk: answer or cancel some, or free space'
+    : `begun tasks fill ${limit}: answer or cancel some, or raise ${limit}`;
 }
 
 /** The waits in a step of the kind `suspended`. */

@@ -9,7 +9,12 @@ import type { EntryIndex } from './ready-lane.js';
 export const Barred = { none: 0, roots: 1, subtasks: 2 } as const;
 export type Barred = (typeof Barred)[keyof typeof Barred];
 
+/** The setting whose limit is reached, or the disk. */
+export type Shortage = 'mailboxSize' | 'journalSize' | 'memory' | 'disk';
+
 export interface Gate {
+  /** Null while no task is barred. */
+  readonly shortage: Shortage | null;
   readonly barred: Barred;
   /** Whether the job at `offset` may go out while these tasks are barred. */
   admits(offset: number, barred: Barred): boolean;

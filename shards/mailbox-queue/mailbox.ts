@@ -262,7 +262,7 @@ export class Mailbox {
   /** How many workers its jobs need. While it hands none out, only those in flight count. */
   workersNeeded(isPaused: boolean): number {
     return workersNeeded({
-      ready: isPaused ? 0 : this.ready,
+      ready: isPaused || this.#isAllBarred() ? 0 : this.ready,
       inFlight: this.inFlight,
       consumers: this.knownConsumers.map(capacityOf),
       lastPrefetch: this.#lastPrefetch,
@@ -974,7 +974,7 @@ export class Mailbox {
   /** The next message to hand out. It stays in its lane. */
   #next(consumer: Consumer, wall: number): MailboxEntry | null {
     const barred = this.#askGate(wall);
-    if (barred !== Barred.none) return this.#nextPassing(consumer, barred);
+    if (barred !== Barred.none) return this.#nextPassing(barred, consumer.readsStandIns);
     // A message that has failed before is a poor probe for a consumer.
     const fresh = consumer.breaker.state === 'half-open' ? this.#lanes.fresh() : null;
     return fresh ?? this.#lanes.next(wall - this.#owner.clockShift, consumer.readsStandIns);
@@ -987,8 +987,16 @@ export class Mailbox {
     return barred;
   }
 
+  /** Whether all ready jobs wait for room, so that further workers would get none. */
+  #isAllBarred(): boolean {
+    const barred = this.gate?.barred ?? Barred.none;
+    if (barred === Barred.none) return false;
+    this.#nextPassing(barred, true);
+    return this.#lanes.bypass!.first === Number.POSITIVE_INFINITY;
+  }
+
   /** The oldest ready job that the gate admits. */
-  #nextPassing(consumer: Consumer, barred: Barred): MailboxEntry | null {
+  #nextPassing(barred: Barred, withSetAside: boolean): MailboxEntry | null {
     this.#lanes.bypass ??= new Bypass(this.#index);
     const { bypass } = this.#lanes;
     if (barred > bypass.barred) bypass.barred = barred;
@@ -999,7 +1007,7 @@ export class Mailbox {
       const isReady = entry?.state === EntryState.ready;
       if (isReady && (entry.key === '' || entry.holdsKey || this.#lanes.isFirstOfKey(entry))) return entry;
       const isSetAside = entry?.state === EntryState.setAside;
-      if (isSetAside && consumer.readsStandIns) return entry;
+      if (isSetAside && withSetAside) return entry;
       bypass.skip(isReady || isSetAside);
     }
     this.#owner.onDue();

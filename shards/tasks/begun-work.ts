@@ -6,7 +6,7 @@
  * starts no new task instead, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import { Barred, type Gate } from '../mailbox-queue/bypass.js';
+import { Barred, type Gate, type Shortage } from '../mailbox-queue/bypass.js';
 import { hasEnded, isRunning } from './life.js';
 import { Overdrafts } from './overdrafts.js';
 import type { Task } from './task.js';
@@ -66,21 +66,28 @@ export class BegunWork implements Gate {
   }
 
   get barred(): Barred {
-    if (!this.#causesShortage(this.#all)) return Barred.none;
-    return this.#causesShortage(this.#leaves) ? Barred.subtasks : Barred.roots;
+    if (this.shortage === null) return Barred.none;
+    return this.#shortageOf(this.#leaves) === null ? Barred.roots : Barred.subtasks;
   }
 
-  /** Whether bytes or memory are short, and these tasks take a good part of what the mailbox has of that. */
-  #causesShortage({ bytes, messages, subtasks, subtaskBytes }: Footprint): boolean {
+  get shortage(): Shortage | null {
+    return this.#shortageOf(this.#all);
+  }
+
+  /** The limit that is reached, if these tasks take a good part of the mailbox's bytes or messages. */
+  #shortageOf({ bytes, messages, subtasks, subtaskBytes }: Footprint): Shortage | null {
     const { mailbox, pager } = this.#index.home;
     const { exchange, writer } = this.#services;
     const hasManyMessages = messages + subtasks >= Math.max(LEAST_MESSAGES, this.#messages * BEGUN_SHARE);
-    if (hasManyMessages && (exchange.memory.isShort || this.fillsMemory)) return true;
-    const least = Math.min(LEAST_BYTES, mailbox.policy.maxBytes * BEGUN_SHARE);
-    const share = Math.max(least, (mailbox.bytes - mailbox.spareBytes) * BEGUN_SHARE);
-    if (bytes + STEP_BYTES * messages + subtaskBytes < share) return false;
-    const bytesFillMemory = exchange.memory.isShort && !pager.isActive;
-    return bytesFillMemory || writer.isDiskShort || !mailbox.hasBytes(this.#all.subtaskBytes);
+    if (hasManyMessages && (exchange.memory.isShort || this.fillsMemory)) return 'memory';
+    const { maxBytes } = mailbox.policy;
+    const used = mailbox.bytes - mailbox.spareBytes;
+    const share = Math.max(Math.min(LEAST_BYTES, maxBytes * BEGUN_SHARE), used * BEGUN_SHARE);
+    if (bytes + STEP_BYTES * messages + subtaskBytes < share) return null;
+    if (exchange.memory.isShort && !pager.isActive) return 'memory';
+    if (writer.isDiskShort) return 'disk';
+    if (mailbox.hasBytes(this.#all.subtaskBytes)) return null;
+    return used + this.#all.subtaskBytes > maxBytes ? 'mailboxSize' : 'journalSize';
   }
 
   admits(offset: number, barred: Barred): boolean {

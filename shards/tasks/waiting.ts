@@ -21,7 +21,7 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
   if (mailbox.waitsForKey(job)) return { reason: 'key', name: job.key };
   const { gate } = mailbox;
   return !isPaused && gate?.admits(job.offset, gate.barred) === false
-    ? { reason: 'room' }
+    ? { reason: 'room', name: gate.shortage! }
     : obstacleOf(index, isPaused);
 }
 
@@ -50,7 +50,7 @@ export function troubleOf(
   const failed = hasDue ? failedJobsOf(index) : [];
   const causes: Waiting[] = [];
   if (isPaused || (hasDue && obstacle.reason !== 'busy')) causes.push(obstacle);
-  else if (hasDue && mailbox.gate?.barred) causes.push({ reason: 'room' });
+  else if (hasDue && mailbox.gate?.shortage) causes.push({ reason: 'room', name: mailbox.gate.shortage });
   else if (open) causes.push(breakerOf(index, open));
   else if (failed.some(isBackingOff)) causes.push({ reason: 'backoff' });
   const [last] = failed.flatMap(({ attempts }) => attempts?.at(-1) ?? []).sort((a, b) => b.at - a.at);

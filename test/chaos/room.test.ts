@@ -65,7 +65,11 @@ describe('A mailbox that begun tasks have filled', function () {
       const begun = await untilHeld(tasks.at(-1)!);
       assert.ok(begun >= 20 && begun <= 24, `${begun} tasks have begun`);
       const { causes } = JSON.parse((await fetchPage(broker, '/v1/work')).body).rows[0];
-      assert.match(showReason(causes[0], Date.now()), /is full/);
+      assert.match(showReason(causes[0], Date.now()), /raise mailboxSize/);
+      await until(
+        'no demand for workers',
+        async () => (await metric(broker, 'flowbus_workers_needed', 'capability="draft"')) === 0,
+      );
       await assert.rejects(asker.task({ capability: 'draft' }, 'x'), { code: 'MAILBOX_FULL' });
       await worker.work('other', () => 'done');
       await (await asker.task({ capability: 'other' }, 'x')).result();
