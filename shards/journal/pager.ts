@@ -109,9 +109,11 @@ export class Pager {
 
   /** Call this before a home passes a message on. The disk may have damaged it since it was written. */
   verify(message: KeptMessage): void {
-    if (!this.isActive) return;
-    const file = MappedFile.of(message.bytes);
-    if (file !== undefined && !this.#isIntact(message)) this.onDamage(file.path);
+    if (this.isDamaged(message)) this.onDamage(MappedFile.of(message.bytes)!.path);
+  }
+
+  isDamaged(message: KeptMessage): boolean {
+    return this.isActive && MappedFile.of(message.bytes) !== undefined && !this.#isIntact(message);
   }
 
   dropped({ number }: Segment): void {

@@ -5,24 +5,17 @@
 import { OffsetIndex } from './offset-index.js';
 import type { EntryIndex } from './ready-lane.js';
 
-/** Which new tasks must wait for room: none, those without a parent, or subtasks too. */
-export const Barred = { none: 0, roots: 1, subtasks: 2 } as const;
-export type Barred = (typeof Barred)[keyof typeof Barred];
-
 /** The setting whose limit is reached, or the disk. */
 export type Shortage = 'mailboxSize' | 'journalSize' | 'memory' | 'disk';
 
 export interface Gate {
-  /** Null while no task is barred. */
+  /** Null while no task must wait for room. */
   readonly shortage: Shortage | null;
-  readonly barred: Barred;
-  /** Whether the job at `offset` may go out while these tasks are barred. */
-  admits(offset: number, barred: Barred): boolean;
+  /** During a shortage: whether the job at `offset` goes out, waits until the shortage ends, or must be asked for again later. */
+  verdictOn(offset: number): 'pass' | 'wait' | 'later';
 }
 
 export class Bypass {
-  /** The most that the gate has barred while the walk skipped jobs. */
-  barred: Barred = Barred.none;
   readonly #index: EntryIndex;
   /** The walk has passed all offsets below this one. */
   #walked = 0;

@@ -51,7 +51,7 @@ import {
   Suspects,
 } from './attempts.js';
 import { Balancer } from './balance.js';
-import { Barred, Bypass, type Gate } from './bypass.js';
+import { Bypass, type Gate } from './bypass.js';
 import { Ban, type Consumer } from './consumer.js';
 import { EntryBlock } from './entry-block.js';
 import { EntryLanes } from './entry-lanes.js';
@@ -93,6 +93,7 @@ const REQUEUED_PER_STEP = 256;
  * (1998), designed for switch ports that share memory.
  */
 const ROOM_FACTOR = 3;
+export const LARGEST_SHARE: number = ROOM_FACTOR / (ROOM_FACTOR + 1);
 
 /** Milliseconds that a message rests when the only consumer with room declines it. */
 const DECLINED_REST = 1000;
@@ -799,6 +800,11 @@ export class Mailbox {
     this.#owner.onDue();
   }
 
+  /** The time that tasks wait for room does not count towards `maxAge`. */
+  restartAges(wall: number): void {
+    this.#barredAt = wall - this.#owner.clockShift;
+  }
+
   /** Whether new tasks may be waiting for room. Nothing signals free room, so the owner must keep calling `retry`. */
   get isBypassing(): boolean {
     return this.#lanes.bypass !== null;
@@ -806,9 +812,8 @@ export class Mailbox {
 
   /** Called periodically. Gives blocked consumers and skipped jobs another try. */
   retry(): void {
-    const { bypass } = this.#lanes;
-    if (bypass !== null && (this.gate?.barred ?? Barred.none) < bypass.barred) this.#lanes.bypass = null;
-    else bypass?.retry();
+    if (this.#isBarring) this.#lanes.bypass?.retry();
+    else this.#lanes.bypass = null;
     for (const consumer of this.consumers) {
       consumer.retry();
       if (!consumer.isSidelined) continue;
@@ -823,7 +828,7 @@ export class Mailbox {
    */
   expire(wall: number, most: number): number {
     let steps = 0;
-    this.#askGate(wall);
+    if (this.#isBarring) this.restartAges(wall);
     for (; steps < most; steps++) {
       const entry = this.#lanes.popOver(wall - this.#owner.clockShift);
       if (entry === null) break;
@@ -973,41 +978,39 @@ export class Mailbox {
 
   /** The next message to hand out. It stays in its lane. */
   #next(consumer: Consumer, wall: number): MailboxEntry | null {
-    const barred = this.#askGate(wall);
-    if (barred !== Barred.none) return this.#nextPassing(barred, consumer.readsStandIns);
+    if (this.#isBarring) {
+      this.restartAges(wall);
+      return this.#nextPassing(consumer.readsStandIns);
+    }
     // A message that has failed before is a poor probe for a consumer.
     const fresh = consumer.breaker.state === 'half-open' ? this.#lanes.fresh() : null;
     return fresh ?? this.#lanes.next(wall - this.#owner.clockShift, consumer.readsStandIns);
   }
 
-  /** Notes the time, if the gate bars tasks. */
-  #askGate(wall: number): Barred {
-    const barred = this.gate?.barred ?? Barred.none;
-    if (barred !== Barred.none) this.#barredAt = wall - this.#owner.clockShift;
-    return barred;
+  get #isBarring(): boolean {
+    return this.gate !== null && this.gate.shortage !== null;
   }
 
   /** Whether all ready jobs wait for room, so that further workers would get none. */
   #isAllBarred(): boolean {
-    const barred = this.gate?.barred ?? Barred.none;
-    if (barred === Barred.none) return false;
-    this.#nextPassing(barred, true);
+    if (!this.#isBarring) return false;
+    this.#nextPassing(true);
     return this.#lanes.bypass!.first === Number.POSITIVE_INFINITY;
   }
 
-  /** The oldest ready job that the gate admits. */
-  #nextPassing(barred: Barred, withSetAside: boolean): MailboxEntry | null {
+  /** The oldest ready job that the gate lets pass. */
+  #nextPassing(withSetAside: boolean): MailboxEntry | null {
     this.#lanes.bypass ??= new Bypass(this.#index);
     const { bypass } = this.#lanes;
-    if (barred > bypass.barred) bypass.barred = barred;
     for (let skipped = 0; skipped < MAX_BYPASSED_PER_TAKE; skipped++) {
       const offset = bypass.first;
       if (offset === Number.POSITIVE_INFINITY) return null;
-      const entry = this.gate!.admits(offset, barred) ? this.find(offset) : null;
+      const verdict = this.gate!.verdictOn(offset);
+      const entry = verdict === 'wait' ? null : this.find(offset);
       const isReady = entry?.state === EntryState.ready;
-      if (isReady && (entry.key === '' || entry.holdsKey || this.#lanes.isFirstOfKey(entry))) return entry;
       const isSetAside = entry?.state === EntryState.setAside;
-      if (isSetAside && withSetAside) return entry;
+      const isFree = isReady && (entry.key === '' || entry.holdsKey || this.#lanes.isFirstOfKey(entry));
+      if (verdict === 'pass' && (isFree || (isSetAside && withSetAside))) return entry;
       bypass.skip(isReady || isSetAside);
     }
     this.#owner.onDue();

@@ -133,6 +133,8 @@ export class Copy implements MailboxKeeper, Destination {
   }
 
   rewrite(entry: MailboxEntry): void {
+    // The message is about to lie in memory again, where nobody checks it.
+    if (this.#journal.pager?.isDamaged(entry)) this.isVerified = false;
     this.writeClockChange();
     appendWithAttempts(this.#journal, this.number, entry.followClock(this.#exchange.wall.shift));
   }

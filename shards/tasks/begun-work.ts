@@ -1,12 +1,13 @@
 /**
- * Counts what the begun tasks of one mailbox have stored, and decides whether new tasks may start.
+ * Counts what the begun tasks of one mailbox have stored, and decides which tasks must wait for room.
  *
  * A task is admitted by its input, but grows by its steps. One that waits frees its slot, so a whole batch would start
  * and outgrow the node. Steps must not be refused, because only the end of a task frees its room. So a full mailbox
  * starts no new task instead, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
+ * Subtasks never wait here, because begun tasks may need them to end.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import { Barred, type Gate, type Shortage } from '../mailbox-queue/bypass.js';
+import type { Gate, Shortage } from '../mailbox-queue/bypass.js';
 import { hasEnded, isRunning } from './life.js';
 import { Overdrafts } from './overdrafts.js';
 import type { Task } from './task.js';
@@ -19,32 +20,32 @@ const LEAST_BYTES = 1024 * 1024;
 const LEAST_MESSAGES = 1024;
 /** A step takes about this many bytes besides its payload. */
 const STEP_BYTES = 170;
+/** Begun tasks that take this multiple of the mailbox's memory have grown after their first wait. */
+const OVERGROWN = 1.25;
 /** Workers repeat a refused call within this time (ms). */
 const REPEAT_TIME = 3000;
 
-/** What one begun task has stored, or several. */
+/** What one begun task has stored. */
 export class Footprint {
   bytes = 0;
   messages = 0;
-  /** Subtasks lie in any mailbox. Their inputs are counted only since the last restart or takeover. */
-  subtasks = 0;
-  subtaskBytes = 0;
-
-  add({ bytes, messages, subtasks, subtaskBytes }: Footprint, sign: 1 | -1): void {
-    this.bytes += sign * bytes;
-    this.messages += sign * messages;
-    this.subtasks += sign * subtasks;
-    this.subtaskBytes += sign * subtaskBytes;
-  }
+  /**
+   * The sizes of its subtasks' inputs by address, until its worker has seen their end. A restart or a takeover forgets
+   * them until the next replay.
+   */
+  subtasks: Map<string, number> | null = null;
 }
 
 export class BegunWork implements Gate {
   readonly overdrafts = new Overdrafts();
   readonly #index: TaskIndex;
   readonly #services: Pick<TaskServices, 'exchange' | 'writer'>;
-  readonly #all = new Footprint();
-  /** The subtasks without subtasks of their own. None of them waits for a task that is barred. */
-  readonly #leaves = new Footprint();
+  /** The number of footprints, and their sums. */
+  #tasks = 0;
+  #bytes = 0;
+  #messages = 0;
+  #subtasks = 0;
+  #subtaskBytes = 0;
   /** When a step or a subtask of a running task was last refused for lack of room (monotonic ms). */
   readonly #refusedAt = new WeakMap<Task, number>();
 
@@ -53,47 +54,63 @@ export class BegunWork implements Gate {
     this.#services = services;
   }
 
-  /** The messages of open tasks and of their subtasks. Each takes memory for its index, wherever its bytes are. */
-  get #messages(): number {
+  /** The messages of all open tasks and of their subtasks. Each takes memory for its index, wherever its bytes are. */
+  get #allMessages(): number {
     const { home, byJob } = this.#index;
     const { messages, jobs, spareMessages } = home.mailbox;
-    return byJob.size + messages - jobs - spareMessages + this.#all.subtasks;
+    return byJob.size + messages - jobs - spareMessages + this.#subtasks;
+  }
+
+  get #maxMessages(): number {
+    return this.#services.exchange.settings.taskMessages ?? Number.POSITIVE_INFINITY;
   }
 
   /** Whether the mailbox has used up its share of the node's memory. */
   get fillsMemory(): boolean {
-    return this.#messages >= (this.#services.exchange.settings.taskMessages ?? Number.POSITIVE_INFINITY);
+    return this.#allMessages >= this.#maxMessages;
   }
 
-  get barred(): Barred {
-    if (this.shortage === null) return Barred.none;
-    return this.#shortageOf(this.#leaves) === null ? Barred.roots : Barred.subtasks;
+  get #hasManyMessages(): boolean {
+    return this.#messages + this.#subtasks >= Math.max(LEAST_MESSAGES, this.#allMessages * BEGUN_SHARE);
+  }
+
+  get #hasManyBytes(): boolean {
+    const { bytes, spareBytes, policy } = this.#index.home.mailbox;
+    const least = Math.min(LEAST_BYTES, policy.maxBytes * BEGUN_SHARE);
+    return this.#bytes + this.#subtaskBytes >= Math.max(least, (bytes - spareBytes) * BEGUN_SHARE);
+  }
+
+  /** Whether begun tasks take so much of the mailbox that new ones wait when room is short. */
+  get isLarge(): boolean {
+    return this.#hasManyMessages || this.#hasManyBytes;
   }
 
   get shortage(): Shortage | null {
-    return this.#shortageOf(this.#all);
-  }
-
-  /** The limit that is reached, if these tasks take a good part of the mailbox's bytes or messages. */
-  #shortageOf({ bytes, messages, subtasks, subtaskBytes }: Footprint): Shortage | null {
     const { mailbox, pager } = this.#index.home;
     const { exchange, writer } = this.#services;
-    const hasManyMessages = messages + subtasks >= Math.max(LEAST_MESSAGES, this.#messages * BEGUN_SHARE);
-    if (hasManyMessages && (exchange.memory.isShort || this.fillsMemory)) return 'memory';
-    const { maxBytes } = mailbox.policy;
-    const used = mailbox.bytes - mailbox.spareBytes;
-    const share = Math.max(Math.min(LEAST_BYTES, maxBytes * BEGUN_SHARE), used * BEGUN_SHARE);
-    if (bytes + STEP_BYTES * messages + subtaskBytes < share) return null;
+    if (this.#hasManyMessages && (exchange.memory.isShort || this.fillsMemory)) return 'memory';
+    if (!this.#hasManyBytes) return null;
     if (exchange.memory.isShort && !pager.isActive) return 'memory';
     if (writer.isDiskShort) return 'disk';
-    if (mailbox.hasBytes(this.#all.subtaskBytes)) return null;
-    return used + this.#all.subtaskBytes > maxBytes ? 'mailboxSize' : 'journalSize';
+    if (mailbox.hasBytes(this.#subtaskBytes)) return null;
+    const needed = mailbox.bytes - mailbox.spareBytes + this.#subtaskBytes;
+    return needed > mailbox.policy.maxBytes ? 'mailboxSize' : 'journalSize';
   }
 
-  admits(offset: number, barred: Barred): boolean {
+  verdictOn(offset: number): ReturnType<Gate['verdictOn']> {
     const task = this.#index.byJob.get(offset);
-    if (task === undefined || task.record.startedAt !== null || task.footprint !== null) return true;
-    return barred < (task.record.parent === null ? Barred.roots : Barred.subtasks);
+    if (task === undefined || task.record.parent !== null) return 'pass';
+    if (task.footprint === null) return task.record.startedAt === null ? 'wait' : 'pass';
+    return this.#yields(task.footprint) ? 'later' : 'pass';
+  }
+
+  /**
+   * Tasks that wait before they grow have all begun by the time that room is short. Near the end of memory or disk, those
+   * below half the mean size yield to the larger ones, which are nearer to their end. The largest never yields.
+   */
+  #yields({ bytes, messages }: Footprint): boolean {
+    if (this.#messages >= OVERGROWN * this.#maxMessages) return 2 * messages * this.#tasks < this.#messages;
+    return this.#services.writer.isDiskFull && 2 * bytes * this.#tasks < this.#bytes;
   }
 
   /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
@@ -104,30 +121,40 @@ export class BegunWork implements Gate {
       return;
     }
     if (steps.lasting === 0 && task.footprint === null) return;
-    const footprint = this.#uncount(task);
-    footprint.bytes = steps.bytes;
-    footprint.messages = steps.all.length;
-    footprint.subtasks = steps.subtasks;
-    this.#count(task, 1);
+    const footprint = task.footprint ?? this.#begin(task);
+    this.#resize(footprint, steps.bytes + STEP_BYTES * steps.all.length, steps.all.length);
   }
 
-  /** The parent submits a subtask with an input of this size. */
-  addSubtask(parent: Task, size: number): void {
-    this.#uncount(parent).subtaskBytes += size;
-    this.#count(parent, 1);
-  }
-
-  /** Takes the task out of the sums, so that its footprint can change. */
-  #uncount(task: Task): Footprint {
-    if (task.footprint === null) task.footprint = new Footprint();
-    else this.#count(task, -1);
+  #begin(task: Task): Footprint {
+    task.footprint = new Footprint();
+    this.#tasks++;
     this.#index.home.mailbox.gate = this;
+    // A subtask that has begun may wait for its parent, so the parent must not wait for it.
+    this.overdrafts.delete(task);
     return task.footprint;
   }
 
-  #count({ footprint, record }: Task, sign: 1 | -1): void {
-    this.#all.add(footprint!, sign);
-    if (record.parent !== null && footprint!.subtasks === 0) this.#leaves.add(footprint!, sign);
+  #resize(footprint: Footprint, bytes: number, messages: number): void {
+    this.#bytes += bytes - footprint.bytes;
+    this.#messages += messages - footprint.messages;
+    footprint.bytes = bytes;
+    footprint.messages = messages;
+  }
+
+  /** The parent's worker has submitted this open subtask, whose input has `size` bytes. */
+  addSubtask({ footprint }: Task, address: string, size: number): void {
+    if (footprint === null || footprint.subtasks?.has(address)) return;
+    footprint.subtasks = (footprint.subtasks ?? new Map()).set(address, size);
+    this.#subtasks++;
+    this.#subtaskBytes += size;
+  }
+
+  deleteSubtask({ footprint }: Task, address: string): void {
+    const size = footprint?.subtasks?.get(address);
+    if (size === undefined) return;
+    footprint!.subtasks!.delete(address);
+    this.#subtasks--;
+    this.#subtaskBytes -= size;
   }
 
   /** Notes a refusal for lack of room, for `wasRefused`. Throws the error again. */
@@ -139,15 +166,18 @@ export class BegunWork implements Gate {
 
   /** Whether the task's handler waits for room. */
   wasRefused(task: Task): boolean {
-    return (
-      isRunning(task.record) && performance.now() - (this.#refusedAt.get(task) ?? -REPEAT_TIME) < REPEAT_TIME
-    );
+    const refusedAt = this.#refusedAt.get(task) ?? Number.NEGATIVE_INFINITY;
+    return isRunning(task.record) && performance.now() - refusedAt < REPEAT_TIME;
   }
 
   /** The task has ended, or has left the index. */
   forget(task: Task): void {
-    if (task.footprint !== null) this.#count(task, -1);
-    task.footprint = null;
     this.overdrafts.delete(task);
+    const { footprint } = task;
+    if (footprint === null) return;
+    for (const address of footprint.subtasks?.keys() ?? []) this.deleteSubtask(task, address);
+    this.#resize(footprint, 0, 0);
+    this.#tasks--;
+    task.footprint = null;
   }
 }

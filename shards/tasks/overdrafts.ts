@@ -2,7 +2,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { Task } from './task.js';
 
-/** The bytes of each parent's open subtasks. A subtask counts as 64 KiB at least, so a parent has 64 at most. */
+/** The bytes of each parent's subtasks. A subtask counts as 64 KiB at least, so a parent has 64 at most. */
 const PER_PARENT = 4 * 1024 * 1024;
 const LEAST_SIZE = 64 * 1024;
 
@@ -28,7 +28,7 @@ export class Overdrafts {
     this.#byParent.set(parent, (this.#byParent.get(parent) ?? 0) + counted);
   }
 
-  /** The task has ended, or has left the index. */
+  /** The task has stored a step that lasts, has ended, or has left the index. */
   delete(task: Task): void {
     const counted = this.#bySubtask.size === 0 ? undefined : this.#bySubtask.get(task);
     if (counted === undefined) return;

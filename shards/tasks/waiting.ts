@@ -19,10 +19,9 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
     return { reason: isBackingOff(job) ? 'backoff' : 'delay', until: wallTimeOf(index, job.due) };
   if (job.state === EntryState.leased) return { reason: job.consumer!.left ? 'no-worker' : 'busy' };
   if (mailbox.waitsForKey(job)) return { reason: 'key', name: job.key };
-  const { gate } = mailbox;
-  return !isPaused && gate?.admits(job.offset, gate.barred) === false
-    ? { reason: 'room', name: gate.shortage! }
-    : obstacleOf(index, isPaused);
+  const shortage = isPaused ? null : mailbox.gate?.shortage;
+  if (shortage && mailbox.gate!.verdictOn(job.offset) !== 'pass') return { reason: 'room', name: shortage };
+  return obstacleOf(index, isPaused);
 }
 
 /** Says why no worker gets a task that is due. */

@@ -35,8 +35,9 @@ export class Broker implements Reachable {
     return broker;
   }
 
-  /** Starts it again after `kill`, on the same journals and port. */
-  async begin(): Promise<void> {
+  /** Starts it again after `kill`, on the same journals and port. `changes` are new settings. */
+  async begin(changes: Partial<BrokerConfig> = {}): Promise<void> {
+    Object.assign(this.#settings, changes);
     const child = fork(PROGRAM, [JSON.stringify(this.#settings)]);
     this.#process = child;
     const ended = once(child, 'exit').then(([code]) => assert.fail(`the broker ended with ${code}`));

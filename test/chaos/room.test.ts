@@ -86,6 +86,8 @@ describe('A mailbox that begun tasks have filled', function () {
     const control = await asker.task({ capability: 'unserved' }, 'x', { waitForWorker: true });
     await assert.rejects(control.result(), { code: 'TASK_FAILED' });
     assert.equal(await untilHeld(tasks.at(-1)!), begun);
+    await broker.kill();
+    await broker.begin({ mailboxSize: 12 * MIB });
     assert.deepEqual(await approve(tasks), Array(30).fill('yes'));
   });
 
@@ -106,6 +108,8 @@ describe('A mailbox that begun tasks have filled', function () {
     await until('all tasks to wait', allWait);
     for (const task of tasks) await task.send('fetch');
     await until('all tasks to have grown', async () => grown === tasks.length && allWait());
+    const other = () => asker.task({ capability: 'other' }, 'x', { waitForWorker: true });
+    await until('room for another capability', () => other().then(Boolean, () => false));
     for (const task of tasks) await task.send('end');
     for (const task of tasks) assert.equal((await task.result()).payload.length, MIB);
   });
@@ -155,18 +159,30 @@ describe('A mailbox that begun tasks have filled', function () {
     assert.equal(await reasonOf(tasks.at(-1)!), 'room');
   });
 
-  it('holds subtasks back if begun subtasks are what fills it', async () => {
+  it('takes all subtasks of a parent that answers them only afterwards', async () => {
     await start(SMALL);
-    let children: Task[] = [];
+    await worker.work('draft', drafting(1, 200_000), FEW);
     await worker.work('parent', async (task) => {
-      children = await Promise.all(
-        range(60).map((n) => task.subtask({ capability: 'draft' }, n, { waitForWorker: true })),
-      );
-      await worker.work('draft', drafting(1, 200_000), FEW);
-      await until('a subtask that waits for room', async () => (await reasonOf(children.at(-1)!)) === 'room');
+      const children: Task[] = [];
+      for (const n of range(100)) children.push(await task.subtask({ capability: 'draft' }, n));
       return (await approve(children)).length;
     });
-    assert.equal((await (await asker.task({ capability: 'parent' }, 'x')).result()).json(), 60);
+    assert.equal((await (await asker.task({ capability: 'parent' }, 'x')).result()).json(), 100);
+  });
+
+  it('does not count the finished subtasks of a parent that waits', async () => {
+    await start(SMALL);
+    await worker.work('page', () => {});
+    const supervise = async (task: RunningTask): Promise<void> => {
+      if (task.text() === 'new') return;
+      for (const n of range(100))
+        await (await task.subtask({ capability: 'page' }, new Uint8Array(50_000), { id: `${n}` })).result();
+      await task.ask('Go on?');
+    };
+    await worker.work('draft', supervise, { durable: true });
+    for await (const event of await asker.task({ capability: 'draft' }, 'x'))
+      if (event.kind === 'question') break;
+    await (await asker.task({ capability: 'draft' }, 'new')).result();
   });
 
   for (const size of [50_000, 500_000])
@@ -213,7 +229,7 @@ describe('A mailbox that begun tasks have filled', function () {
     try {
       await start({ dataDir: joinPath(disk, 'node'), archiveSize: 0 });
       const handle = async (task: RunningTask): Promise<void> => {
-        if (task.id === 'draft-0') await task.step('early', () => new Uint8Array(12 * MIB));
+        await task.step('early', () => new Uint8Array(6 * MIB));
         await task.ask('Go on?');
         if (task.id === 'draft-1') await task.step('late', () => new Uint8Array(3 * MIB));
       };
@@ -247,5 +263,22 @@ describe('A mailbox that begun tasks have filled', function () {
       message: /memory/,
     });
     await asker.task({ capability: 'other' }, 'x', { waitForWorker: true });
+  });
+
+  it('lets tasks that have not grown yet wait for the larger ones when memory is short (long)', async () => {
+    await start({ memory: 256 * MIB });
+    const tasks = await submit(asker, 700);
+    const draft = drafting(200, 10);
+    await worker.work('draft', (task) => task.ask('Begin?').then(() => draft(task)), DURABLE);
+    await until('all first questions', async () => (await metric(broker, 'flowbus_tasks_suspended')) === 700);
+    for (const task of tasks) await task.answer('yes');
+    await untilHeld(tasks.at(-1)!);
+    await asker.task({ capability: 'other' }, 'x', { waitForWorker: true });
+    const results = tasks.map(async (task) => {
+      for await (const event of task) if (event.kind === 'question' && event.text === 'Send it?') break;
+      await task.answer('yes');
+      await task.result();
+    });
+    await Promise.all(results);
   });
 });

@@ -66,14 +66,21 @@ async function recordAndSubmit(
     // Later readers shall see the subtask behind the text that led to it.
     if (parent.liveText?.isOnDemand) index.storePieces(parent);
     index.addStep(parent, { kind: 'child', from: BUS_NAME, body: jsonBody(child), token: child.address });
-    index.begun.addSubtask(parent, sizeOfBody(call.body));
   }
   await untilSafe(index, parent);
   const left = heldParent(index, query).findJob()!.followClock(index.home.clockShift).deadline - index.now;
   const least = Math.max(1, Math.ceil(Math.min(left, call.deadline ?? Number.POSITIVE_INFINITY)));
   const deadline = Number.isFinite(least) ? least : undefined;
   try {
-    return await answerOf(forward, { mailbox: to, caller, call: { ...call, deadline }, room: query.room });
+    const answer = await answerOf(forward, {
+      mailbox: to,
+      caller,
+      call: { ...call, deadline },
+      room: query.room,
+    });
+    if (hasEnded(answer.task)) index.begun.deleteSubtask(parent, child.address);
+    else index.begun.addSubtask(parent, child.address, sizeOfBody(call.body));
+    return answer;
   } catch (error) {
     return index.begun.refuse(parent, error);
   } finally {
@@ -127,7 +134,8 @@ export const passToSubtask: Command<ReadCall | StepCall> = (index, query, reply,
   const parent = heldParent(index, query);
   const { parent: claim, ...call } = query.call;
   const isHeld = (): boolean => isHeldBy(parent, query.caller, claim!.run);
-  const passed = call.call === 'read' && call.wait ? whileWaiting(parent, call.task, isHeld, reply) : reply;
+  const passed =
+    call.call === 'read' && call.wait ? whileWaiting(index, parent, call.task, isHeld, reply) : reply;
   const caller = callerFor(parent, query.caller.name);
   forward({ mailbox: mailboxOfTask(call.task)!, caller, call, room: query.room }, passed);
 };
@@ -165,7 +173,13 @@ function labelsOfChild(parent: TaskRecord, { id, labels: own }: AskCall): Labels
  * Counts the parent as waiting until a read shows the end of the subtask, or fails. If its worker has died meanwhile, the
  * parent stays waiting, so that the death does not count as its failure. The read ends with the first answer after the parent's attempt.
  */
-function whileWaiting(parent: Task, child: string, isHeld: () => boolean, reply: Reply): Reply {
+function whileWaiting(
+  index: TaskIndex,
+  parent: Task,
+  child: string,
+  isHeld: () => boolean,
+  reply: Reply,
+): Reply {
   parent.awaited ??= new Set();
   const awaited = parent.awaited.add(child);
   const whileHeld: Reply = {
@@ -183,6 +197,7 @@ function whileWaiting(parent: Task, child: string, isHeld: () => boolean, reply:
   };
   return untilEnd(whileHeld, (last) => {
     const isOver = last === null || hasEnded(last.task);
+    if (isOver && last !== null) index.begun.deleteSubtask(parent, child);
     if (isOver && !parent.findJob()?.consumer?.left) awaited.delete(child);
   });
 }
