@@ -28,6 +28,7 @@ const MAIN_FAULTS = [
   'durable',
   'archive',
   'stored-once',
+  'room',
   'two-teams',
 ];
 

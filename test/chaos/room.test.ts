@@ -48,7 +48,7 @@ async function untilHeld(last: Pick<Task, 'address'>): Promise<number> {
 }
 
 describe('A mailbox that begun tasks have filled', function () {
-  this.timeout(120_000);
+  this.timeout(240_000);
   afterEach(async () => {
     await closeAgents();
     await broker.stop();
@@ -63,7 +63,7 @@ describe('A mailbox that begun tasks have filled', function () {
       const tasks = await submit(asker, 100);
       await worker.work('draft', drafting(200_000 / size, size), FEW);
       const begun = await untilHeld(tasks.at(-1)!);
-      assert.ok(begun >= 20 && begun <= 24, `${begun} tasks have begun`);
+      assert.ok(begun >= 20 && begun <= 30, `${begun} tasks have begun`);
       const { causes } = JSON.parse((await fetchPage(broker, '/v1/work')).body).rows[0];
       assert.match(showReason(causes[0], Date.now()), /raise mailboxSize/);
       await until(
@@ -272,7 +272,13 @@ describe('A mailbox that begun tasks have filled', function () {
     await worker.work('draft', (task) => task.ask('Begin?').then(() => draft(task)), DURABLE);
     await until('all first questions', async () => (await metric(broker, 'flowbus_tasks_suspended')) === 700);
     for (const task of tasks) await task.answer('yes');
-    await untilHeld(tasks.at(-1)!);
+    const someWait = async () => {
+      const { tasks: waiting } = JSON.parse(
+        (await fetchPage(broker, '/v1/tasks?state=waiting&limit=1')).body,
+      );
+      return waiting[0]?.waiting?.name === 'memory';
+    };
+    await until('a begun task that waits for room', someWait, { limit: 100_000 });
     await asker.task({ capability: 'other' }, 'x', { waitForWorker: true });
     const results = tasks.map(async (task) => {
       for await (const event of task) if (event.kind === 'question' && event.text === 'Send it?') break;

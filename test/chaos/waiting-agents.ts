@@ -1,4 +1,5 @@
 /** Durable tasks that store checkpoints and then wait for an approval, as agents do. */
+import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
@@ -40,8 +41,10 @@ export function submit(asker: Agent, count: number, capability = 'draft'): Promi
 export function approve(tasks: readonly Task[]): Promise<string[]> {
   return Promise.all(
     tasks.map(async (task) => {
-      for await (const event of task) if (event.kind === 'question') break;
-      await task.answer('yes');
+      // An attempt that is interrupted asks again.
+      for await (const event of task)
+        if (event.kind === 'question')
+          await task.answer('yes').catch((error) => assert.equal(error.code, 'NO_QUESTION'));
       return (await task.result()).text();
     }),
   );
