@@ -28,7 +28,6 @@ const MAIN_FAULTS = [
   'durable',
   'archive',
   'stored-once',
-  'room',
   'two-teams',
 ];
 

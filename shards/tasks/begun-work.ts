@@ -7,11 +7,14 @@
  * Subtasks never wait here, because begun tasks may need them to end.
  */
 import { FlowbusError } from '../../lib/errors.js';
+import type { CountedMap } from '../../lib/queues/counted-map.js';
 import type { Gate, Shortage } from '../mailbox-queue/bypass.js';
+import type { Home } from '../mailboxes/home.js';
+import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
+import type { Exchange } from '../routing/exchange.js';
 import { hasEnded, isRunning } from './life.js';
 import { Overdrafts } from './overdrafts.js';
-import type { Task } from './task.js';
-import type { TaskIndex, TaskServices } from './task-index.js';
+import type { Footprint, Task } from './task.js';
 
 /** Begun tasks may take this share of a full mailbox. So a node exceeds its limits by about as much. */
 const BEGUN_SHARE = 1 / 8;
@@ -25,21 +28,16 @@ const OVERGROWN = 1.25;
 /** Workers repeat a refused call within this time (ms). */
 const REPEAT_TIME = 3000;
 
-/** What one begun task has stored. */
-export class Footprint {
-  bytes = 0;
-  messages = 0;
-  /**
-   * The sizes of its subtasks' inputs by address, until its worker has seen their end. A restart or a takeover forgets
-   * them until the next replay.
-   */
-  subtasks: Map<string, number> | null = null;
+interface Parts {
+  readonly exchange: Exchange;
+  readonly writer: MailboxWriter;
 }
 
 export class BegunWork implements Gate {
   readonly overdrafts = new Overdrafts();
-  readonly #index: TaskIndex;
-  readonly #services: Pick<TaskServices, 'exchange' | 'writer'>;
+  readonly #home: Home;
+  readonly #byJob: CountedMap<number, Task>;
+  readonly #parts: Parts;
   /** The number of footprints, and their sums. */
   #tasks = 0;
   #bytes = 0;
@@ -49,20 +47,20 @@ export class BegunWork implements Gate {
   /** When a step or a subtask of a running task was last refused for lack of room (monotonic ms). */
   readonly #refusedAt = new WeakMap<Task, number>();
 
-  constructor(index: TaskIndex, services: TaskServices) {
-    this.#index = index;
-    this.#services = services;
+  constructor(home: Home, byJob: CountedMap<number, Task>, parts: Parts) {
+    this.#home = home;
+    this.#byJob = byJob;
+    this.#parts = parts;
   }
 
   /** The messages of all open tasks and of their subtasks. Each takes memory for its index, wherever its bytes are. */
   get #allMessages(): number {
-    const { home, byJob } = this.#index;
-    const { messages, jobs, spareMessages } = home.mailbox;
-    return byJob.size + messages - jobs - spareMessages + this.#subtasks;
+    const { messages, jobs, spareMessages } = this.#home.mailbox;
+    return this.#byJob.size + messages - jobs - spareMessages + this.#subtasks;
   }
 
   get #maxMessages(): number {
-    return this.#services.exchange.settings.taskMessages ?? Number.POSITIVE_INFINITY;
+    return this.#parts.exchange.settings.taskMessages ?? Number.POSITIVE_INFINITY;
   }
 
   /** Whether the mailbox has used up its share of the node's memory. */
@@ -75,7 +73,7 @@ export class BegunWork implements Gate {
   }
 
   get #hasManyBytes(): boolean {
-    const { bytes, spareBytes, policy } = this.#index.home.mailbox;
+    const { bytes, spareBytes, policy } = this.#home.mailbox;
     const least = Math.min(LEAST_BYTES, policy.maxBytes * BEGUN_SHARE);
     return this.#bytes + this.#subtaskBytes >= Math.max(least, (bytes - spareBytes) * BEGUN_SHARE);
   }
@@ -86,8 +84,8 @@ export class BegunWork implements Gate {
   }
 
   get shortage(): Shortage | null {
-    const { mailbox, pager } = this.#index.home;
-    const { exchange, writer } = this.#services;
+    const { mailbox, pager } = this.#home;
+    const { exchange, writer } = this.#parts;
     if (this.#hasManyMessages && (exchange.memory.isShort || this.fillsMemory)) return 'memory';
     if (!this.#hasManyBytes) return null;
     if (exchange.memory.isShort && !pager.isActive) return 'memory';
@@ -98,7 +96,7 @@ export class BegunWork implements Gate {
   }
 
   verdictOn(offset: number): ReturnType<Gate['verdictOn']> {
-    const task = this.#index.byJob.get(offset);
+    const task = this.#byJob.get(offset);
     if (task === undefined || task.record.parent !== null) return 'pass';
     if (task.footprint === null) return task.record.startedAt === null ? 'wait' : 'pass';
     return this.#yields(task.footprint) ? 'later' : 'pass';
@@ -110,7 +108,7 @@ export class BegunWork implements Gate {
    */
   #yields({ bytes, messages }: Footprint): boolean {
     if (this.#messages >= OVERGROWN * this.#maxMessages) return 2 * messages * this.#tasks < this.#messages;
-    return this.#services.writer.isDiskFull && 2 * bytes * this.#tasks < this.#bytes;
+    return this.#parts.writer.isDiskFull && 2 * bytes * this.#tasks < this.#bytes;
   }
 
   /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
@@ -126,9 +124,9 @@ export class BegunWork implements Gate {
   }
 
   #begin(task: Task): Footprint {
-    task.footprint = new Footprint();
+    task.footprint = { bytes: 0, messages: 0, subtasks: null };
     this.#tasks++;
-    this.#index.home.mailbox.gate = this;
+    this.#home.mailbox.gate = this;
     // A subtask that has begun may wait for its parent, so the parent must not wait for it.
     this.overdrafts.delete(task);
     return task.footprint;

@@ -6,7 +6,6 @@ import type { OwnKind } from '../mailboxes/mailbox-writer.js';
 import { hasEnded } from './life.js';
 import { sizeOfBody } from './messages.js';
 import type { Task } from './task.js';
-import type { TaskIndex } from './task-index.js';
 
 /** Checkpoints, questions, answers, notes and subtasks of one task. */
 const MAX_LASTING_STEPS = 20_000;
@@ -32,7 +31,7 @@ export function checkCheckpointBytes({ steps, record }: Task, body: Body): void 
 
 /** A full mailbox takes the steps that a task needs, or it could never end. `size` is that of the payload. */
 export function spaceFor(
-  index: TaskIndex,
+  index: { readonly isArchiving: boolean },
   task: Task,
   kind: StepKind,
   isInParts: boolean,

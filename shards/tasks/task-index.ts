@@ -118,7 +118,7 @@ export class TaskIndex {
   constructor(home: Home, services: TaskServices) {
     this.home = home;
     this.#services = services;
-    this.begun = new BegunWork(this, services);
+    this.begun = new BegunWork(home, this.byJob, services);
     this.#archivedKeys = services.archive.archived.filterOf(home, services.isClustered);
   }
 
