@@ -1,11 +1,12 @@
 /**
  * Moves finished tasks from their mailboxes to the archive, a batch at a time. A task's messages leave only when its
  * row is on this node's disk, and on that of its copy. So after a crash or a takeover it is in one place or in both.
+ * A full archive on the copy's node must not stop tasks here, so once space is short, the rows that it refuses leave too.
  */
 import { FlowbusError } from '../../../lib/errors.js';
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
-import { awaitsCopy, type Copying, type CopyingParts, copyOf } from '../../archive/copying.js';
+import { awaitsCopy, type Copying, type CopyingParts, copyOf, type Receipt } from '../../archive/copying.js';
 import { LossLog } from '../../archive/loss-log.js';
 import type { Retention } from '../../archive/retention.js';
 import { encodeRows, type Row, sizeOf } from '../../archive/rows.js';
@@ -74,6 +75,8 @@ export class Archiver {
   #young = 0;
   #isMoving = false;
   #hasFailed = false;
+  /** False from a shortage of space until the copies have caught up. */
+  #keepsUncopied = true;
 
   constructor(parts: ArchiverParts) {
     this.#parts = parts;
@@ -106,7 +109,7 @@ export class Archiver {
   rescue(task: Task): boolean {
     const { writer, exchange } = this.#parts;
     // Running tasks must not wait for a copy that may never come.
-    const canWait = task.stage === 'queued' || (task.stage === 'delayed' && !writer.isCramped);
+    const canWait = task.stage === 'delayed' ? !writer.isCramped : task.stage !== 'oversized';
     if (canWait && this.isWorking) {
       this.hurry();
       return true;
@@ -121,6 +124,8 @@ export class Archiver {
   /** Space is short. The next batch begins now, and submissions wait for it, so that finished tasks cause no refusal. */
   hurry(): void {
     if (!this.isWorking) return;
+    this.#keepsUncopied = false;
+    this.#parts.finished.queueUncopied();
     void this.#moveAll();
     if (!this.#isMoving || this.#held !== null) return;
     this.#held = [];
@@ -143,10 +148,15 @@ export class Archiver {
 
   /** Call this periodically. */
   check(): void {
-    const { clock } = this.#parts.exchange;
+    const { exchange, finished, copying } = this.#parts;
+    const { clock } = exchange;
     this.#losses.flush();
     if (clock >= this.#heldUntil) this.#release();
-    this.#parts.finished.queueDelayed();
+    finished.queueDelayed();
+    if (copying.areAllCopied && !this.#isMoving) {
+      this.#keepsUncopied = true;
+      finished.queueUncopied();
+    }
     if (clock >= this.#dueAt || this.#hasFullBatch) void this.#moveAll();
   }
 
@@ -199,9 +209,9 @@ export class Archiver {
     await retention.makeRoom(encoded.length);
     for (const [i, seq] of (await archive.run('add', encoded)).entries()) batch[i].seq = seq;
     this.#hasFailed = false;
-    const silent = await this.#sendToCopies(batch);
+    const receipts = await this.#sendToCopies(batch);
     const finish = (some: Moving[]): void => {
-      for (const moving of some) this.#finish(moving, silent);
+      for (const moving of some) this.#finish(moving, receipts);
       exchange.turn.unsettle();
     };
     await this.lock.run(() => chores.run('archiving tasks', inPieces(batch, finish, TASKS_PER_STEP)));
@@ -242,30 +252,30 @@ export class Archiver {
     return batch;
   }
 
-  /** Resolves with the nodes that have not answered. */
-  async #sendToCopies(batch: readonly Moving[]): Promise<Set<string>> {
+  /** Resolves with the receipts by node. */
+  async #sendToCopies(batch: readonly Moving[]): Promise<Map<string, Receipt>> {
     const nodes = new Set<string>();
-    const silent = new Set<string>();
+    const receipts = new Map<string, Receipt>();
     for (const { copy } of batch) if (copy) nodes.add(copy.node);
     const send = async (node: string): Promise<void> => {
       const own = batch.filter(({ copy }) => copy?.node === node);
       const homes = new Set(own.map(({ task }) => task.home));
-      if (!(await this.#parts.copying.sendNew(node, homes, own))) silent.add(node);
+      receipts.set(node, await this.#parts.copying.sendNew(node, homes, own));
     };
     await Promise.all([...nodes].map(send));
-    return silent;
+    return receipts;
   }
 
-  #finish({ task, record, copy, row, seq }: Moving, silent: ReadonlySet<string>): void {
+  #finish({ task, record, copy, row, seq }: Moving, receipts: ReadonlyMap<string, Receipt>): void {
     if (task.stage !== 'queued' || task.record !== record) return;
-    const current = copyOf(task.home);
-    const isCopied =
-      task.home.replica === null || (copy && current?.role === copy.role && !silent.has(copy.node));
-    if (!isCopied) {
-      this.#parts.finished.leaveInMemory(task, 'delayed');
-      return;
+    const { finished, archived } = this.#parts;
+    const isSameCopy = copy !== null && copyOf(task.home)?.role === copy.role;
+    const receipt = task.home.replica === null ? 'stored' : isSameCopy ? receipts.get(copy.node) : 'silent';
+    if (receipt === 'silent') finished.leaveInMemory(task, 'delayed');
+    else if (receipt === 'refused' && this.#keepsUncopied) finished.leaveInMemory(task, 'uncopied');
+    else {
+      if (task.isRead && !row.isRead) archived.markRead(seq);
+      this.#parts.drop(task);
     }
-    if (task.isRead && !row.isRead) this.#parts.archived.markRead(seq);
-    this.#parts.drop(task);
   }
 }

@@ -1,0 +1,70 @@
+/** The finished tasks of a mailbox whose copy is on a node with a full archive. */
+import assert from 'node:assert/strict';
+import { heaviest } from '../../shards/control/rendezvous.js';
+import { closeAgents } from '../integration/broker/node.js';
+import { endAll, type Run } from '../integration/cli/run.js';
+import { Member, untilComplete } from '../integration/member.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
+import { FinishedTasks } from './finished-tasks.js';
+import { PATIENT } from './proxied-cluster.js';
+
+const CAPABILITY = 'ocr';
+
+describe('Finished tasks that the archive of the copy refuses', function () {
+  this.timeout(120_000);
+  const runs: Run[] = [];
+  const homeName = heaviest(`capability:${CAPABILITY}`, ['a', 'b', 'c']);
+
+  afterEach(async () => {
+    await closeAgents();
+    await endAll(runs);
+  });
+
+  /** Resolves with the home first. The archives of the others are smaller than the first result. */
+  async function startWithRefusedTasks(finished: FinishedTasks, ...flags: string[]): Promise<Member[]> {
+    const common = ['--shards=1', '--data-dir=data', '--replicas=2', '--mesh-port=0', ...flags];
+    const home = new Member(tempDir('refused'), runs, homeName, ...common);
+    await home.start();
+    const others = ['a', 'b', 'c']
+      .filter((name) => name !== homeName)
+      .map(
+        (name) =>
+          new Member(
+            tempDir('refused'),
+            runs,
+            name,
+            ...common,
+            '--archive-size=128KiB',
+            `--join=${home.address}`,
+          ),
+      );
+    await Promise.all(others.map((member) => member.start()));
+    await untilComplete([home, ...others]);
+    await finished.add(home, 5);
+    await until('the refusal', async () => (await home.nodes())[0].archiveUncopied === 1, PATIENT);
+    return [home, ...others];
+  }
+
+  it('outlast a takeover, and do not run again', async () => {
+    const finished = new FinishedTasks([CAPABILITY]);
+    const [home, other] = await startWithRefusedTasks(finished);
+    // The copy confirms in order, so it has applied all that the home did after the refusal.
+    await finished.add(home, 1);
+    await home.kill();
+    await finished.check(other);
+  });
+
+  it('leave the journal once their mailbox is full', async () => {
+    const finished = new FinishedTasks([CAPABILITY]);
+    const [home] = await startWithRefusedTasks(finished, '--mailbox-messages=40');
+    for (let round = 0; round < 8; round++) await finished.add(home, 15);
+    // A task that is both in memory and in the archive counts twice.
+    await until(
+      'the archive',
+      async () => (await home.metric('flowbus_archive_tasks')) === finished.tasks.size,
+    );
+    await until('room', async () => (await home.metric('flowbus_task_records')) <= finished.tasks.size + 40);
+    assert.equal(await home.metric('flowbus_archive_lost_total'), 0);
+  });
+});
