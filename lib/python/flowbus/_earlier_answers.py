@@ -7,8 +7,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from ._durable import Durable
+from ._likeness import has_same_texts
 from ._line import Event
-from ._outline import ON_QUESTION, FullOutline
+from ._outline import ON_QUESTION, FullOutline, key_of
 from ._stored_answer import Origin, decode_origin, request_of
 
 # The times of steps may be off by this much (ms).
@@ -69,6 +70,16 @@ class EarlierAnswers:
                     self.obsolete.add(answer.n)
             self.all = answers
             self._find_dated()
+            self._find_replaced_fallbacks()
+
+    def _find_replaced_fallbacks(self) -> None:
+        """An answer that stood in for a failed request is replaced once a later run has an answer to it."""
+        latest = {key_of(each.outline): (each.n, each.outline) for each in self.all if each.outline}
+        for answer in self.all:
+            last_run = self._guard.run_of(self._durable.history.recoveries.last_had(answer.n))
+            for n, outline in (latest[key] for key in answer.unanswered if key in latest):
+                if has_same_texts(outline, answer.outline) and last_run < self._guard.run_of(n):
+                    self.obsolete.add(answer.n)
 
     def _find_dated(self) -> None:
         firsts: dict[tuple[object, ...], tuple[Answer, str]] = {}

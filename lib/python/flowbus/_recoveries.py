@@ -44,12 +44,16 @@ class Recoveries:
         if has_failed:
             self._met.pop(name, None)
 
+    def last_had(self, answer: int) -> int:
+        """The number of the last event which shows that the handler has had this answer."""
+        return self.kept.get(answer, answer)
+
     def is_on_old_path(self, answer: int, step: str = "") -> bool:
         """Whether the handler last had this answer between a failure and its recovery.
 
         An answer inside a step belongs to that step on every path, so only a recovery inside it counts.
         """
-        last_had = self.kept.get(answer, answer)
+        last_had = self.last_had(answer)
         return any(
             self._first_failures.get(name, 0) < last_had < run and (not step or step in steps)
             for name, (steps, run) in self._met.items()

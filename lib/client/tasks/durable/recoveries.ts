@@ -49,12 +49,17 @@ export class Recoveries {
     }
   }
 
+  /** The number of the last event which shows that the handler has had this answer. */
+  lastHad(answer: number): number {
+    return this.kept.get(answer) ?? answer;
+  }
+
   /**
    * Whether the handler last had this answer between a failure and its recovery. An answer inside a step belongs to that step
    * on every path, so for it only a recovery inside that step counts.
    */
   isOnOldPath(answer: number, step = ''): boolean {
-    const lastHad = this.kept.get(answer) ?? answer;
+    const lastHad = this.lastHad(answer);
     for (const [name, { steps, run }] of this.#met)
       if (
         (this.#firstFailures.get(name) ?? 0) < lastHad &&

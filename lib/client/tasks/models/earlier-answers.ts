@@ -2,7 +2,8 @@
 import type { Step } from '../../../wire/task.js';
 import type { Durable } from '../durable/durable.js';
 import type { Host } from '../durable/host.js';
-import { type FullOutline, ON_QUESTION, type Outline } from './outline.js';
+import { hasSameTexts } from './likeness.js';
+import { type FullOutline, keyOf, ON_QUESTION, type Outline } from './outline.js';
 import { callsTool, decodeAnswer, isOfPython, type Origin, requestOf } from './stored-answer.js';
 
 export interface Answer extends Omit<Origin, 'outline'> {
@@ -71,6 +72,19 @@ export class EarlierAnswers {
       firsts.set(kind, first);
       if (first.outline!.userWithDates !== outline.userWithDates) this.dated.add(first).add(answer);
     }
+    this.#findReplacedFallbacks();
+  }
+
+  /** An answer that stood in for a failed request is replaced once a later run has an answer to that request. */
+  #findReplacedFallbacks(): void {
+    const { guard, replay } = this.#durable;
+    const latest = new Map(this.all.map((answer) => [answer.outline && keyOf(answer.outline), answer]));
+    for (const { step, outline, unanswered } of this.all)
+      for (const key of Object.keys(unanswered)) {
+        const later = latest.get(key);
+        if (later === undefined || !hasSameTexts(later.outline!, outline)) continue;
+        if (replay.recoveries.lastHad(step.n) < guard.runOf(later.step.n)!.n) this.obsolete.add(step.n);
+      }
   }
 
   /** Release 0.3.0 has digested texts with the white space around them. This updates those that the request has too. */
