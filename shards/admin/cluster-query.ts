@@ -18,6 +18,7 @@ import { freshRef, PendingRequests } from '../control/pending-requests.js';
 import { type Member, nodeOf } from '../control/placement.js';
 import { letterId } from '../control/queries/letters.js';
 import { QUOTA_SHARD } from '../control/queries/quotas.js';
+import { extraTimeOf } from '../control/queries/standbys.js';
 import {
   type Answer,
   isFor,
@@ -404,7 +405,8 @@ export class ClusterQuery {
     const room = wait > 0 ? MAX_REMOTE_CALLS / 2 : MAX_REMOTE_CALLS;
     const isFull = callee !== null ? calls.size >= room : this.#pending.size - calls.size >= MAX_PENDING;
     if (!peer?.listening || isFull) return Promise.resolve(null);
-    const ms = wait + (rowOf(query).timeout ?? USUAL_TIMEOUT) * (node === null ? 1 : 2);
+    const extra = query.op === 'standby' ? extraTimeOf(query) : wait;
+    const ms = extra + (rowOf(query).timeout ?? USUAL_TIMEOUT) * (node === null ? 1 : 2);
     return new Promise((resolve) => {
       const end = (answer: Answer | null): void => {
         if (callee !== null) calls.delete(callee, ref);

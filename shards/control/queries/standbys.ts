@@ -19,5 +19,13 @@ export const comparison = object({
   keeps: window,
 });
 
+/** A seal reads the head of each message. Even a cold disk gives it this many bytes of the mailbox in a millisecond. */
+const SLOWEST_SEAL = 20_000;
+
+/** The time that a comparison gets beyond the usual limit (ms). Giving up early would mean sending all messages again. */
+export function extraTimeOf({ purpose, bytes }: { purpose: string; bytes: number }): number {
+  return purpose === 'seal' ? bytes / SLOWEST_SEAL : 0;
+}
+
 /** The window `has` may end earlier than the query's. Only the last one comes with a seal. */
 export const answer = object({ has: window, seal: orNothing(object({ id: text, digest: count })) });

@@ -1,15 +1,19 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
+import { setTimeout as pause } from 'node:timers/promises';
 import { OFFSET_CHECKSUM } from '../../../../lib/wire/frame.js';
+import { ClusterQuery } from '../../../../shards/admin/cluster-query.js';
 import { nameOfStandby } from '../../../../shards/control/consume-spec.js';
 import { slotOfHandle } from '../../../../shards/control/mailbox-notice.js';
 import { nodeOf } from '../../../../shards/control/placement.js';
 import { MAX_RANGES } from '../../../../shards/control/queries/standbys.js';
+import { type Query, rowOf } from '../../../../shards/control/query.js';
 import { journalDir } from '../../../../shards/journal/directory.js';
 import { Erasure } from '../../../../shards/journal/erasure.js';
 import { Journal } from '../../../../shards/journal/journal.js';
 import { Assured } from '../../../../shards/mailboxes/assured.js';
 import { compare } from '../../../../shards/replication/standby/comparing.js';
+import { Standbys } from '../../../../shards/replication/standby/standbys.js';
 import { C } from '../../../../shards/telemetry/counters.js';
 import { filesWith } from '../../../support/files-with.js';
 import {
@@ -129,6 +133,25 @@ describe('A standby', () => {
     for (let n = 0; n < count; n += 2) remove(n);
     await publish(['young']);
     assert.ok((await lose(cluster.named('b'), copy)) <= 1);
+  });
+
+  it('of 2 GB is claimed although its seal outlasts the usual time limit', async () => {
+    const { copy, lose } = await warmGroup();
+    const { one } = ClusterQuery.prototype;
+    const { answer } = Standbys.prototype;
+    mock.method(ClusterQuery.prototype, 'one', function (this: ClusterQuery, node: string, query: Query) {
+      return one.call(this, node, query.op === 'standby' ? { ...query, bytes: 2e9 } : query);
+    });
+    mock.method(Standbys.prototype, 'answer', async function (this: Standbys, query: Query<'standby'>) {
+      await pause(50);
+      return answer.call(this, query);
+    });
+    const row = Object.assign(rowOf({ op: 'standby' } as Query), { timeout: 1 });
+    try {
+      assert.equal(await lose(cluster.named('b'), copy), 0);
+    } finally {
+      Reflect.deleteProperty(row, 'timeout');
+    }
   });
 
   it('is not claimed if it has another message at an offset', async () => {
