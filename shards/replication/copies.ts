@@ -74,6 +74,11 @@ export class Copies {
     this.#partial = new PartialCopies(relocation);
   }
 
+  /** Whether a home of this shard has just taken over without all its archived tasks. */
+  awaitsArchived(mailbox: string): boolean {
+    return this.#partial.catchingUp.has(mailbox);
+  }
+
   open(journal: Journal, disk: string): void {
     this.#disk = disk;
     this.#journal = journal;
@@ -466,6 +471,7 @@ export class Copies {
     const node = copy.record.copyOf!;
     this.#exchange.counters[C.mailboxTakeovers]++;
     this.onTakeover(node);
+    this.#partial.takesOver(copy);
     this.#promote(copy, false, `it takes over from node ${node}, which is away`);
   }
 

@@ -9,11 +9,15 @@ import type { Relocation } from './relocation.js';
 
 /** A node that is away for longer (ms) is not just restarting, and open work must go on. */
 const HOME_WAIT = 300_000;
+/** The node of an earlier copy may still have the tasks. It sends them within this time (ms) after a takeover. */
+const CATCH_UP = 10_000;
 
 export class PartialCopies {
   readonly #relocation: Relocation;
   /** Each with the end of its wait (monotonic ms), or null while its home is there. */
   readonly #waits = new Map<Copy, number | null>();
+  /** The mailboxes that a partial copy has just taken over. */
+  readonly catchingUp = new Set<string>();
 
   constructor(relocation: Relocation) {
     this.#relocation = relocation;
@@ -44,6 +48,14 @@ export class PartialCopies {
     const message = `a copy lacks finished tasks of node ${copyOf}, so it waits up to ${HOME_WAIT / 1000} s before it takes over: start that node, or declare it lost`;
     if (now < until) archive.warn(message, { mailbox: name });
     return now < until;
+  }
+
+  /** Call this for each copy that replaces a lost home. */
+  takesOver(copy: Copy): void {
+    if (this.#isComplete(copy)) return;
+    const { name } = copy.record;
+    this.catchingUp.add(name);
+    setTimeout(() => this.catchingUp.delete(name), CATCH_UP).unref();
   }
 
   /** A copy notes that it is complete, because the archive forgets that when the tasks expire. */
