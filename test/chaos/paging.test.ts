@@ -70,6 +70,11 @@ describe('Tasks that wait on the disk', function () {
   it('take less memory than their checkpoints, also after a restart, and get these back', async () => {
     await suspend(1200);
     assert.ok(privateMemoryOf(await shard()) < 200 * MIB);
+    await until(
+      'the return of freed memory',
+      async () => privateMemoryOf(await shard()) < 110 * MIB,
+      PATIENT,
+    );
     await broker!.kill();
     await broker!.begin();
     assert.ok(privateMemoryOf(await shard()) < 120 * MIB);

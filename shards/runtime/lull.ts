@@ -1,0 +1,27 @@
+/** Tells from a worker's processor time when it has come to rest after a burst of work. */
+
+/** A worker that uses more than this share of a core is busy. */
+const BUSY_SHARE = 0.05;
+/** A burst has at least this much processor time, and a lull lasts at least this long (ms). */
+const BURST = 3000;
+const LULL = 6000;
+
+export class Lull {
+  #last: { readonly cpu: number; readonly at: number } | undefined;
+  /** The processor time of the busy periods since the last lull, and the end of the latest one (ms). */
+  #work = 0;
+  #busyAt = 0;
+
+  /** Call this periodically, with the worker's processor time so far. Returns true once for each burst. */
+  begins(cpu: number, now: number): boolean {
+    const last = this.#last ?? { cpu, at: now };
+    this.#last = { cpu, at: now };
+    if (cpu - last.cpu > (now - last.at) * BUSY_SHARE) {
+      this.#work += cpu - last.cpu;
+      this.#busyAt = now;
+    }
+    if (this.#work < BURST || now - this.#busyAt < LULL) return false;
+    this.#work = 0;
+    return true;
+  }
+}
