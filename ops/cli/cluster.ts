@@ -10,6 +10,7 @@ import {
 import { problemsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
 import { note, signalled } from './client.js';
+import { addWait } from './cluster-wait.js';
 import { addDeclareLost } from './declare-lost.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -267,6 +268,7 @@ export function addCluster(program: Command, output: Output, done: (exit: Exit) 
     });
   addRebalance(command, output, done);
   addDeclareLost(command, output, done);
+  addWait(command, output, done);
   command
     .command('retire')
     .summary('move all mailboxes of a node to others')

@@ -81,6 +81,15 @@ export class HttpClient {
     return this.#request(method, path, query, bodyOf, timeoutFor(body?.bytes.length ?? 0), body);
   }
 
+  /** Resolves with any answer, whatever its status and body. Rejects with CONNECT_FAILED or TIMEOUT. */
+  raw(method: string, path: string, timeout: number): Promise<{ status: number; body: string }> {
+    const read = async (response: IncomingMessage) => ({
+      status: response.statusCode ?? 0,
+      body: await text(response),
+    });
+    return this.#request(method, path, new URLSearchParams(), read, timeout);
+  }
+
   /** Throws BROKER_TOO_OLD if `error` comes from a route or a parameter that a broker before 0.2.0 lacks. */
   async #checkRelease({ code, details }: FlowbusError, path: string): Promise<void> {
     const mayBeLacking = code === 'NOT_FOUND' || code === 'METHOD_NOT_ALLOWED' || details?.unknownParameter;
