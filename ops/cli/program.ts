@@ -8,6 +8,7 @@ import { addBench } from './bench.js';
 import { addBridge } from './bridge.js';
 import { addCan } from './can.js';
 import { addCluster } from './cluster.js';
+import { addDeploy } from './deploy.js';
 import { addDlq } from './dlq.js';
 import { EXIT_HELP, Exit, failureLine, failureOf } from './exit.js';
 import { addMailbox } from './mailbox.js';
@@ -125,6 +126,7 @@ export async function createProgram(
   addRoute(program, output, done);
   addTop(program, output, done);
   addCluster(program, output, done);
+  addDeploy(program, output, done);
   addMailbox(program, output, done);
   addDlq(program, output, done);
   addQuota(program, output, done);

@@ -56,11 +56,11 @@ export class Command extends Transcript {
   readonly #ended: Promise<number>;
   #over = false;
 
-  constructor(args: readonly string[], url: string) {
+  constructor(args: readonly string[], url: string | null) {
     super();
     const out = { write: (text: string) => (this.out += text) };
     const err = { write: (text: string) => (this.err += text) };
-    const broker = args.includes('--url') ? [] : ['--url', url];
+    const broker = url === null || args.includes('--url') ? [] : ['--url', url];
     this.#ended = runCli([...broker, ...args], new Output(out, err, {})).finally(() => {
       this.#over = true;
     });

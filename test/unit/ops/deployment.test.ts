@@ -306,15 +306,12 @@ describe('the deployment files', () => {
   it('define a systemd unit whose arguments and variables the broker accepts', async () => {
     const unit = read('ops/systemd/flowbus.service');
     const [, line] = /^ExecStart=\/usr\/bin\/env flowbus ((?:.*\\\n)*.*)$/m.exec(unit) ?? [];
-    assert.doesNotMatch(unit, /^[^#\n]*%d/m, '%d needs systemd 251');
-    // Does what systemd does with credentials. Each file holds its own name.
-    const credentials = tempDir('credentials');
-    for (const [, name] of unit.matchAll(/^LoadCredential=([^:]+):/gm))
-      writeFileSync(join(credentials, name), name.repeat(4));
-    const words = line.replaceAll('\\\n', ' ').replace(/\$\{CREDENTIALS_DIRECTORY\}/g, credentials);
+    // Each file holds its own name.
+    const secrets = tempDir('secrets');
+    for (const name of ['auth-secret', 'mesh-secret']) writeFileSync(join(secrets, name), name.repeat(4));
+    const words = line.replaceAll('\\\n', ' ').replace(/\/etc\/flowbus(?=\/\S+-secret)/g, secrets);
     // Uses the sample file from the manual.
-    const [, text] =
-      /### Machines with systemd\n.*?```yaml\n(.*?)```/s.exec(read('docs/guides/cluster.md')) ?? [];
+    const [, text] = /### By hand\n.*?```yaml\n(.*?)```/s.exec(read('docs/guides/cluster.md')) ?? [];
     const file = join(dir, 'flowbus.yaml');
     writeFileSync(file, text);
     const config = await configOf({}, words.split(/ +/), file);
@@ -346,7 +343,7 @@ describe('the deployment files', () => {
 
   it('include only shell scripts that pass shellcheck', function () {
     this.timeout(60_000);
-    const scripts = ['.ci', 'ops', 'lib/python'].flatMap((folder) =>
+    const scripts = ['.ci', 'ops', 'lib/python', 'test/package/machines'].flatMap((folder) =>
       readdirSync(new URL(`${folder}/`, ROOT), { withFileTypes: true })
         .filter((entry) => entry.isFile() && /^#!.*\b(?:ba)?sh\n/.test(read(`${folder}/${entry.name}`)))
         .map(({ name }) => fileURLToPath(new URL(`${folder}/${name}`, ROOT))),

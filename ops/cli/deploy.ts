@@ -1,0 +1,117 @@
+/** The options and help of `flowbus deploy`. Its work is in ops/deploy/, which only these commands load. */
+import { Argument, type Command } from 'commander';
+import { FlowbusError } from '../../lib/errors.js';
+import type { Deployment } from '../deploy/deployment.js';
+import type { Removal } from '../deploy/remove.js';
+import type { Rotatable } from '../deploy/rotate.js';
+import { EXIT_HELP, Exit } from './exit.js';
+import { parseWait, refuseClientOptions } from './options.js';
+import type { Output } from './output.js';
+import { escapeControl } from './text.js';
+
+const DEFAULT_DIR = 'flowbus-cluster';
+const DEFAULT_TIMEOUT = 120_000;
+const ROTATABLE: readonly Rotatable[] = ['mesh', 'tokens', 'certificates'];
+
+interface Options {
+  readonly dir: string;
+  readonly timeout?: number;
+}
+
+const help = (text: string, ...examples: string[]): string =>
+  `\n${text}\n\nExamples:\n${examples.map((example) => `  flowbus deploy ${example}\n`).join('')}${EXIT_HELP}`;
+
+const INIT = 'init bus-1 bus-2 bus-3';
+const HOSTS = `A host needs Linux with systemd, Node.js 20.19 or later, and ssh as root or with sudo, both without a question.`;
+const APPLY = `The command checks all hosts, shows its plan, and then carries it out. It installs the release that runs it.
+Nodes restart one at a time, once copies and standbys are whole. It stops at a node that does not return, and shows its log.
+It is safe to repeat and to interrupt.`;
+const REMOVE = `The node first moves its mailboxes to the others. Its data directory stays, and its secrets are deleted.
+--lost is for a host that will never return. That cannot be undone.`;
+const ROTATE = `No node restarts. Tokens of the old secret work until you run the command with --finish.
+Certificates keep their authority. Replace the files of your own certificates, and run "flowbus deploy apply".`;
+
+async function init(hosts: string[], { dir }: Options, output: Output): Promise<Exit> {
+  const { Folder } = await import('../deploy/folder.js');
+  const { path } = await Folder.create(dir, hosts);
+  if (output.isJson) output.line(JSON.stringify({ event: 'created', path }));
+  else {
+    const next = `flowbus deploy apply${dir === DEFAULT_DIR ? '' : ` --dir ${dir}`}`;
+    output.line(escapeControl(`created ${path}. Keep a copy of its folder secrets/, which git ignores`));
+    output.line(escapeControl(`Look at its cluster.yaml, and then run: ${next}`));
+  }
+  return Exit.ok;
+}
+
+async function open({ dir, timeout = DEFAULT_TIMEOUT }: Options, output: Output): Promise<Deployment> {
+  const { Folder } = await import('../deploy/folder.js');
+  const { Deployment } = await import('../deploy/deployment.js');
+  return new Deployment(new Folder(dir), output, timeout);
+}
+
+export function addDeploy(program: Command, output: Output, done: (exit: Exit) => void): void {
+  const deploy = program
+    .command('deploy')
+    .summary('run a cluster on your machines')
+    .description('Install, change and upgrade a cluster on Linux machines, over ssh.')
+    .configureHelp({ showGlobalOptions: false })
+    .hook('preAction', (self) => refuseClientOptions(self))
+    .addHelpText('after', help(HOSTS, INIT, 'apply'));
+  const inFolder = (name: string): Command =>
+    deploy.command(name).option('--dir <path>', 'the folder of the cluster', DEFAULT_DIR);
+  const onHosts = (name: string): Command =>
+    inFolder(name).option(
+      '--timeout <duration>',
+      'how long a node may take to return (default: 2min)',
+      parseWait,
+    );
+
+  inFolder('init')
+    .summary('write the folder of a new cluster')
+    .description(
+      "Write a cluster's folder: cluster.yaml, secrets, a certificate authority, and the environment.",
+    )
+    .argument('<host...>', 'HOST or USER@HOST; agents and the other nodes reach it by that name')
+    .addHelpText(
+      'after',
+      help(HOSTS, INIT, 'init admin@10.0.0.1 admin@10.0.0.2 admin@10.0.0.3 --dir staging'),
+    )
+    .action(async (hosts: string[], options: Options) => done(await init(hosts, options, output)));
+  onHosts('apply')
+    .summary('make the hosts match cluster.yaml')
+    .description('Make the hosts match cluster.yaml: install, upgrade, add a node, or change a setting.')
+    .option('--dry-run', 'show the plan, and change nothing')
+    .addHelpText('after', help(APPLY, 'apply --dry-run', 'apply'))
+    .action(async (options: Options & { dryRun?: boolean }) => {
+      const { apply } = await import('../deploy/apply.js');
+      done(await apply(await open(options, output), options.dryRun === true));
+    });
+  onHosts('remove')
+    .summary('take a host out of the cluster')
+    .description('Take a host out of the cluster and out of cluster.yaml.')
+    .argument('<host>', 'its name in cluster.yaml')
+    .option('--lost', 'the host is dead, and will never return')
+    .option('--yes', 'with --lost: accept that data may be lost with it')
+    .addHelpText('after', help(REMOVE, 'remove bus-4', 'remove bus-2 --lost'))
+    .action(async (host: string, options: Options & Removal) => {
+      const { remove } = await import('../deploy/remove.js');
+      done(await remove(await open(options, output), host, options));
+    });
+  onHosts('rotate')
+    .summary('replace secrets and certificates')
+    .description('Replace the secrets and certificates of a running cluster.')
+    .addArgument(new Argument('[part...]', 'what to replace (default: all)').choices(ROTATABLE))
+    .option('--finish', 'refuse the tokens of the old secret from now on')
+    .addHelpText('after', help(ROTATE, 'rotate', 'rotate --finish', 'rotate certificates'))
+    .action(async (parts: Rotatable[], options: Options & { finish?: boolean }) => {
+      if (options.finish && parts.some((part) => part !== 'tokens'))
+        throw new FlowbusError('BAD_OPTION', '--finish is only for tokens');
+      const { finishRotation, rotate } = await import('../deploy/rotate.js');
+      const deployment = await open(options, output);
+      done(
+        await (options.finish
+          ? finishRotation(deployment)
+          : rotate(deployment, parts.length > 0 ? parts : ROTATABLE)),
+      );
+    });
+}

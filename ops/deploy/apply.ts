@@ -1,0 +1,75 @@
+/** `flowbus deploy apply`. It keeps no state of its own, and reads all from the hosts. So any run can be repeated. */
+import { Exit } from '../cli/exit.js';
+import { type DeployedNode, type Deployment, forAll } from './deployment.js';
+import { describePlan, type HostPlan, planFor } from './plan.js';
+import { Release } from './release.js';
+import { restartSafely } from './rolling.js';
+import { Lack } from './safe-stop.js';
+import { onHost } from './ssh.js';
+
+export async function apply(deployment: Deployment, isDryRun: boolean): Promise<Exit> {
+  const { folder, say } = deployment;
+  const { hosts } = folder.file;
+  const facts = await deployment.survey();
+  const release = new Release();
+  for (const host of hosts.filter((one) => folder.needsCertificate(one)))
+    if (isDryRun) say(`${host.name} gets a new certificate`);
+    else await folder.renewCertificate(host);
+  const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports));
+  for (const plan of plans) say(`${plan.host.name}: ${describePlan(plan)}`);
+  if (isDryRun) return Exit.ok;
+
+  await forAll(plans, (plan) => prepare(deployment, release, plan));
+  await folder.writeEnvironment();
+  // No node of a new cluster is ready without a second one, so they start together.
+  await forAll(
+    plans.filter(({ action }) => action === 'start'),
+    async ({ host, start }) => {
+      say(`starting ${host.name}`);
+      await onHost(host, 'start', start);
+    },
+  );
+  const nodes = await deployment.nodes();
+  await deployment.awaitComplete(nodes);
+  await restartInTurn(deployment, nodes, plans);
+  // Copies take over the mailboxes of each node that stops, and a new node has none.
+  const hasMoved = plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
+  if (hasMoved && hosts.length > 1) await deployment.flowbus(hosts[0], 'cluster', 'rebalance');
+  say(`all ${hosts.length} nodes run ${release.name}`);
+  // The hosts match the file, whatever the check finds.
+  await deployment.flowbus(hosts[0], 'cluster', 'check');
+  return Exit.ok;
+}
+
+/** Does all that needs no restart. */
+async function prepare({ say }: Deployment, release: Release, plan: HostPlan): Promise<void> {
+  const { host, facts, files } = plan;
+  const { cluster, ports } = plan.start.deployed;
+  if (plan.needsRelease) {
+    const archive = await release.archiveFor(facts.platform);
+    const deployed = facts.deployed?.cluster === cluster ? facts.deployed : { cluster, ports };
+    await onHost(host, 'install', { release: release.name, archive, deployed });
+    say(`${host.name} has ${release.name}`);
+  }
+  if (Object.keys(files).length > 0) await onHost(host, 'write', { files });
+}
+
+async function restartInTurn(
+  deployment: Deployment,
+  nodes: DeployedNode[],
+  plans: HostPlan[],
+): Promise<void> {
+  const { timeout, say } = deployment;
+  for (const [i, { host, action, start }] of plans.entries()) {
+    if (action !== 'restart') continue;
+    let hasRestarted = false;
+    const restart = async (): Promise<void> => {
+      await onHost(host, 'start', start);
+      hasRestarted = true;
+    };
+    await restartSafely({ nodes, timeout, say, restart }, nodes[i]).catch((error) => {
+      if (!(error instanceof Lack)) throw error;
+      return deployment.stop(error, hasRestarted ? host : undefined);
+    });
+  }
+}

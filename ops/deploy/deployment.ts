@@ -1,0 +1,116 @@
+/** What `apply`, `remove` and `rotate` share: the survey of the hosts, the way to their nodes, and the wait for them. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { CommandError, Exit, type Failure, failureOf } from '../cli/exit.js';
+import { HttpClient } from '../cli/http-client.js';
+import type { Output } from '../cli/output.js';
+import { escapeControl } from '../cli/text.js';
+import type { Host } from './cluster-file.js';
+import type { Folder } from './folder.js';
+import type { Facts } from './on-host.js';
+import { checkFit, liveFilesOf, portsOf } from './plan.js';
+import { checkComplete, type Endpoint, Lack, lackAfter, viewOf } from './safe-stop.js';
+import { onHost } from './ssh.js';
+
+const PROGRAM = fileURLToPath(new URL('../cli/main.js', import.meta.url));
+/** The token of one command lasts this long (ms). */
+const TOKEN_LIFE = 86_400_000;
+
+export interface DeployedNode extends Endpoint {
+  readonly host: Host;
+}
+
+/** Runs `work` for all at once, and lets each end. Then it throws one error that names every failure. */
+export async function forAll<T, R>(all: readonly T[], work: (one: T) => Promise<R>): Promise<R[]> {
+  const outcomes = await Promise.allSettled(all.map(work));
+  const errors = new Set(outcomes.flatMap((one) => (one.status === 'rejected' ? [one.reason] : [])));
+  if (errors.size > 0) throw new CommandErrors([...errors].map(failureOf));
+  return outcomes.map((one) => (one as PromiseFulfilledResult<R>).value);
+}
+
+class CommandErrors extends CommandError {
+  override readonly failure: Failure;
+
+  constructor(parts: readonly Failure[]) {
+    const [{ exit, code, remedy }] = parts;
+    super(exit, code, parts.map(({ what }) => what).join('; '), remedy);
+    this.failure = { exit, code, what: this.message, remedy, parts };
+  }
+}
+
+export class Deployment {
+  readonly folder: Folder;
+  readonly ports: number[];
+  /** How long the cluster may take to become complete (ms). */
+  readonly timeout: number;
+  readonly #output: Output;
+
+  /** Throws BAD_CONFIG for a mistake in the folder. */
+  constructor(folder: Folder, output: Output, timeout: number) {
+    this.folder = folder;
+    this.ports = portsOf(folder);
+    this.timeout = timeout;
+    this.#output = output;
+    for (const host of folder.file.hosts) liveFilesOf(folder, host);
+  }
+
+  readonly say = (message: string): void => {
+    const output = this.#output;
+    output.line(output.isJson ? JSON.stringify({ event: 'progress', message }) : escapeControl(message));
+  };
+
+  /** Checks all hosts, and changes none. */
+  survey(hosts = this.folder.file.hosts): Promise<Facts[]> {
+    return forAll(hosts, async (host) => {
+      const peers = hosts.filter((other) => other !== host).map(({ name }) => name);
+      const facts = await onHost(host, 'facts', { ports: this.ports, peers });
+      checkFit(this.folder, host, facts, this.ports);
+      return facts;
+    });
+  }
+
+  async nodes(hosts = this.folder.file.hosts): Promise<DeployedNode[]> {
+    const { folder } = this;
+    const access = { token: await folder.token(TOKEN_LIFE), caFile: join(folder.path, 'ca.pem') };
+    return hosts.map((host) => ({
+      host,
+      name: host.name,
+      client: new HttpClient({ ...access, url: [folder.urlOf(host)] }),
+    }));
+  }
+
+  async awaitComplete(nodes: readonly DeployedNode[]): Promise<void> {
+    const lack = await lackAfter(this.timeout, () => checkComplete(nodes));
+    if (lack === null) return;
+    const answers = await Promise.allSettled(nodes.map(viewOf));
+    const silent = nodes.find((_, i) => answers[i].status === 'rejected');
+    await this.stop(new Lack(`the cluster is not complete: ${lack.message}`), silent?.host);
+  }
+
+  /** Ends the command, and shows the log of the host that is to blame. */
+  async stop({ message }: Lack, host?: Host): Promise<never> {
+    const log = host && (await onHost(host, 'log', {}).catch((error: Error) => error.message));
+    if (host) for (const line of [`the log of ${host.name}:`, ...log!.split('\n')]) this.say(line);
+    const remedy = `Mend that, and run the command again. This machine and all hosts must reach port ${this.ports[0]} of each, and the hosts also port ${this.ports[1]}.`;
+    throw new CommandError(Exit.failed, 'CLUSTER_INCOMPLETE', escapeControl(message), remedy);
+  }
+
+  /** Runs another command of flowbus against one node, with its own output. Resolves with whether it has succeeded. */
+  async flowbus(host: Host, ...words: string[]): Promise<boolean> {
+    const { folder } = this;
+    const output = this.#output;
+    const env = {
+      ...process.env,
+      FLOWBUS_URL: folder.urlOf(host),
+      FLOWBUS_CA_FILE: join(folder.path, 'ca.pem'),
+      FLOWBUS_TOKEN: await folder.token(TOKEN_LIFE),
+      FLOWBUS_TOKEN_FILE: '',
+    };
+    await output.end();
+    const all = [PROGRAM, ...words, ...(output.isJson ? ['--json'] : [])];
+    const [code] = await once(spawn(process.execPath, all, { env, stdio: 'inherit' }), 'exit');
+    return code === 0;
+  }
+}

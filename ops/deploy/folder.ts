@@ -1,0 +1,150 @@
+/**
+ * The operator's folder of one cluster:
+ *
+ *   cluster.yaml      its hosts and settings, see cluster-file.ts
+ *   ca.pem            the authorities that agents trust
+ *   env, agents.env   the variables for an operator's commands, and for agents
+ *   secrets/          the two secrets, the authority's key, the hosts' certificates, and the operator's token
+ */
+import { randomBytes, X509Certificate } from 'node:crypto';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { reasonOf } from '../../lib/config/load.js';
+import { FlowbusError } from '../../lib/errors.js';
+import { issueToken } from '../../lib/security/token.js';
+import { textOfFile } from '../../lib/wire/text.js';
+import { newAuthority, newCertificate } from './certificates.js';
+import { type ClusterFile, draftClusterFile, type Host, readClusterFile } from './cluster-file.js';
+import { quoted } from './ssh.js';
+
+export const SECRETS = ['auth-secret', 'mesh-secret'] as const;
+export type Secret = (typeof SECRETS)[number];
+
+const DAY = 86_400_000;
+/** A certificate is renewed this long before its end. */
+const RENEWAL = 180 * DAY;
+const TOKEN_LIFE = 365 * DAY;
+const DEFAULT_PORT = 8081;
+const ALL = ['**'];
+const OPERATOR = {
+  admin: true,
+  publish: ALL,
+  subscribe: [...ALL, '_agent.*', '_capability.*'],
+  groups: ['*'],
+  send: { agents: ['*'], capabilities: ['*'] },
+  capabilities: ['*'],
+  quotas: ['*'],
+};
+
+const newSecret = (): string => `${randomBytes(48).toString('base64url')}\n`;
+
+export class Folder {
+  readonly path: string;
+  readonly file: ClusterFile;
+
+  /** Throws BAD_CONFIG. */
+  constructor(path: string) {
+    this.path = resolve(path);
+    this.file = readClusterFile(join(path, 'cluster.yaml'));
+  }
+
+  /** `destinations` are those of ssh. Throws BAD_OPTION. */
+  static async create(path: string, destinations: readonly string[]): Promise<Folder> {
+    const id = `c${randomBytes(6).toString('hex')}`;
+    const draft = draftClusterFile(id, destinations);
+    if (existsSync(path) && readdirSync(path).length > 0)
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `${path} is not empty: edit its cluster.yaml, or name a new folder with --dir`,
+      );
+    mkdirSync(path, { recursive: true });
+    mkdirSync(join(path, 'secrets'), { mode: 0o700 });
+    writeFileSync(join(path, '.gitignore'), '/secrets/\n/env\n/agents.env\n');
+    writeFileSync(join(path, 'cluster.yaml'), draft);
+    const folder = new Folder(path);
+    const authority = await newAuthority(id);
+    folder.#writeSecret('authority.pem', authority);
+    writeFileSync(join(path, 'ca.pem'), new X509Certificate(authority).toString());
+    for (const secret of SECRETS) folder.#writeSecret(secret, newSecret());
+    for (const host of folder.file.hosts) await folder.renewCertificate(host);
+    await folder.writeEnvironment();
+    return folder;
+  }
+
+  get port(): number {
+    return Number(this.file.settings.port ?? DEFAULT_PORT);
+  }
+
+  urlOf({ name }: Host): string {
+    return `wss://${name}:${this.port}`;
+  }
+
+  /** Throws BAD_CONFIG. */
+  read(name: string): string {
+    const path = resolve(this.path, name);
+    try {
+      return textOfFile(readFileSync(path));
+    } catch (error) {
+      throw new FlowbusError('BAD_CONFIG', `${path} cannot be read, because ${reasonOf(error)}`);
+    }
+  }
+
+  /** Returns null if there is no such file in secrets/. */
+  findSecret(name: string): string | null {
+    return existsSync(join(this.path, 'secrets', name)) ? this.read(`secrets/${name}`) : null;
+  }
+
+  #writeSecret(name: string, text: string): void {
+    const path = join(this.path, 'secrets', name);
+    writeFileSync(`${path}.new`, text, { mode: 0o600 });
+    renameSync(`${path}.new`, path);
+  }
+
+  /** Whether the host has no certificate of the user's, and lacks one of ours that lasts. */
+  needsCertificate(host: Host): boolean {
+    if (host.cert !== undefined) return false;
+    const pem = this.findSecret(`host-${host.node}.pem`);
+    return pem === null || Date.parse(new X509Certificate(pem).validTo) < Date.now() + RENEWAL;
+  }
+
+  async renewCertificate(host: Host): Promise<void> {
+    const authority = this.read('secrets/authority.pem');
+    this.#writeSecret(`host-${host.node}.pem`, await newCertificate(authority, host.name));
+  }
+
+  /** Returns false if the last change of this secret is not finished. A further one would lock out those who still use the old. */
+  changeSecret(secret: Secret): boolean {
+    const current = this.read(`secrets/${secret}`);
+    if ((this.findSecret(`old-${secret}`) ?? current) !== current) return false;
+    this.#writeSecret(`old-${secret}`, current);
+    this.#writeSecret(secret, newSecret());
+    return true;
+  }
+
+  dropOld(secret: Secret): void {
+    rmSync(join(this.path, 'secrets', `old-${secret}`), { force: true });
+  }
+
+  /** A token without a subject, so that several commands can use it at once. */
+  token(expiresIn: number): Promise<string> {
+    const { tokenAudience: audience, tokenIssuer: issuer } = this.file.settings as Record<string, string>;
+    const secret = this.read('secrets/auth-secret').trimEnd();
+    return issueToken(secret, undefined, { expiresIn, grant: OPERATOR, audience, issuer });
+  }
+
+  /** Also renews the operator's token. */
+  async writeEnvironment(): Promise<void> {
+    this.#writeSecret('operator.token', await this.token(TOKEN_LIFE));
+    const urls = this.file.hosts.map((host) => this.urlOf(host)).join();
+    const at = (name: string): string => quoted(join(this.path, name));
+    const forAgents = `export FLOWBUS_URL=${urls}\nexport FLOWBUS_CA_FILE=${at('ca.pem')}\n`;
+    writeFileSync(
+      join(this.path, 'agents.env'),
+      `# An agent also needs FLOWBUS_TOKEN. An operator makes it with "flowbus token NAME".\n${forAgents}`,
+    );
+    writeFileSync(
+      join(this.path, 'env'),
+      `${forAgents}export FLOWBUS_TOKEN_FILE=${at('secrets/operator.token')}\nexport FLOWBUS_AUTH_SECRET_FILE=${at('secrets/auth-secret')}\n`,
+    );
+  }
+}

@@ -1,0 +1,179 @@
+/** Compares a host with what the folder asks for, and says what must change. It changes nothing itself. */
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { isIPv4 } from 'node:net';
+import { stringify } from 'yaml';
+import { loadConfig, meshPortOf } from '../../lib/config/index.js';
+import { FlowbusError } from '../../lib/errors.js';
+import { CommandError, Exit } from '../cli/exit.js';
+import type { Host } from './cluster-file.js';
+import { type Folder, SECRETS } from './folder.js';
+import { CONFIG_DIR, CURRENT, type Deployed, digestOf, type Facts } from './on-host.js';
+import type { Release } from './release.js';
+
+export interface HostPlan {
+  readonly host: Host;
+  readonly facts: Facts;
+  readonly needsRelease: boolean;
+  /** The files that change while the node runs. Null removes one. */
+  readonly files: Readonly<Record<string, string | null>>;
+  /** `start`: its node serves nobody, so there is nothing to wait for. */
+  readonly action: 'none' | 'start' | 'restart';
+  readonly start: { readonly settings: string; readonly unit: string; readonly deployed: Required<Deployed> };
+}
+
+/** The settings that name a file of the folder, such as `rightsFile`. The nodes get a copy. */
+function fileSettingsOf({ file }: Folder): [string, string][] {
+  return Object.entries(file.settings).flatMap(([name, path]) =>
+    name.endsWith('File') ? [[name, String(path)]] : [],
+  );
+}
+
+/** Returns the port for agents and that of the mesh. Throws BAD_CONFIG if the settings contradict each other. */
+export function portsOf(folder: Folder): number[] {
+  const standIns = {
+    dataDir: folder.path,
+    join: 'other:1',
+    authSecret: '-'.repeat(32),
+    meshSecret: '+'.repeat(32),
+  };
+  try {
+    return [folder.port, meshPortOf(loadConfig({ flags: { ...folder.file.settings, ...standIns } }))];
+  } catch (error) {
+    if (!(error instanceof FlowbusError)) throw error;
+    throw new FlowbusError(
+      'BAD_CONFIG',
+      `the settings of cluster.yaml do not fit together: ${error.message}`,
+    );
+  }
+}
+
+/** The certificate with its chain and its key. They share a file, so that a node never reads one without the other. */
+function tlsOf(folder: Folder, { name, node, cert, key }: Host): string {
+  if (cert === undefined) return folder.findSecret(`host-${node}.pem`) ?? '';
+  const pem = `${folder.read(cert).trim()}\n${folder.read(key!).trim()}\n`;
+  const refuse = (problem: string): never => {
+    throw new FlowbusError('BAD_CONFIG', `the certificate ${cert} ${problem}`);
+  };
+  let certificate: X509Certificate;
+  try {
+    certificate = new X509Certificate(pem);
+    if (!certificate.checkPrivateKey(createPrivateKey(pem))) throw new Error();
+  } catch {
+    return refuse(`and the key ${key} must be a pair in PEM, without a passphrase`);
+  }
+  if (!(isIPv4(name) ? certificate.checkIP(name) : certificate.checkHost(name))) refuse(`is not for ${name}`);
+  if (Date.parse(certificate.validTo) < Date.now()) refuse('has expired');
+  return pem;
+}
+
+/** An old secret comes before its successor, so that a node accepts it at all times. Throws BAD_CONFIG. */
+export function liveFilesOf(folder: Folder, host: Host): Record<string, string | null> {
+  return Object.fromEntries([
+    ...SECRETS.flatMap((secret) => [
+      [`old-${secret}`, folder.findSecret(`old-${secret}`)],
+      [secret, folder.read(`secrets/${secret}`)],
+    ]),
+    ['tls.pem', tlsOf(folder, host)],
+    ...fileSettingsOf(folder).map(([name, path]) => [name, folder.read(path)]),
+  ]);
+}
+
+/** The files that the host has in another state. */
+export function changedFiles(files: HostPlan['files'], facts: Facts): HostPlan['files'] {
+  return Object.fromEntries(
+    Object.entries(files).filter(
+      ([name, text]) => facts.files[name] !== (text === null ? undefined : digestOf(text)),
+    ),
+  );
+}
+
+/** Throws if the host cannot become a node of this cluster. */
+export function checkFit(folder: Folder, { name }: Host, facts: Facts, ports: readonly number[]): void {
+  const { deployed, lacks, busyPorts, unknownHosts, nodeProgram } = facts;
+  const refuse = (code: string, what: string, remedy: string): never => {
+    throw new CommandError(Exit.failed, code, `${name} ${what}`, remedy);
+  };
+  const isOurs = deployed?.cluster === folder.file.id;
+  if (lacks.length > 0)
+    refuse('HOST_UNFIT', `lacks ${lacks.join(' and ')}`, 'A host must run Linux with systemd.');
+  if (!isOurs && (facts.hasData || 'flowbus.yaml' in facts.files))
+    refuse(
+      'HOST_TAKEN',
+      'belongs to another cluster',
+      'If that cluster is given up, stop its node, and move /var/lib/flowbus and /etc/flowbus away.',
+    );
+  if (isOurs && deployed.digest !== undefined && `${deployed.ports}` !== `${ports}`)
+    refuse(
+      'HOST_UNFIT',
+      `runs on the ports ${deployed.ports.join(' and ')}`,
+      'A cluster keeps its port and meshPort.',
+    );
+  if (busyPorts.length > 0)
+    refuse('PORT_IN_USE', `has another program on port ${busyPorts.join(' and ')}`, 'Stop that program.');
+  if (unknownHosts.length > 0)
+    refuse(
+      'HOST_UNFIT',
+      `cannot resolve ${unknownHosts.join(', ')}`,
+      'Use names that all hosts know, or addresses.',
+    );
+  // The unit hides these folders from the node.
+  if (/^\/(home|root|tmp)\/|[^\w./+@-]/.test(nodeProgram))
+    refuse(
+      'HOST_UNFIT',
+      'has Node.js in a folder that a service cannot use',
+      'Install it below /usr or /opt.',
+    );
+}
+
+export function planFor(
+  folder: Folder,
+  release: Release,
+  host: Host,
+  facts: Facts,
+  ports: number[],
+): HostPlan {
+  const { id: cluster, hosts } = folder.file;
+  const meshAddressOf = ({ name }: Host): string => `${name}:${ports[1]}`;
+  const own = {
+    host: '0.0.0.0',
+    meshHost: '0.0.0.0',
+    ...folder.file.settings,
+    ...Object.fromEntries(fileSettingsOf(folder).map(([name]) => [name, `${CONFIG_DIR}/${name}`])),
+    node: host.node,
+    zone: host.zone,
+    announce: folder.urlOf(host),
+    meshPort: ports[1],
+    meshAnnounce: [meshAddressOf(host)],
+    tlsCertFile: `${CONFIG_DIR}/tls.pem`,
+    tlsKeyFile: `${CONFIG_DIR}/tls.pem`,
+  };
+  const join = hosts.filter((other) => other !== host).map(meshAddressOf);
+  const settings = `# "flowbus deploy apply" replaces this file.\n${stringify(join.length > 0 ? { ...own, join } : own)}`;
+  const unit = release
+    .read('ops/systemd/flowbus.service')
+    .replace('/usr/bin/env flowbus', `${facts.nodeProgram} ${CURRENT}/ops/flowbus.js`);
+  // Running nodes learn of a new one by gossip, so `join` is no reason to restart them.
+  const digest = digestOf(release.name + unit + stringify(own, { sortMapEntries: true }));
+  const isCurrent = facts.service !== 'stopped' && facts.deployed?.digest === digest;
+  const live = { ...liveFilesOf(folder, host), ...(isCurrent && { 'flowbus.yaml': settings }) };
+  return {
+    host,
+    facts,
+    needsRelease: !facts.releases.includes(release.name),
+    files: changedFiles(live, facts),
+    action: isCurrent ? 'none' : facts.service === 'ready' ? 'restart' : 'start',
+    start: { settings, unit, deployed: { cluster, ports, digest, release: release.name } },
+  };
+}
+
+export function describePlan({ needsRelease, files, action, start, facts }: HostPlan): string {
+  const { release } = start.deployed;
+  const names = Object.keys(files);
+  const why = facts.deployed?.release === release ? 'its new settings' : release;
+  const steps = [
+    ...(needsRelease ? [`install ${release}`] : []),
+    ...(names.length > 0 ? [`update ${names.join(', ')}`] : []),
+    ...(action === 'none' ? [] : [action === 'start' ? 'start' : `restart with ${why}`]),
+  ];
+  return steps.join('; ') || 'nothing to do';
+}

@@ -1,0 +1,184 @@
+/** The life of a cluster, as its operator leads it with `flowbus deploy` from the packed archive. Each test builds on the last. */
+import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Run } from '../integration/cli/run.js';
+import { until } from '../support/until.js';
+import { canMakeMachines, Machines } from './machines.js';
+import { Project, ROOT } from './project.js';
+
+describe('flowbus deploy', function () {
+  this.timeout(600_000);
+  this.bail(true);
+  let project: Project;
+  let machines: Machines;
+  let env: NodeJS.ProcessEnv;
+  let load: Run;
+
+  const start = (line: string): Run => machines.run('desk', `cd ${project.path}; ${line}`, env);
+  async function desk(line: string, exit = 0): Promise<string> {
+    const run = start(line);
+    assert.equal(await run.ended, exit, `${line}\n${run.out}${run.err}`);
+    return run.out + run.err;
+  }
+  const read = (file: string): string => readFileSync(join(project.path, file), 'utf8');
+  const edit = (file: string, from: string | RegExp, to: string): void =>
+    writeFileSync(join(project.path, file), read(file).replace(from, to));
+  const editCluster = (from: string | RegExp, to: string): void =>
+    edit('flowbus-cluster/cluster.yaml', from, to);
+  const operate = (line: string, exit = 0): Promise<string> => desk(`. flowbus-cluster/env; ${line}`, exit);
+  async function nodes(field: 'node' | 'incarnation' | 'version' | 'mailboxes'): Promise<unknown[]> {
+    const lines = (await operate('flowbus cluster --json 2>/dev/null')).trim().split('\n');
+    const alive = lines.map((line) => JSON.parse(line)).filter(({ state }) => state === 'alive');
+    return alive.sort((a, b) => a.node.localeCompare(b.node)).map((row) => row[field]);
+  }
+
+  before(async function () {
+    if (!canMakeMachines()) this.skip();
+    project = new Project();
+    machines = new Machines();
+    const archive = project
+      .run('npm', 'pack', '--ignore-scripts', '--silent', ROOT)
+      .trim()
+      .split('\n')
+      .at(-1)!;
+    project.install('--ignore-scripts', archive);
+    // The desk has no route out, so npm must find all in the cache that this install has filled.
+    const setting = (name: string): string => project.run('npm', 'config', 'get', name).trim();
+    env = {
+      PATH: `${project.path}/node_modules/.bin:${process.env.PATH}`,
+      npm_config_offline: 'true',
+      npm_config_cache: `${machines.dir}/npm`,
+      npm_config_registry: setting('registry'),
+    };
+    project.shell(`mkdir ${machines.dir}/npm && cp -a ${setting('cache')}/_cacache ${machines.dir}/npm/`);
+    await machines.start();
+    for (const n of [1, 2, 3, 4, 5]) await machines.add(n);
+  });
+  afterEach(async function () {
+    if (load === undefined || this.currentTest?.isFailed()) return;
+    const { length } = load.lines;
+    await until('more tasks', () => load.lines.length > length + 8);
+    assert.deepEqual(
+      load.lines.filter((line) => line !== 'done'),
+      [],
+    );
+  });
+  after(() => machines?.stop());
+
+  it('names each unfit host, and changes none', async () => {
+    await desk('flowbus deploy init bus-1 bus-2 bus-3 bus-4 bus-5 bus-6 --dir unfit');
+    edit('unfit/cluster.yaml', /^ {2}bus-6:/m, '  10.77.0.6:');
+    machines.shell('bus-2', 'mv /etc/sudoers.d/admin /root/');
+    machines.shell('bus-4', 'mkdir /var/lib/flowbus; touch /var/lib/flowbus/lock');
+    const squatter = machines.run(
+      'bus-3',
+      `exec node -e "net.createServer().listen(9081, () => console.log('up')); process.stdin.resume().on('end', process.exit)"`,
+    );
+    await squatter.until('its port', () => squatter.out.includes('up'));
+    const said = await desk('flowbus deploy apply --dir unfit', 1);
+    assert.match(said, /bus-2 allows no sudo .*\(HOST_UNFIT\)/);
+    assert.match(said, /bus-3 has another program on port 9081 \(PORT_IN_USE\)/);
+    assert.match(said, /bus-4 belongs to another cluster \(HOST_TAKEN\)/);
+    assert.match(said, /bus-5 cannot be reached: .*Host key verification failed \(HOST_UNREACHABLE\)/);
+    assert.match(said, /10\.77\.0\.6 cannot be reached/);
+    assert.equal(machines.shell('bus-1', 'ls /opt'), '');
+    squatter.child.stdin!.end();
+    await squatter.ended;
+    machines.shell('bus-2', 'mv /root/admin /etc/sudoers.d/');
+    machines.shell('bus-4', 'rm -r /var/lib/flowbus');
+  });
+
+  it('starts three nodes with TLS and tokens in two commands', async () => {
+    await desk('flowbus deploy init bus-1 bus-2 bus-3');
+    editCluster('settings:', 'settings:\n  shards: 1\n  stopDelay: 0s');
+    assert.match(await desk('flowbus deploy apply --dry-run'), /^bus-1: install .*; start$/m);
+    assert.equal(machines.shell('bus-1', 'ls /opt'), '');
+    assert.match(await desk('flowbus deploy apply'), /all 3 nodes run/);
+    assert.deepEqual(await nodes('node'), ['bus-1', 'bus-2', 'bus-3']);
+    assert.match(await desk('. flowbus-cluster/agents.env; flowbus agents', 3), /UNAUTHORIZED/);
+    await operate('flowbus cluster wait');
+    assert.equal(machines.shell('bus-1', 'stat -c "%U %a" /etc/flowbus/* | sort -u'), 'flowbus 400\n');
+    load = start(`. flowbus-cluster/env; exec node ${ROOT}dist/test/package/deploy-load.js`);
+  });
+
+  it('changes nothing in a second run', async () => {
+    const before = await nodes('incarnation');
+    assert.equal((await desk('flowbus deploy apply')).match(/: nothing to do$/gm)?.length, 3);
+    assert.deepEqual(await nodes('incarnation'), before);
+  });
+
+  it('stops at the first node that does not return, and shows its log', async () => {
+    editCluster('settings:', 'settings:\n  meshHost: 192.0.2.1');
+    const said = await desk('flowbus deploy apply --timeout 20s', 1);
+    assert.match(said, /the log of bus-1:\n.*192\.0\.2\.1.*CLUSTER_INCOMPLETE/s);
+    assert.doesNotMatch(said, /restarting bus-2/);
+  });
+
+  it('changes a setting node by node, also after an interruption', async () => {
+    editCluster('meshHost: 192.0.2.1', 'taskDepth: 5');
+    const first = start('echo $$; exec flowbus deploy apply');
+    await until('a restart', () => first.out.includes('restarting bus-2'), 300_000);
+    machines.shell('desk', `kill -INT ${first.lines[0]}`);
+    await first.ended;
+    assert.match(await desk('flowbus deploy apply'), /^bus-1: nothing to do$.*^restarting bus-3$/ms);
+    assert.match(machines.shell('bus-3', 'cat /etc/flowbus/flowbus.yaml'), /^taskDepth: 5$/m);
+  });
+
+  it('adds a node, and restarts no other', async () => {
+    const before = await nodes('incarnation');
+    editCluster(/^hosts:/m, 'hosts:\n  bus-4:');
+    await desk('flowbus deploy apply');
+    assert.deepEqual((await nodes('incarnation')).slice(0, 3), before);
+    assert.ok(Number((await nodes('mailboxes'))[3]) > 0);
+  });
+
+  it('rotates all secrets and certificates without a restart, and accepts old tokens until the finish', async () => {
+    const files = (): string[] =>
+      machines
+        .shell('bus-2', 'cd /etc/flowbus; sha256sum auth-secret mesh-secret tls.pem')
+        .trim()
+        .split('\n');
+    const [before, incarnations] = [files(), await nodes('incarnation')];
+    await operate('flowbus token old > old.token');
+    await desk('flowbus deploy rotate');
+    assert.deepEqual(
+      files().filter((file) => before.includes(file)),
+      [],
+    );
+    assert.match(await desk('flowbus deploy rotate tokens'), /tokens keep their secret/);
+    await operate('flowbus token explain old.token --url wss://bus-2:8081');
+    await desk('flowbus deploy rotate --finish');
+    assert.doesNotMatch(machines.shell('bus-2', 'ls /etc/flowbus'), /old-/);
+    assert.deepEqual(await nodes('incarnation'), incarnations);
+  });
+
+  it('upgrades into a folder of its own', async () => {
+    edit('node_modules/flowbus/package.json', /"version": ".*"/, '"version": "9.0.0"');
+    await desk('flowbus deploy apply');
+    assert.deepEqual(await nodes('version'), Array(4).fill('9.0.0'));
+    assert.equal(machines.shell('bus-1', 'ls /opt/flowbus/releases').trim().split('\n').length, 2);
+  });
+
+  it('removes a live node, leaves its data, and takes it back', async () => {
+    await desk('flowbus deploy remove bus-4');
+    assert.deepEqual(await nodes('node'), ['bus-1', 'bus-2', 'bus-3']);
+    machines.shell('bus-4', 'test ! -e /etc/flowbus; test -n "$(ls /var/lib/flowbus)"');
+    editCluster(/^hosts:/m, 'hosts:\n  bus-4:');
+    await desk('flowbus deploy apply');
+  });
+
+  it('removes a lost node', async () => {
+    assert.match(await desk('flowbus deploy remove bus-2 --lost', 1), /bus-2/);
+    await machines.cutPower(2);
+    await until(
+      'the death of bus-2',
+      async () => /bus-2 +dead/.test(await operate('flowbus cluster')),
+      60_000,
+    );
+    await desk('flowbus deploy remove bus-2 --lost');
+    assert.doesNotMatch(read('flowbus-cluster/cluster.yaml') + read('flowbus-cluster/env'), /bus-2/);
+    await desk('flowbus deploy apply');
+    assert.deepEqual(await nodes('node'), ['bus-1', 'bus-3', 'bus-4']);
+  });
+});
