@@ -1,11 +1,12 @@
 /** `flowbus deploy apply`. It keeps no state of its own, and reads all from the hosts. So any run can be repeated. */
+import { join } from 'node:path';
 import { Exit } from '../cli/exit.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
 import { describePlan, type HostPlan, planFor } from './plan.js';
 import { Release } from './release.js';
 import { restartSafely } from './rolling.js';
 import { Lack } from './safe-stop.js';
-import { onHost } from './ssh.js';
+import { onHost, quoted } from './ssh.js';
 
 export async function apply(deployment: Deployment, isDryRun: boolean): Promise<Exit> {
   const { folder, say } = deployment;
@@ -35,7 +36,9 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   // Copies take over the mailboxes of each node that stops, and a new node has none.
   const hasMoved = plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
   if (hasMoved && hosts.length > 1) await deployment.flowbus(hosts[0], 'cluster', 'rebalance');
-  say(`all ${hosts.length} nodes run ${release.name}`);
+  say(
+    `all ${hosts.length} nodes run ${release.name}. To reach them, run: . ${quoted(join(folder.path, 'env'))}`,
+  );
   // The hosts match the file, whatever the check finds.
   await deployment.flowbus(hosts[0], 'cluster', 'check');
   return Exit.ok;
