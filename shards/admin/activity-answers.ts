@@ -1,4 +1,4 @@
-/** Answers the queries behind `GET /v1/activity` for one shard. A shard loads this file at the first of them. */
+/** Answers the queries behind `GET /v1/activity` for one shard. */
 
 import {
   type ActivityPage,

@@ -47,16 +47,17 @@ import type { Sharing } from '../sharing/sharing.js';
 import { confirmHome } from '../tasks/confirming.js';
 import { isWorking } from '../tasks/life.js';
 import type { Tasks } from '../tasks/tasks.js';
-import type { ActivityAnswers } from './activity-answers.js';
+import { ActivityAnswers } from './activity-answers.js';
 import { type Answered, expectAnswer, failed, mergeAnswers } from './answers.js';
 import type { ClusterView } from './cluster-view.js';
 import { LetterAnswers } from './dead-letter-admin.js';
 import { notFound } from './dead-letter-view.js';
 import { MailboxAnswers } from './mailbox-admin.js';
 import { RemoteCalls } from './remote-calls.js';
+import { searchRoute } from './route-search.js';
 import { grantAnswer } from './session-grants.js';
 import { withTimesOfDay } from './tap-sampler.js';
-import type { Taps } from './taps.js';
+import { Taps } from './taps.js';
 import { answerWork, type WorkParts } from './work-answers.js';
 
 const PILING_UP = 'Too many answers wait for another shard. Repeat this call.';
@@ -108,11 +109,11 @@ export class ClusterQuery {
   readonly #remoteCalls = new RemoteCalls();
   readonly #letterAnswers: LetterAnswers;
   readonly #mailboxAnswers: MailboxAnswers;
-  #activityAnswers: Promise<ActivityAnswers> | undefined;
+  #activityAnswers: ActivityAnswers | undefined;
   readonly #pending: PendingRequests<(answer: Answer | null) => void>;
   #standbySlots: HomeSlots | undefined;
-  /** Loaded at the first poll of a tap. */
-  #taps: Promise<Taps> | undefined;
+  /** Made at the first poll of a tap. */
+  #taps: Taps | undefined;
 
   constructor(parts: QueryParts) {
     const { exchange, interest, sessions, table, mailboxes, cluster, barrier, tasks, payloads } = parts;
@@ -231,7 +232,7 @@ export class ClusterQuery {
     const isRead = envelope.ask.op === 'part';
     const encode = (answer: Answer): Uint8Array =>
       encodeControlMessage({ t: 'query', envelope: { ...envelope, ask: null, answer } });
-    // An update of the package may have removed a module that loads on demand. That must not end the shard.
+    // An answer that fails unexpectedly must not end the shard.
     answering.catch(unexpected).then((answer) => {
       const isPilingUp = isRead && peer.backlog > MAX_BACKLOG_FOR_READS;
       const bytes = encode(isPilingUp ? failed(new FlowbusError('OVERLOADED', PILING_UP)) : answer);
@@ -309,25 +310,20 @@ export class ClusterQuery {
     if (query.op === 'input')
       return this.#sessions.awaitInputOf(query.agentId).then(() => ({ op: 'passed' }));
     if (query.op === 'slow') return { op: 'slow', page: { slow: this.slowAgents(), missing: [] } };
-    if (query.op === 'activity' || query.op === 'tasks') return (await this.#loadActivity()).answer(query);
+    if (query.op === 'activity' || query.op === 'tasks') {
+      this.#activityAnswers ??= new ActivityAnswers(this.#exchange, this.#sessions, this.#table);
+      return this.#activityAnswers.answer(query);
+    }
     if (query.op === 'grant') return grantAnswer(this.#sessions, query.agentId);
     if (query.op === 'move-agent')
       return { op: 'agent-moved', hasLeft: await askToMove(this.#sessions, query.agentId, query.url) };
     if (query.op === 'tap') {
-      this.#taps ??= import('./taps.js').then(({ Taps }) => new Taps(this.#exchange, this.#sessions));
-      return (await this.#taps).answer(query);
+      this.#taps ??= new Taps(this.#exchange, this.#sessions);
+      return this.#taps.answer(query);
     }
-    const { searchRoute } = await import('./route-search.js');
     const { chores, settings } = this.#exchange;
     const steps = searchRoute(query, this.#sessions, this.#table, settings);
     return { op: 'route', report: await chores.run('finding receivers', steps) };
-  }
-
-  #loadActivity(): Promise<ActivityAnswers> {
-    this.#activityAnswers ??= import('./activity-answers.js').then(
-      ({ ActivityAnswers }) => new ActivityAnswers(this.#exchange, this.#sessions, this.#table),
-    );
-    return this.#activityAnswers;
   }
 
   /** Answers from the data of this whole node. */

@@ -27,6 +27,7 @@ import { C } from '../telemetry/counters.js';
 import { expectAnswer } from './answers.js';
 import type { ClusterQuery } from './cluster-query.js';
 import { listJobs, removeJob } from './job-answers.js';
+import { rebalanceMailboxes } from './mailbox-moves.js';
 import { PageWriter } from './page-writer.js';
 import { answerSupervisor } from './worker-answers.js';
 
@@ -92,7 +93,6 @@ export class MailboxAdmin {
 
   /** `nodes` are all nodes of the cluster. Rejects with CANNOT_REBALANCE or MAILBOX_UNAVAILABLE. */
   async rebalance(nodes: readonly ClusterNode[], isDryRun: boolean): Promise<MailboxBalance> {
-    const { rebalanceMailboxes } = await import('./mailbox-moves.js');
     return rebalanceMailboxes(this.#queries, this.#table, nodes, isDryRun);
   }
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
+import { cpSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { join as path } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { closeAgents, fetchPage, join, nameOn, startBroker } from '../integration/broker/node.js';
@@ -10,7 +10,7 @@ const ROOT = fileURLToPath(new URL('../../..', import.meta.url));
 const SHARDS = 4;
 
 describe('a node whose files were replaced by a build', () => {
-  it('fails a query whose module is gone, and keeps its shards', async () => {
+  it('answers its routes without the files of its bundle, and keeps its shards', async () => {
     const copy = tempDir('rebuild');
     const bundle = path(copy, 'dist/programs/shard');
     cpSync(path(ROOT, 'dist/programs/shard'), bundle, { recursive: true });
@@ -22,9 +22,13 @@ describe('a node whose files were replaced by a build', () => {
       const agents = await Promise.all(
         before.map((_, slot) => join(node.url, nameOn(slot, 'agent', SHARDS))),
       );
-      for (const file of readdirSync(bundle)) if (file.startsWith('route-search')) rmSync(path(bundle, file));
-      assert.equal((await fetchPage(node, '/v1/route/a.b')).status, 500);
-      // Each shard gets this call after the query.
+      rmSync(bundle, { recursive: true });
+      const routes = ['route/a.b', 'activity', 'stats', 'stats/history', 'recovery'];
+      const failed: string[] = [];
+      for (const route of routes)
+        if ((await fetchPage(node, `/v1/${route}`)).status !== 200) failed.push(route);
+      assert.deepEqual(failed, []);
+      // Each shard gets this call after the queries.
       await Promise.all(agents.map((agent) => agent.subscribe('a.b', () => {})));
       assert.deepEqual(
         node.processes().map(({ pid }) => pid),
@@ -34,5 +38,12 @@ describe('a node whose files were replaced by a build', () => {
       await closeAgents();
       await node.stop();
     }
+  });
+
+  it('has loaded all chunks that it needs at its start', () => {
+    const main = readFileSync(path(ROOT, 'dist/programs/shard/main.js'), 'utf8');
+    const chunks = [...main.matchAll(/import\(\s*"\.\/(.+?)-\w+\.js"/g)].map(([, name]) => name);
+    // The settings decide at the start whether a shard needs these.
+    assert.deepEqual(chunks.sort(), ['mmap', 'tls-port', 'token-verifier']);
   });
 });

@@ -4,6 +4,8 @@
  * To add a route, add a row to ROUTES and write its handler below. `HttpRouter.serve` checks the host, the origin,
  * the method, the token and the right that the row needs before it calls a handler. Then describe the route in
  * docs/openapi.yaml, and run `npm run docs`.
+ *
+ * Do not load a handler with `import()`. Its file is gone once a new package is installed under the running node.
  */
 
 import { adviceOn, type LetterChoice, type LetterSummary } from '../../../lib/dead-letter.js';
@@ -12,6 +14,7 @@ import type { Rebalance, RetirementChange } from '../../../lib/mesh.js';
 import type { AdminRights } from '../../../lib/security/admin-rights.js';
 import { rightsOfCluster } from '../../../lib/security/cluster-rights.js';
 import { activityPage } from '../../admin/activity-page.js';
+import { rebalanceAgents } from '../../admin/agent-moves.js';
 import { expectAnswer } from '../../admin/answers.js';
 import { readBlock, type TelemetryReader } from '../../telemetry/block.js';
 import { C } from '../../telemetry/counters.js';
@@ -38,11 +41,15 @@ import {
   streamQueryOf,
 } from './query.js';
 import { listQuotas } from './quotas.js';
+import * as recovery from './recovery.js';
 import { askAgent } from './request.js';
 import { listRevocations, revoke } from './revocations.js';
 import { changeSchedule, findSchedules, setSchedule, showSchedule } from './schedules.js';
 import { sharePage } from './share-page.js';
 import { shareTask, unshareTask } from './sharing.js';
+import * as figures from './stats.js';
+import { takeReport } from './supervisors.js';
+import { serveTap } from './tap.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
 import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
 import { whoami } from './whoami.js';
@@ -143,14 +150,14 @@ export const ROUTES: readonly HttpRoute[] = [
   },
   { path: '/v1/cluster/rebalance', needs: 'admin', POST: rebalance },
   { path: '/v1/cluster/lost', needs: 'admin', POST: declareLost },
-  { path: '/v1/recovery', needs: 'admin', GET: recovery('list'), cors: true },
-  { path: '/v1/recovery/:id/approve', needs: 'admin', POST: recovery('approve'), cors: true },
-  { path: '/v1/recovery/:id/undo', needs: 'admin', POST: recovery('undo'), cors: true },
-  { path: '/v1/recovery/:name', needs: 'admin', GET: recovery('show'), POST: recovery('act'), cors: true },
+  { path: '/v1/recovery', needs: 'admin', GET: recovery.list, cors: true },
+  { path: '/v1/recovery/:id/approve', needs: 'admin', POST: recovery.approve, cors: true },
+  { path: '/v1/recovery/:id/undo', needs: 'admin', POST: recovery.undo, cors: true },
+  { path: '/v1/recovery/:name', needs: 'admin', GET: recovery.show, POST: recovery.act, cors: true },
   { path: '/v1/revocations', needs: 'admin', GET: listRevocations },
   { path: '/v1/revocations/:agentId', needs: 'admin', POST: revoke },
-  { path: '/v1/stats', needs: 'admin', GET: figures('stats'), cors: true },
-  { path: '/v1/stats/history', needs: 'admin', GET: figures('history'), cors: true },
+  { path: '/v1/stats', needs: 'admin', GET: figures.stats, cors: true },
+  { path: '/v1/stats/history', needs: 'admin', GET: figures.history, cors: true },
   { path: '/metrics', needs: 'admin', GET: metrics },
   { path: '/healthz', needs: 'nothing', GET: health },
   { path: '/readyz', needs: 'nothing', GET: readiness },
@@ -177,7 +184,7 @@ async function subscribe(call: AuthorisedCall, { streams }: HttpApi): Promise<un
 }
 
 async function tap(call: AuthorisedCall, { context }: HttpApi): Promise<undefined> {
-  return (await import('./tap.js')).serveTap(call, context);
+  return serveTap(call, context);
 }
 
 async function listAgents({ query, admin }: RouteCall, { context }: HttpApi) {
@@ -190,10 +197,6 @@ async function listAgents({ query, admin }: RouteCall, { context }: HttpApi) {
 
 async function activity({ query }: HttpCall, { context }: HttpApi) {
   return activityPage(context.queries, activityQueryOf(query));
-}
-
-async function takeReport(call: AuthorisedCall, api: HttpApi) {
-  return (await import('./supervisors.js')).takeReport(call, api);
 }
 
 async function showRoute({ query, rest, rights }: RouteCall, { context }: HttpApi) {
@@ -306,21 +309,12 @@ async function rebalance({ query }: HttpCall, { context }: HttpApi): Promise<Reb
   const began = performance.now();
   const nodes = await context.cluster.nodes();
   const mailboxes = await context.mailboxAdmin.rebalance(nodes, isDryRun);
-  const { rebalanceAgents } = await import('../../admin/agent-moves.js');
   const parts = {
     queries: context.queries,
     directory: context.sessions.directory,
     chores: context.exchange.chores,
   };
   return { ...mailboxes, agents: await rebalanceAgents(parts, nodes, isDryRun, began) };
-}
-
-function recovery(name: 'list' | 'show' | 'act' | 'approve' | 'undo'): Handler {
-  return async (call, api) => (await import('./recovery.js'))[name](call, api);
-}
-
-function figures(name: 'stats' | 'history'): Handler {
-  return async (call, api) => (await import('./stats.js'))[name](call, api);
 }
 
 async function metrics(call: HttpCall, { metricsPage }: HttpApi): Promise<undefined> {
