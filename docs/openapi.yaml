@@ -3455,6 +3455,33 @@ components:
             tokens: { type: boolean, description: Whether it requires tokens. }
             file: { type: [string, 'null'], description: A digest of its rights file. }
             adminNeedsClaim: { type: boolean, description: Its setting of that name. }
+        setup:
+          type: object
+          description: What `flowbus cluster check` compares. Absent for a node before 0.4.0.
+          required: [settings, contradictions]
+          properties:
+            settings:
+              type: object
+              description: >-
+                The settings that should agree between nodes, as text. Secrets are only numbered within this answer, as
+                in `secret 1`.
+              additionalProperties: { type: string }
+            contradictions:
+              type: array
+              description: Its settings that work against each other.
+              items:
+                type: object
+                required: [setting, message]
+                properties:
+                  setting: { type: string }
+                  message: { type: string }
+            certificate:
+              type: object
+              description: The validity of the certificate in its chain that ends first. Absent without TLS.
+              required: [start, end]
+              properties:
+                start: { $ref: '#/components/schemas/Time' }
+                end: { $ref: '#/components/schemas/Time' }
     Retirement:
       type: object
       description: You can stop the node for good once `retiring` is true, `left` is 0, and it keeps no dead letters.

@@ -29,6 +29,16 @@ export interface NodeRights {
   readonly adminNeedsClaim: boolean;
 }
 
+/** What `flowbus cluster check` needs to know about a node. Nodes before 0.4.0 do not report it. */
+export interface NodeSetup {
+  /** The settings that should agree between nodes, as text. A secret reads `secret 1`, and a different one `secret 2`. */
+  readonly settings: Readonly<Record<string, string>>;
+  /** Its settings that work against each other. */
+  readonly contradictions: readonly { readonly setting: string; readonly message: string }[];
+  /** The validity of the certificate in its chain that ends first (Unix ms). Missing without TLS. */
+  readonly certificate?: { readonly start: number; readonly end: number };
+}
+
 /** A node's report of itself. */
 export interface NodeStatus {
   /** The version of its flowbus package. */
@@ -145,6 +155,7 @@ export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost'>
   readonly hasRevocations?: true;
   /** The mailboxes that wait until it returns with its disk, or is declared lost. Missing if there are none. */
   readonly waiting?: number;
+  readonly setup?: NodeSetup;
 }
 
 /** The largest batch that a link carries (bytes). */

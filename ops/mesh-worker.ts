@@ -94,7 +94,11 @@ class MeshWorker {
       onSecrets: (secrets) => {
         this.#boot.config = { ...this.#boot.config, ...secrets };
         this.#mesh?.replaceSecrets(this.#meshSecrets(secrets));
+        this.#gateway.updateSetup({ config: this.#boot.config });
       },
+      onKeys: ([{ keys }]) => this.#gateway.updateSetup({ keys }),
+      onCertificate: ({ cert, validities }) =>
+        this.#gateway.updateSetup({ certificate: { cert, validities } }),
       onRights: (file) => this.#gateway.setRightsFile(file),
       onRevocations: (revocations) => this.#gateway.revocations.add(revocations),
       onMemory: ({ level }) => {

@@ -1,10 +1,8 @@
 /**
  * Says whether the rights of a cluster count. A node trusts the messages and queries of the others, so one node
- * with weaker rules lets a client past the rules of all.
+ * with weaker rules lets a client past the rules of all. Browsers load this file.
  */
-import { hash } from 'node:crypto';
 import type { ClusterNode, NodeRights } from '../mesh.js';
-import type { RightsFile } from './rights-file.js';
 
 /**
  * `too-old`: the node enforces no rights. `unknown`: it has no link, so it has not reported. `open`: it requires
@@ -16,11 +14,6 @@ export interface ClusterRights {
   /** All running nodes require tokens, and apply the same rules. */
   readonly enforced: boolean;
   readonly problems: readonly { readonly node: string; readonly problem: RightsProblem }[];
-}
-
-/** Files that differ only in comments, layout or encoding have the same digest. */
-export function digestOf(file: RightsFile): string {
-  return hash('sha256', JSON.stringify(file), 'hex').slice(0, 16);
 }
 
 /** `nodes` begins with the node that was asked. */

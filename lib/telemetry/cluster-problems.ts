@@ -1,6 +1,8 @@
-/** Finds what is wrong with a cluster, for `flowbus cluster` and the dashboard. Browsers load this file. */
+/** Finds what is wrong with a cluster, for `flowbus cluster`, its `check` and the dashboard. Browsers load this file. */
 import type { ClusterNode } from '../mesh.js';
-import { counted } from './format.js';
+import { rightsOfCluster } from '../security/cluster-rights.js';
+import { LOOPBACK, parseAddress } from '../wire/addresses.js';
+import { counted, showDuration } from './format.js';
 
 export interface ClusterProblem {
   readonly event:
@@ -9,9 +11,41 @@ export interface ClusterProblem {
     | 'mailboxes-wait'
     | 'archive-uncopied'
     | 'zone-missing'
-    | 'replicas-differ';
+    | 'replicas-differ'
+    | 'settings-differ'
+    | 'settings-contradict'
+    | 'announce-unusable'
+    | 'certificate-ends'
+    | 'rights-differ'
+    | 'node-down'
+    | 'copies-missing'
+    | 'too-few-nodes'
+    | 'zone-critical';
   readonly nodes: readonly string[];
+  readonly setting?: string;
   readonly message: string;
+}
+
+type Rows = readonly ClusterNode[];
+
+/** A certificate is overdue by the rule of the alert FlowbusCertificateNotRenewed: in this last share of its life, and this time (ms). */
+const OVERDUE_SHARE = 1 / 6;
+const OVERDUE_AT_MOST = 14 * 86_400_000;
+/** A home, a copy and a witness. */
+const NODES_FOR_FAILOVER = 3;
+
+function namesOf(rows: Rows): string[] {
+  return rows.map(({ node }) => node).sort();
+}
+
+/** The names of the nodes that have each value. A node without a value is left out. */
+function nodesBy(rows: Rows, pick: (row: ClusterNode) => string | undefined): Map<string, string[]> {
+  const groups = new Map<string, string[]>();
+  for (const row of rows) {
+    const value = pick(row);
+    if (value !== undefined) groups.set(value, [...(groups.get(value) ?? []), row.node].sort());
+  }
+  return groups;
 }
 
 /** Null if all nodes with a data directory have the same `replicas`. */
@@ -26,7 +60,58 @@ export function differenceOfReplicas(
   return { event: 'replicas-differ', nodes, message };
 }
 
-export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[] {
+/** Only the nodes that report a setting are compared, so releases may report different ones. */
+function* differencesOfSettings(rows: Rows): Generator<ClusterProblem> {
+  for (const setting of new Set(rows.flatMap(({ setup }) => Object.keys(setup?.settings ?? {})))) {
+    const groups = [...nodesBy(rows, ({ setup }) => setup?.settings[setting])];
+    if (groups.length < 2) continue;
+    const values = groups.map(([value, nodes]) => `${value} on ${nodes.join(', ')}`).join('; ');
+    const message = `The setting ${setting} differs: ${values}. Give all nodes the same ${setting}.`;
+    yield { event: 'settings-differ', nodes: groups.flatMap(([, nodes]) => nodes).sort(), setting, message };
+  }
+}
+
+function* problemsOfSetup({ node, setup }: ClusterNode, now: number): Generator<ClusterProblem> {
+  for (const { setting, message } of setup?.contradictions ?? []) {
+    const event = setting === 'announce' ? 'announce-unusable' : 'settings-contradict';
+    yield { event, nodes: [node], setting, message: `On ${node}, ${message}.` };
+  }
+  if (setup?.certificate === undefined) return;
+  const { start, end } = setup.certificate;
+  if (end - now >= Math.min(OVERDUE_AT_MOST, (end - start) * OVERDUE_SHARE)) return;
+  const when = end > now ? `ends in ${showDuration(end - now)}` : 'has ended';
+  const message = `The certificate of ${node}, or one in its chain, ${when}. Renew it: the node reads its files again by itself.`;
+  yield { event: 'certificate-ends', nodes: [node], message };
+}
+
+/** Judges the addresses by their text, because the networks of the agents may differ from that of the operator. */
+function* unusableAddresses(rows: Rows): Generator<ClusterProblem> {
+  const urls = new Map(rows.map((row) => [row, parseAddress(row.announce ?? '')]));
+  const known = [...urls.values()].filter((url) => url !== null);
+  const isSpread =
+    nodesBy(rows, ({ machine }) => machine).size > 1 ||
+    known.some(({ hostname }) => !LOOPBACK.test(hostname));
+  const faultOf = (url: URL | null): string | undefined => {
+    if (url === null) return 'no address, although other nodes do, so agents cannot learn of it';
+    if (url.hostname === '0.0.0.0' || url.hostname === '[::]') return `${url.origin}, which names no machine`;
+    if (isSpread && LOOPBACK.test(url.hostname)) return `${url.origin}, which other machines cannot reach`;
+    if (known.some((other) => other !== url && other.href === url.href))
+      return `${url.origin}, as another node does`;
+    if (url.protocol === 'ws:' && known.some(({ protocol }) => protocol === 'wss:'))
+      return `${url.origin}, which the agents that use TLS on other nodes ignore`;
+    return undefined;
+  };
+  // A cluster without any announced address is fine: its agents have all URLs, or a load balancer.
+  for (const [{ node, version }, url] of known.length === 0 ? [] : urls) {
+    const fault = version === undefined ? undefined : faultOf(url);
+    if (fault === undefined) continue;
+    const message = `${node} announces ${fault}. Set announce to a URL at which agents reach this very node.`;
+    yield { event: 'announce-unusable', nodes: [node], setting: 'announce', message };
+  }
+}
+
+/** The problems that `flowbus cluster` prints below its table. */
+export function problemsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
   // Both ends may report a link, so the message is the key.
   const problems = new Map<string, ClusterProblem>();
   const add = (event: ClusterProblem['event'], nodes: string[], message: string) =>
@@ -63,5 +148,76 @@ export function problemsOfCluster(rows: readonly ClusterNode[]): ClusterProblem[
     );
   const difference = differenceOfReplicas(rows);
   if (difference !== null) problems.set(difference.message, difference);
-  return [...problems.values()];
+  return [
+    ...problems.values(),
+    ...differencesOfSettings(rows),
+    ...rows.flatMap((row) => [...problemsOfSetup(row, now)]),
+    ...unusableAddresses(rows),
+  ];
+}
+
+function* differencesOfRights(rows: Rows): Generator<ClusterProblem> {
+  // Where no node requires tokens, no rights are meant to count.
+  if (!rows.some(({ rights }) => rights?.tokens)) return;
+  const { problems } = rightsOfCluster(rows);
+  for (const [kind, fault, remedy] of [
+    ['open', 'No tokens are required', 'the same authSecret, keys or issuer'],
+    ['other-file', `The rights file is not that of ${rows[0].node}`, 'the same rights file'],
+    ['other-admin-rule', `adminNeedsClaim is not that of ${rows[0].node}`, 'the same adminNeedsClaim'],
+  ]) {
+    const nodes = problems.flatMap(({ node, problem }) => (problem === kind ? node : []));
+    const message = `${fault} on ${nodes.join(', ')}, so rights do not count. Give all nodes ${remedy}.`;
+    if (nodes.length > 0) yield { event: 'rights-differ', nodes, message };
+  }
+}
+
+function isSilent({ state }: ClusterNode): boolean {
+  return state === 'suspect' || state === 'dead';
+}
+
+function* lacksOfNodes(rows: Rows): Generator<ClusterProblem> {
+  const hasVotes = rows.some(({ replicas }) => replicas === 2);
+  for (const row of rows) {
+    const { node, state, waiting, uncopied } = row;
+    // A node for which mailboxes wait has a problem of its own.
+    if (isSilent(row) && !waiting) {
+      const forGood = hasVotes ? ` If it cannot return, run "flowbus cluster declare-lost ${node}".` : '';
+      const message = `${node} is ${state}. Start it, or check its network.${forGood}`;
+      yield { event: 'node-down', nodes: [node], message };
+    } else if (state === 'alive' && uncopied) {
+      const message = `${node} has no complete copy of ${counted(uncopied, 'mailbox', 'mailboxes')}. Stop no node now. If this lasts, the logs say why a node refuses a copy.`;
+      yield { event: 'copies-missing', nodes: [node], message };
+    }
+  }
+}
+
+function* singlePointsOfFailure(rows: Rows): Generator<ClusterProblem> {
+  // A node that is silent or has no link reports no zone, and the remedy is to bring that node back.
+  if (rows.some((row) => isSilent(row) || (row.state === 'alive' && row.version === undefined))) return;
+  const homes = rows.filter(({ journal, retiring }) => journal && !retiring);
+  const zones = nodesBy(homes, ({ zone }) => zone);
+  const hasCopies = homes.some(({ replicas }) => replicas === 2);
+  if (hasCopies && homes.length < NODES_FOR_FAILOVER) {
+    const message = `With ${counted(homes.length, 'node')} for mailboxes, there is no failover. Run three nodes with a data directory.`;
+    yield { event: 'too-few-nodes', nodes: namesOf(homes), message };
+    return;
+  }
+  if (hasCopies && (zones.size >= NODES_FOR_FAILOVER || homes.some(({ zone }) => zone === undefined))) return;
+  for (const [zone, nodes] of zones) {
+    // With copies, a mailbox waits only if it loses two of its three nodes.
+    if (hasCopies && nodes.length < 2) continue;
+    const remedy = hasCopies ? 'Run nodes in three zones' : 'Set replicas to 2, with nodes in three zones';
+    const message = `If zone ${zone} fails (${nodes.join(', ')}), mailboxes wait until it returns. ${remedy}, or remove the setting zone to accept this.`;
+    yield { event: 'zone-critical', nodes, message };
+  }
+}
+
+/** All problems, with those that `flowbus cluster` shows in its table and its line on rights. `rows` begins with the node that was asked. */
+export function findingsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
+  return [
+    ...lacksOfNodes(rows),
+    ...problemsOfCluster(rows, now),
+    ...differencesOfRights(rows),
+    ...singlePointsOfFailure(rows),
+  ];
 }

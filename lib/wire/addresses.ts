@@ -17,6 +17,9 @@ export const MOVE_ANSWER_TIME = 1500;
 /** A node with trouble refuses a WebSocket with this parameter in its query. */
 export const ONLY_SERVING = 'serving=true';
 
+/** Matches a loopback `hostname`. `URL` has normalised the host, so no other spelling of these addresses is left. */
+export const LOOPBACK: RegExp = /^(?:localhost|\[::1\]|127(?:\.\d+){3})$/;
+
 /** Returns null unless `text` is a WebSocket URL without user, query and fragment. Every agent may read an address. */
 export function parseAddress(text: string): URL | null {
   if (text.length > MAX_URL_LENGTH || !/^wss?:\/\/[!-~]+$/.test(text) || /[@?#]/.test(text)) return null;

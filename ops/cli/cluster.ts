@@ -10,6 +10,7 @@ import {
 import { problemsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
 import { note, signalled } from './client.js';
+import { addCheck } from './cluster-check.js';
 import { addDeclareLost } from './declare-lost.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -265,6 +266,7 @@ export function addCluster(program: Command, output: Output, done: (exit: Exit) 
     .action(async (_options: unknown, self: Command) => {
       done(await cluster(self.optsWithGlobals<ClientOptions>(), output));
     });
+  addCheck(command, output, done);
   addRebalance(command, output, done);
   addDeclareLost(command, output, done);
   command

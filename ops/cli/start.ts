@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { contradictionsOf } from '../../lib/config/contradictions.js';
 import {
   type BrokerConfig,
   CONFIG_KEYS,
@@ -220,7 +221,8 @@ async function start(options: StartOptions, output: Output): Promise<number> {
   const log = createLogger(config);
   for (const warning of config.history.map(wildcardWarning))
     if (warning !== null) log.warn({ setting: 'history' }, warning.message);
-  for (const { setting, message } of securityWarnings(config)) log.warn({ setting }, message);
+  for (const { setting, message } of [...securityWarnings(config), ...contradictionsOf(config)])
+    log.warn({ setting }, message);
   const node = await startNode(config, log, {
     signals: true,
     dedicated: true,

@@ -15,7 +15,6 @@ import type {
   NodeRights,
   NodeState,
 } from '../../lib/mesh.js';
-import { digestOf } from '../../lib/security/cluster-rights.js';
 import type { RightsFile } from '../../lib/security/rights-file.js';
 import type { Logger } from '../../lib/telemetry/log.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
@@ -52,6 +51,7 @@ import { NodeHistory } from './node-history.js';
 import { NodeInbound } from './node-inbound.js';
 import { NodeMailboxes } from './node-mailboxes.js';
 import { NodeRevocations } from './node-revocations.js';
+import { digestOf, type SetupSources, secretHider, setupOf } from './node-setup.js';
 import { NodeValues } from './node-values.js';
 import { RemoteNode } from './remote-node.js';
 import { ReplicasWatch, shouldAdoptReplicas } from './replicas-watch.js';
@@ -107,6 +107,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   #hasJoined = false;
   #notReady: string | null = null;
   #rights: NodeRights;
+  #setupSources: SetupSources;
 
   constructor(
     boot: GatewayBoot,
@@ -174,6 +175,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       this.#majority,
       log,
     );
+    this.#setupSources = { config, announce };
+    this.updateSetup({});
     this.values = new NodeValues(this.exchange, retained, this.#connected, log);
     this.breaks = new NodeBreaks(this.exchange);
     this.#replicas = new ReplicasWatch(node, log);
@@ -296,6 +299,12 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.#rights = { ...this.#rights, file: digestOf(file) };
   }
 
+  /** A secret, the keys or the certificate have changed. The next check tells the other nodes. */
+  updateSetup(change: Partial<SetupSources>): void {
+    this.#setupSources = { ...this.#setupSources, ...change };
+    this.mailboxes.setup = setupOf(this.#setupSources);
+  }
+
   /** Resolves when the shards have applied everything sent to them so far. */
   settled(): Promise<void> {
     return this.interest.settled();
@@ -392,10 +401,13 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
 
   /** The nodes that the mesh knows, each with its status. */
   #nodes(): ClusterNode[] {
+    const hideSecrets = secretHider();
     const nodes = this.agents.nodes().map((one): ClusterNode => {
       const status = this.mailboxes.statusOf(one.node);
       if (this.#tooOld.has(one.node)) return { ...one, trouble: tooOld('It') };
       if (status === null) return one;
+      const connected = this.#connected.get(one.node);
+      const setup = one.node === this.#node ? this.mailboxes.setup : connected?.setup;
       // A later release may send more fields.
       const { version, replicas, retiring, mailboxes, copies, uncopied, journal, rights, announce } = status;
       const known = {
@@ -414,8 +426,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         ...siteOf(status),
         ...(status.unreachable && { unreachable: status.unreachable }),
         ...(status.trouble !== undefined && { trouble: status.trouble }),
+        ...(setup && { setup: hideSecrets(setup) }),
       };
-      const connected = this.#connected.get(one.node);
       return connected?.answers ? { ...known, hasRevocations: true } : known;
     });
     return this.mailboxes.membership?.listed(nodes) ?? nodes;

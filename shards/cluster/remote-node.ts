@@ -24,6 +24,7 @@ import type { Sink } from '../routing/sink.js';
 import { Reason } from '../telemetry/ledger.js';
 import { ForeignIds, type ForeignSender, type ForeignSenders } from './foreign-ids.js';
 import type { Gateway } from './gateway.js';
+import type { ToldSetup } from './node-setup.js';
 import { TIMING_FRAME, writeTiming } from './timing-frames.js';
 
 /** At most this many bytes of control frames are queued. Further changes wait as a bounded difference. */
@@ -72,6 +73,9 @@ export class RemoteNode implements Sink {
   abilities = 0;
   /** The node's latest status, or null if it has sent none. */
   status: NodeStatus | null = null;
+  /** The node's latest setup, and the last one that it was told of this node. */
+  setup: ToldSetup | undefined;
+  toldSetup: ToldSetup | undefined;
   /** The mesh has not heard from the node for a while. Mailboxes with a placement go on without it, but it may return on this connection. */
   isSuspect = false;
   isFlushScheduled = false;
@@ -196,6 +200,11 @@ export class RemoteNode implements Sink {
     this.#manyMailboxes.push(handles);
     this.#readMailboxes();
     this.#scheduleFlush();
+  }
+
+  /** Whether the node has been sent the complete list of mailboxes. */
+  get knowsOurMailboxes(): boolean {
+    return this.#toldMailboxes === 'all';
   }
 
   /** Keeps more than one frame of mailboxes ready, until the long lists run out. */

@@ -715,13 +715,14 @@ describe('the dashboard of a cluster with tokens', function () {
     const row = { state: 'alive', since: Date.now(), agents: 0, roundTrip: null };
     const rows = [
       { ...row, node: 'a', unreachable: ['b'] },
-      { ...row, node: 'b', unreachable: ['a'], trouble: 'it gives way' },
+      { ...row, node: 'b', unreachable: ['a'], trouble: 'it gives way', uncopied: 2 },
       { ...row, node: 'c', state: 'dead', waiting: 3 },
     ];
     await tab.page.route('**/v1/cluster*', (route) => route.fulfill({ json: { nodes: rows } }));
     await tab.go('Nodes');
     await untilCount(tab.page.getByText('The link between a and b is broken'), 1);
     await tab.sees('b is not ready: it gives way');
+    await tab.sees(/b has no complete copy of 2 mailboxes/);
     await tab.sees(/3 mailboxes wait for c.*flowbus cluster declare-lost c/);
     await tab.picture('cluster-problems');
   });

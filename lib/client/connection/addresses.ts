@@ -1,14 +1,11 @@
 /** The addresses of other nodes, which an agent learns from its broker. Its token goes there, so it takes only safe ones. */
-import { MAX_ADDRESSES, parseAddress } from '../../wire/addresses.js';
+import { LOOPBACK, MAX_ADDRESSES, parseAddress } from '../../wire/addresses.js';
 
 /**
  * An address is kept for this long (ms) after the broker has stopped naming it. A broker that is cut off from its
  * cluster names only itself, just when its agents need the others.
  */
 const KEPT = 3_600_000;
-
-/** `URL` has normalised the host, so no other spelling of these addresses is left. */
-const LOOPBACK = /^(?:localhost|\[::1\]|127(?:\.\d+){3})$/;
 
 /** `pattern` is a host, `*.` and a domain, or `*`. */
 function covers(pattern: string, host: string): boolean {

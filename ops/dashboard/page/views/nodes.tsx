@@ -1,6 +1,6 @@
 /** The nodes of the cluster, and the shards of each. */
 import type { ClusterNode } from '../../../../lib/mesh.js';
-import { problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
+import { findingsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
 import type { Figures, NodeStats, ShardState, Stats } from '../../../../lib/telemetry/figures.js';
 import {
   exactly,
@@ -90,7 +90,7 @@ function Cluster() {
   const columns = data.nodes.some(({ zone }) => zone) ? [...NODE_COLUMNS, ZONE_COLUMN] : NODE_COLUMNS;
   return (
     <Panel title="Cluster">
-      {problemsOfCluster(data.nodes).map(({ message }) => (
+      {findingsOfCluster(data.nodes).map(({ message }) => (
         <p key={message} class="problem">
           {message}
         </p>

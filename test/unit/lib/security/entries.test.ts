@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { hash } from 'node:crypto';
 import { parseRightsText } from '../../../../lib/config/rights-text.js';
 import { AdminRights } from '../../../../lib/security/admin-rights.js';
-import { digestOf } from '../../../../lib/security/cluster-rights.js';
 import { presumedIdentity } from '../../../../lib/security/explain.js';
 import { type Identity, identityOf, type Terms } from '../../../../lib/security/identity.js';
 import { suffixOf } from '../../../../lib/security/names.js';
 import { Rights } from '../../../../lib/security/rights.js';
 import { accountsOf, parseRightsFile } from '../../../../lib/security/rights-file.js';
+import { digestOf } from '../../../../shards/cluster/node-setup.js';
 
 const holder = (claims: object, terms: Terms = {}, agentId: string | null = null): Identity =>
   identityOf({ exp: 1, ...claims }, agentId, terms);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { ClusterNode } from '../../../../lib/mesh.js';
-import { problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
+import { findingsOfCluster, problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
 
 const problems = (...rows: Partial<ClusterNode>[]) => problemsOfCluster(rows as ClusterNode[]);
 
@@ -27,5 +27,112 @@ describe('the problems of a cluster', () => {
   it('say that mailboxes wait for the former disk of a node that is alive', () => {
     const [{ message }] = problems({ node: 'a', state: 'alive', waiting: 1 });
     assert.match(message, /^1 mailbox waits for the former data directory of a\..*declare-lost a/);
+  });
+});
+
+describe('the findings of a check', () => {
+  const DAY = 86_400_000;
+  const NOW = 1000 * DAY;
+  type Row = Partial<ClusterNode>;
+  const sound: Row = { state: 'alive', version: '0.4.0', replicas: 2, journal: true, uncopied: 0 };
+
+  /** The rows describe how the nodes a, b and so on differ from a sound one. */
+  const findings = (...rows: Row[]) =>
+    findingsOfCluster(rows.map((row, i) => ({ node: 'abcd'[i], ...sound, ...row })) as ClusterNode[], NOW);
+  const found = (...rows: Row[]): string[] =>
+    findings(...rows).map(({ event, nodes }) => `${event} ${nodes}`);
+  const set = (settings: Record<string, string>): Row => ({ setup: { settings, contradictions: [] } });
+  const gone = (state: ClusterNode['state']): Row =>
+    ({ state, version: undefined, journal: undefined }) as Row;
+
+  it('name each value of a setting that differs, among the nodes that report it', () => {
+    const [large, small] = [set({ maxMessage: '16MiB', fsync: 'always' }), set({ maxMessage: '1MiB' })];
+    assert.deepEqual(found(large, large, {}), []);
+    const [{ event, setting, message }, ...others] = findings(large, small, large, {});
+    assert.deepEqual([event, setting, others], ['settings-differ', 'maxMessage', []]);
+    assert.match(message, /16MiB on a, c; 1MiB on b/);
+  });
+
+  it('include the contradictions that a node reports', () => {
+    const contradictions = ['retryBase', 'announce'].map((setting) => ({ setting, message: 'x' }));
+    assert.deepEqual(found({}, { setup: { settings: {}, contradictions } }, {}), [
+      'settings-contradict b',
+      'announce-unusable b',
+    ]);
+  });
+
+  it('include rights that differ, unless no node requires tokens', () => {
+    const rights = (tokens: boolean, file = 'x', adminNeedsClaim = true): Row => ({
+      rights: { tokens, file, adminNeedsClaim },
+    });
+    assert.deepEqual(found(rights(false), rights(false), rights(false)), []);
+    assert.deepEqual(found(rights(true), rights(false), rights(true, 'y'), rights(true, 'x', false)), [
+      'rights-differ b',
+      'rights-differ c',
+      'rights-differ d',
+    ]);
+  });
+
+  it('include missing copies and silent nodes, each once', () => {
+    assert.deepEqual(found({ uncopied: 2 }, { cold: 1 }, {}), ['copies-missing a']);
+    assert.deepEqual(found({}, gone('suspect'), gone('dead')), ['node-down b', 'node-down c']);
+    assert.deepEqual(found({}, {}, { ...gone('dead'), waiting: 1 }), ['mailboxes-wait c']);
+    assert.deepEqual(found({}, {}, {}, gone('left')), []);
+  });
+
+  for (const [urls, unusable] of [
+    [['ws://a:1', 'ws://b:1', 'ws://b:2'], ''],
+    [['ws://127.0.0.1:1', 'ws://localhost:2', 'ws://[::1]:3'], ''],
+    [['ws://a:1', 'ws://localhost:1', 'ws://c:1'], 'b'],
+    [['ws://a:1', 'ws://0.0.0.0:1', 'ws://[::]:1'], 'b,c'],
+    [['wss://bus', 'wss://b', 'wss://BUS:443/'], 'a,c'],
+    [['wss://bus/a', 'wss://bus/b', 'ws://c'], 'c'],
+    [['wss://a', undefined, 'wss://c'], 'b'],
+  ] as const)
+    it(`call ${unusable || 'none'} of ${urls.join(' ')} unusable`, () => {
+      assert.deepEqual(
+        found(...urls.map((announce) => (announce ? { announce } : {}))),
+        unusable.split(',').flatMap((node) => (node ? `announce-unusable ${node}` : [])),
+      );
+    });
+
+  it('call loopback addresses unusable on several machines', () => {
+    const rows = ['x', 'x', 'y'].map((machine, i) => ({ machine, announce: `ws://127.0.0.1:${i + 1}` }));
+    assert.equal(found(...rows).length, 3);
+  });
+
+  for (const [lifetime, left, isDue] of [
+    [365, 15, false],
+    [365, 13, true],
+    [6, 2, false],
+    [6, 0.5, true],
+    [90, -1, true],
+  ] as const)
+    it(`${isDue ? 'include' : 'omit'} a certificate with ${left} of ${lifetime} days left`, () => {
+      const certificate = { start: NOW + (left - lifetime) * DAY, end: NOW + left * DAY };
+      const setup = { settings: {}, contradictions: [], certificate };
+      assert.deepEqual(found({}, { setup }, {}), isDue ? ['certificate-ends b'] : []);
+    });
+
+  for (const [zones, replicas, critical] of [
+    ['xyz', 2, []],
+    ['xxyz', 2, []],
+    ['xxy', 2, ['a,b']],
+    ['xxyy', 2, ['a,b', 'c,d']],
+    ['xxx', 2, ['a,b,c']],
+    ['xy', 1, ['a', 'b']],
+  ] as const)
+    it(`name ${critical.length} critical zones among ${zones} with replicas ${replicas}`, () => {
+      assert.deepEqual(
+        found(...[...zones].map((zone) => ({ zone, replicas }))),
+        critical.map((nodes) => `zone-critical ${nodes}`),
+      );
+    });
+
+  it('say that two nodes have no failover, if they keep copies', () => {
+    for (const third of [gone('left'), { retiring: true }, { journal: false }])
+      assert.deepEqual(found({}, {}, third), ['too-few-nodes a,b']);
+    assert.deepEqual(found({}, {}, gone('alive')), []);
+    assert.deepEqual(found({ replicas: 1 }, { replicas: 1 }), []);
   });
 });

@@ -1,0 +1,71 @@
+/** `flowbus cluster check`: says what is wrong with a cluster, and fails if anything is. */
+import type { Command } from 'commander';
+import type { ClusterNode } from '../../lib/mesh.js';
+import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import { counted } from '../../lib/telemetry/format.js';
+import { note } from './client.js';
+import { CommandError, EXIT_HELP, Exit } from './exit.js';
+import { HttpClient } from './http-client.js';
+import type { ClientOptions } from './options.js';
+import type { Output } from './output.js';
+import { escapeControl } from './text.js';
+
+const EXAMPLES = `
+The command prints one line for each problem, with its remedy, and then exits with 1. It looks for:
+  - settings, secrets and rights files that differ between nodes, and settings of one node that contradict each other
+  - nodes that are down or not ready, broken links, and missing copies
+  - announced addresses that cannot work. It does not connect to them
+  - certificates in the last sixth of their lifetime, and at most 14 days from their end
+  - a zone whose loss stops work, and replicas 2 with fewer than three nodes
+It changes nothing, and needs admin: "read". Standard error names the nodes that could not be checked in full.
+With --json, each problem has "event", "nodes" and "message", and "setting" if it is about one.
+
+Examples:
+  flowbus cluster check
+  flowbus cluster check --json | jq -r 'select(.event == "settings-differ").setting'
+${EXIT_HELP}`;
+
+/** Null if the node was checked in full, or if a finding says why it was not. */
+function whyUnchecked({ state, version, setup }: ClusterNode): string | null {
+  if (state === 'joining') return 'it has not answered yet';
+  if (state === 'left') return 'it has left';
+  if (state !== 'alive' || setup !== undefined) return null;
+  return `it has not reported its settings and its certificate, which needs 0.4.0 (it runs ${version ?? 'an unknown release'})`;
+}
+
+async function check(options: ClientOptions, output: Output): Promise<Exit> {
+  const json = options.json === true;
+  const { nodes } = await new HttpClient(options).ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster');
+  for (const row of nodes) {
+    const { node } = row;
+    const reason = whyUnchecked(row);
+    if (reason !== null)
+      note(output, json, 'unchecked', { node, reason }, `${node} was not checked in full: ${reason}`);
+  }
+  const findings = findingsOfCluster(nodes);
+  for (const finding of findings)
+    output.line(json ? JSON.stringify(finding) : escapeControl(finding.message));
+  if (findings.length > 0)
+    throw new CommandError(
+      Exit.failed,
+      'CHECK_FAILED',
+      `the cluster has ${counted(findings.length, 'problem')}`,
+      'Follow the advice for each, and check again.',
+    );
+  const alive = nodes.filter(({ state }) => state === 'alive');
+  if (!json) output.line(`No problems found on ${counted(alive.length, 'node')}.`);
+  return Exit.ok;
+}
+
+export function addCheck(cluster: Command, output: Output, done: (exit: Exit) => void): void {
+  cluster
+    .command('check')
+    .summary('find what is wrong with the cluster')
+    .description(
+      'Compare the settings of all nodes, and check their copies, addresses, certificates and zones.',
+    )
+    .addHelpText('after', EXAMPLES)
+    .action(async (_options: unknown, self: Command) => {
+      done(await check(self.optsWithGlobals<ClientOptions>(), output));
+    });
+}

@@ -1,0 +1,93 @@
+/** `flowbus cluster check` on real nodes. The rules have unit tests. */
+import assert from 'node:assert/strict';
+import { copyFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { issueToken } from '../../../lib/security/token.js';
+import type { ClusterProblem } from '../../../lib/telemetry/cluster-problems.js';
+import { Authority } from '../../support/certificates.js';
+import { tempDir } from '../../support/temp-dir.js';
+import { until } from '../../support/until.js';
+import { TestApi } from '../../unit/shards/connections/http/test-api.js';
+import { Member } from '../member.js';
+import { Command, endAll, type Run } from './run.js';
+
+describe('flowbus cluster check', function () {
+  this.timeout(120_000);
+  const runs: Run[] = [];
+
+  afterEach(() => endAll(runs.splice(0)));
+
+  it('follows the settings, secrets and certificates of running nodes', async () => {
+    const dir = tempDir('check');
+    const [secret, other] = ['s'.repeat(40), 'o'.repeat(40)];
+    writeFileSync(join(dir, 'a.secret'), secret);
+    writeFileSync(join(dir, 'b.secret'), other);
+    const authority = new Authority();
+    const { files } = authority.issue('DNS:localhost', -1);
+    const start = async (name: string, ...flags: string[]): Promise<Member> => {
+      const common = ['--shards=1', '--mesh-port=0', '--stop-delay=0', `--auth-secret-file=${name}.secret`];
+      const member = new Member(dir, runs, name, ...common, ...flags);
+      await member.start();
+      return member;
+    };
+    const a = await start('a');
+    const token = await issueToken(secret, 'operator');
+    const check = (...flags: string[]) =>
+      new Command(['cluster', 'check', '--token', token, ...flags], a.url);
+    const finds = async (...expected: string[]): Promise<void> => {
+      let found: string[] = [];
+      await until(
+        () => `${expected} instead of ${found}`,
+        async () => {
+          const command = check('--json');
+          const exit = await command.exit();
+          found = command.lines
+            .map((line) => JSON.parse(line) as ClusterProblem)
+            .map((one) => one.setting ?? one.event);
+          assert.equal(exit, found.length > 0 ? 1 : 0, command.err);
+          return isDeepStrictEqual(found, expected);
+        },
+      );
+    };
+    const alone = check();
+    assert.deepEqual([await alone.exit(), alone.lines], [0, ['No problems found on 1 node.']]);
+
+    const tls = [`--tls-cert-file=${files.tlsCertFile}`, `--tls-key-file=${files.tlsKeyFile}`];
+    const b = await start('b', `--join=${a.address}`, '--max-message=1MiB', '--retry-base=60s', ...tls);
+    await finds('maxMessage', 'authSecret', 'retryBase', 'certificate-ends');
+    assert.match(b.run!.err, /"setting":"retryBase"/);
+    const shown = check();
+    assert.equal(await shown.exit(), 1);
+    assert.match(shown.out, /16MiB on a; 1MiB on b.*\n.*secret 1 on a; secret 2 on b/);
+    assert.match(shown.err, /4 problems \(CHECK_FAILED\)/);
+
+    writeFileSync(join(dir, 'b.secret'), secret);
+    const renewed = authority.issue().files;
+    for (const name of ['tlsCertFile', 'tlsKeyFile'] as const) copyFileSync(renewed[name], files[name]);
+    await finds('maxMessage', 'retryBase');
+  });
+
+  it('names a node that reports no setup, and does not fail for it', async () => {
+    const server = await TestApi.open();
+    try {
+      const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0 };
+      server.joinCluster().nodes = [
+        {
+          node: 'old',
+          state: 'alive',
+          version: '0.3.0',
+          since: 0,
+          incarnation: 1,
+          addresses: [],
+          ...traffic,
+        },
+      ];
+      const command = new Command(['cluster', 'check'], server.url('/'));
+      assert.equal(await command.exit(), 0);
+      assert.match(command.err, /old was not checked in full.*0\.3\.0/);
+    } finally {
+      await server.close();
+    }
+  });
+});
