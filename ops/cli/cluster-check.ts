@@ -26,10 +26,12 @@ Examples:
 ${EXIT_HELP}`;
 
 /** Null if the node was checked in full, or if a finding says why it was not. */
-function whyUnchecked({ state, version, setup }: ClusterNode): string | null {
+function whyUnchecked({ state, version, setup }: ClusterNode, asked: ClusterNode): string | null {
   if (state === 'joining') return 'it has not answered yet';
   if (state === 'left') return 'it has left';
   if (state !== 'alive' || setup !== undefined) return null;
+  if (asked.setup === undefined)
+    return `${asked.node}, which was asked, is older than 0.4.0, and passes on no settings or certificates`;
   return `it has not reported its settings and its certificate, which needs 0.4.0 (it runs ${version ?? 'an unknown release'})`;
 }
 
@@ -38,7 +40,7 @@ async function check(options: ClientOptions, output: Output): Promise<Exit> {
   const { nodes } = await new HttpClient(options).ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster');
   for (const row of nodes) {
     const { node } = row;
-    const reason = whyUnchecked(row);
+    const reason = whyUnchecked(row, nodes[0]);
     if (reason !== null)
       note(output, json, 'unchecked', { node, reason }, `${node} was not checked in full: ${reason}`);
   }

@@ -85,7 +85,7 @@ describe('flowbus cluster check', function () {
       ];
       const command = new Command(['cluster', 'check'], server.url('/'));
       assert.equal(await command.exit(), 0);
-      assert.match(command.err, /old was not checked in full.*0\.3\.0/);
+      assert.match(command.err, /old was not checked in full.*older than 0\.4\.0/);
     } finally {
       await server.close();
     }
