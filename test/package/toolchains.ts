@@ -10,8 +10,17 @@ import { Project } from './project.js';
  */
 export function newNode(suite: Mocha.Context): string {
   const node = process.env.NODE_22 || (Number.parseInt(process.versions.node, 10) >= 22 && process.execPath);
-  if (node) return node;
-  const missing = 'npm 12 needs Node.js 22.22.2 or later: set NODE_22 to the path of its program';
+  return node || skip(suite, 'npm 12 needs Node.js 22.22.2 or later: set NODE_22 to the path of its program');
+}
+
+/** The program of the container image's Node.js. `NODE_24` names it where the tests run on another version. */
+export function imageNode(suite: Mocha.Context): string {
+  const node = process.env.NODE_24 || (process.versions.node.startsWith('24.') && process.execPath);
+  return node || skip(suite, 'the image has Node.js 24: set NODE_24 to the path of its program');
+}
+
+/** Skips a suite that lacks a program, except in CI. */
+export function skip(suite: Mocha.Context, missing: string): never {
   assert.ok(!process.env.CI, missing);
   console.log(`      ${missing}`);
   return suite.skip();
