@@ -1,10 +1,22 @@
 # A cluster of three nodes, each a pod with a volume. Agents connect to ws://flowbus:8081.
+# ops/kubernetes/generate writes this file from the default values of the Helm chart in chart/.
 #
 #   kubectl create secret generic flowbus --from-literal=auth="$(openssl rand -base64 48)" --from-literal=mesh="$(openssl rand -base64 48)"
 #   kubectl apply -f flowbus.yaml
 #
 # Build the image from ops/docker/Dockerfile, and push it to a registry that the cluster can reach.
 # prometheus.yaml adds the scraping of metrics. workers.yaml and more-nodes.yaml add autoscalers.
+# Voluntary disruptions, such as draining a machine, may take down only one node at a time.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: flowbus
+  labels: { app.kubernetes.io/name: flowbus }
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: flowbus }
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,17 +40,6 @@ spec:
   ports:
     - { name: mesh, port: 9081, targetPort: mesh }
 ---
-# Voluntary disruptions, such as draining a machine, may take down only one node at a time.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: flowbus
-  labels: { app.kubernetes.io/name: flowbus }
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app.kubernetes.io/name: flowbus }
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -59,8 +60,8 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # Covers preStop (5 s), stopDelay (5 s) and drainTimeout (10 s).
-      terminationGracePeriodSeconds: 30
+      # Covers preStop, stopDelay (5 s) and drainTimeout (10 s).
+      terminationGracePeriodSeconds: 360
       securityContext:
         runAsNonRoot: true
         # The user `node` of the image.
@@ -90,7 +91,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: flowbus }
       containers:
         - name: flowbus
-          image: flowbus:0.4.0
+          image: "flowbus:0.4.0"
           args: [start]
           env:
             - name: FLOWBUS_NODE
@@ -98,7 +99,6 @@ spec:
             # Kubernetes 1.35 copies this label from the machine to the pod. Without the label, the node has no zone.
             - name: FLOWBUS_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            - { name: FLOWBUS_SHARDS, value: '2' }
             # Each mailbox has a copy on a second node, so one pod may be down.
             - { name: FLOWBUS_REPLICAS, value: '2' }
             - { name: FLOWBUS_AUTH_SECRET_FILE, value: /etc/flowbus/secrets/auth }
@@ -113,30 +113,46 @@ spec:
             - { name: FLOWBUS_MESH_ANNOUNCE, value: $(FLOWBUS_NODE).flowbus-nodes:9081 }
             # Where agents in this namespace reach this very node.
             - { name: FLOWBUS_ANNOUNCE, value: 'ws://$(FLOWBUS_NODE).flowbus-nodes:8081' }
+            - { name: FLOWBUS_SHARDS, value: "2" }
           ports:
             - { name: agents, containerPort: 8081 }
             - { name: mesh, containerPort: 9081 }
-          # With FLOWBUS_TLS_CERT_FILE, add `scheme: HTTPS` to each httpGet.
           startupProbe:
-            httpGet: { path: /healthz, port: agents }
+            httpGet: { path: /healthz, port: agents, scheme: HTTP }
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
-            httpGet: { path: /healthz, port: agents }
+            httpGet: { path: /healthz, port: agents, scheme: HTTP }
             periodSeconds: 10
             timeoutSeconds: 5
+            # A node that hangs must not delay its own restart by a wait for copies.
+            terminationGracePeriodSeconds: 30
           readinessProbe:
-            httpGet: { path: /readyz, port: agents }
+            httpGet: { path: /readyz, port: agents, scheme: HTTP }
             periodSeconds: 3
             timeoutSeconds: 3
-          # The service keeps sending connections to a pod for a moment after the pod is told to stop.
           lifecycle:
+            # The node keeps working until the others can do without it. Readiness cannot say that, because a node
+            # must serve while copies are missing. After the timeout Kubernetes stops the pod anyway, and the event
+            # FailedPreStopHook says what was lacking.
+            # The service keeps sending connections for a moment, hence the sleep. It comes last, so that pods which
+            # are deleted together all finish their check before the first one stops.
             preStop:
-              exec: { command: [sleep, '5'] }
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - >-
+                    FLOWBUS_TOKEN=$(flowbus token pre-stop --admin read --expires 360s)
+                    flowbus cluster wait --timeout 300s
+                    && sleep 5
+          # The node takes its budgets from the memory limit, and holds publishers before it would be killed.
           resources:
-            requests: { cpu: '1', memory: 1Gi }
-            # The node takes its budgets from this limit, and holds publishers before it would be killed.
-            limits: { memory: 3Gi }
+            limits:
+              memory: 3Gi
+            requests:
+              cpu: "1"
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,8 +1,8 @@
 # Adds a node to flowbus.yaml when the nodes use over 70 % of the processor time that they request. It needs the
 # metrics server of Kubernetes. It never removes a node, because mailboxes live there: see "Kubernetes" in docs/guides/cluster.md.
 #
-# A later "kubectl apply -f flowbus.yaml" would go back to three nodes. So delete `replicas` from that file, and
-# from the copy that Kubernetes keeps:
+# "helm upgrade" keeps the added nodes. But a later "kubectl apply -f flowbus.yaml" would go back to three.
+# So delete `replicas` from that file, and from the copy that Kubernetes keeps:
 #
 #   kubectl apply edit-last-applied statefulset/flowbus
 #   kubectl apply -f more-nodes.yaml

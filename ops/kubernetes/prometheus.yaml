@@ -14,7 +14,7 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: flowbus }
   podMetricsEndpoints:
-    # With FLOWBUS_TLS_CERT_FILE, add `scheme: https` and a `tlsConfig` with `ca` and `serverName`.
+    # With the chart's `tlsSecret`, add `scheme: https` and a `tlsConfig` with `ca` and `serverName`.
     - port: agents
       path: /metrics
       authorization:

@@ -26,6 +26,8 @@ describe('the project', () => {
     const lock = JSON.parse(text('package-lock.json'));
     assert.deepEqual([lock.version, lock.packages[''].version], [manifest.version, manifest.version]);
     assert.equal(parse(text('docs/openapi.yaml')).info.version, manifest.version, 'docs/openapi.yaml');
+    const chart = 'ops/kubernetes/chart/Chart.yaml';
+    assert.equal(parse(text(chart)).version, manifest.version, chart);
     const files = ['docs', 'ops']
       .flatMap((folder) => filesBelow(folder).map((path) => `${folder}/${path}`))
       .filter((path) => /\.(md|ya?ml)$|Dockerfile$/.test(path));

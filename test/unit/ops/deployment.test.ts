@@ -278,9 +278,9 @@ describe('the deployment files', () => {
       } finally {
         await server.close();
       }
-      const [program, seconds] = container.lifecycle.preStop.exec.command;
-      assert.equal(program, 'sleep');
-      assert.ok((terminationGracePeriodSeconds - Number(seconds)) * 1000 > stopTimeOf(config));
+      const hook = container.lifecycle.preStop.exec.command.at(-1);
+      const [, wait, sleep] = /flowbus cluster wait --timeout (\d+)s && sleep (\d+)$/.exec(hook) ?? [];
+      assert.ok((terminationGracePeriodSeconds - Number(wait) - Number(sleep)) * 1000 > stopTimeOf(config));
       const labels = spec.template.metadata.labels;
       for (const name of ['flowbus', spec.serviceName]) {
         const service = named('Service', name).spec;
@@ -343,10 +343,11 @@ describe('the deployment files', () => {
 
   it('include only shell scripts that pass shellcheck', function () {
     this.timeout(60_000);
-    const scripts = ['.ci', 'ops', 'lib/python', 'test/package/machines'].flatMap((folder) =>
-      readdirSync(new URL(`${folder}/`, ROOT), { withFileTypes: true })
-        .filter((entry) => entry.isFile() && /^#!.*\b(?:ba)?sh\n/.test(read(`${folder}/${entry.name}`)))
-        .map(({ name }) => fileURLToPath(new URL(`${folder}/${name}`, ROOT))),
+    const scripts = ['.ci', 'ops', 'ops/kubernetes', 'lib/python', 'test/package/machines'].flatMap(
+      (folder) =>
+        readdirSync(new URL(`${folder}/`, ROOT), { withFileTypes: true })
+          .filter((entry) => entry.isFile() && /^#!.*\b(?:ba)?sh\n/.test(read(`${folder}/${entry.name}`)))
+          .map(({ name }) => fileURLToPath(new URL(`${folder}/${name}`, ROOT))),
     );
     assert.ok(scripts.length >= 3, scripts.join());
     if (!hasProgram('shellcheck', '--version')) {

@@ -1,0 +1,159 @@
+/** Runs the chart's preStop hook against three local nodes, each with the variables of its pod. */
+import assert from 'node:assert/strict';
+import { cpSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import type { IContainer } from 'kubernetes-models/v1';
+import { parseAllDocuments } from 'yaml';
+import { endAll, Run } from '../integration/cli/run.js';
+import { Authority } from '../support/certificates.js';
+import { freePort } from '../support/ports.js';
+import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
+import { CHART, helm, needKubernetes } from './control-plane.js';
+import { ROOT } from './project.js';
+
+/** Three pods of the chart. A folder stands for their mounts, and ports on loopback for their DNS names. */
+class Pods {
+  readonly #dir = tempDir('pods');
+  readonly #runs: Run[] = [];
+  readonly #values: string[];
+  readonly #ports: { agents: number; mesh: number }[] = [];
+  readonly #nodes: Run[] = [];
+  readonly #container: IContainer;
+
+  constructor(...values: string[]) {
+    this.#values = [...values, 'env.FLOWBUS_SHARDS=1'];
+    this.#container = this.#render();
+    for (const folder of ['bin', 'secrets', 'tls']) mkdirSync(join(this.#dir, folder));
+    symlinkSync(join(ROOT, 'ops/flowbus.js'), join(this.#dir, 'bin/flowbus'));
+    for (const name of ['auth', 'mesh']) writeFileSync(join(this.#dir, 'secrets', name), name.repeat(12));
+    const authority = new Authority();
+    const { tlsCertFile, tlsKeyFile } = authority.issue().files;
+    const files = { 'tls.crt': tlsCertFile, 'tls.key': tlsKeyFile, 'ca.crt': authority.caFile };
+    for (const [name, file] of Object.entries(files)) cpSync(file, join(this.#dir, 'tls', name));
+  }
+
+  async startAll(): Promise<void> {
+    for (let i = 0; i < 3; i++) this.#ports.push({ agents: await freePort(), mesh: await freePort() });
+    await Promise.all([0, 1, 2].map((pod) => this.start(pod)));
+  }
+
+  async start(pod: number): Promise<void> {
+    const node = this.exec(pod, ['flowbus', 'start', '--json']);
+    this.#nodes[pod] = node;
+    const isReady = () => {
+      assert.equal(node.child.exitCode, null, node.err);
+      return node.out.includes('"event":"ready"');
+    };
+    await until(() => `a ready node: ${node.err}`, isReady, { limit: 180_000 });
+  }
+
+  async stop(pod: number, signal: NodeJS.Signals): Promise<void> {
+    this.#nodes[pod].child.kill(signal);
+    await this.#nodes[pod].ended;
+  }
+
+  preStop(pod: number, timeoutSeconds = 180): Run {
+    const container = this.#render(`copiesTimeoutSeconds=${timeoutSeconds}`);
+    return this.exec(pod, container.lifecycle!.preStop!.exec!.command!, container);
+  }
+
+  /** Like `kubectl exec`. */
+  exec(pod: number, command: string[], container = this.#container): Run {
+    const { agents, mesh } = this.#ports[pod];
+    const local = (text: string): string =>
+      text
+        .replaceAll('/etc/flowbus', this.#dir)
+        .replaceAll('$(FLOWBUS_NODE)', `flowbus-${pod}`)
+        .replace(/flowbus-(\d)\.flowbus-nodes:8081/g, (_, i) => `127.0.0.1:${this.#ports[i].agents}`)
+        .replace(/flowbus-(\d)\.flowbus-nodes:9081/g, (_, i) => `127.0.0.1:${this.#ports[i].mesh}`);
+    const env = {
+      ...Object.fromEntries(container.env!.map(({ name, value = '' }) => [name, local(value)])),
+      PATH: `${join(this.#dir, 'bin')}${delimiter}${process.env.PATH}`,
+      FLOWBUS_NODE: `flowbus-${pod}`,
+      FLOWBUS_DATA_DIR: `data-${pod}`,
+      FLOWBUS_PORT: String(agents),
+      FLOWBUS_MESH_PORT: String(mesh),
+      // In a pod, the default URL leads to the pod's own node.
+      FLOWBUS_URL: `ws://127.0.0.1:${agents}`,
+    };
+    const run = new Run(command.map(local), env, this.#dir, 'env');
+    this.#runs.push(run);
+    return run;
+  }
+
+  /** The output of `flowbus cluster` in a pod. */
+  async list(pod: number): Promise<string> {
+    const run = this.exec(pod, ['sh', '-c', 'FLOWBUS_TOKEN=$(flowbus token me) flowbus cluster']);
+    assert.equal(await run.ended, 0, run.err);
+    return run.out;
+  }
+
+  end(): Promise<void> {
+    return endAll(this.#runs);
+  }
+
+  #render(...more: string[]): IContainer {
+    const text = helm('template', 'flowbus', CHART, '--set', [...this.#values, ...more].join());
+    const objects = parseAllDocuments(text).map((one) => one.toJS());
+    return objects.find(({ kind }) => kind === 'StatefulSet').spec.template.spec.containers[0];
+  }
+}
+
+async function assertPasses(hook: Run): Promise<void> {
+  assert.deepEqual([await hook.ended, hook.err], [0, '']);
+}
+
+describe("the chart's preStop hook", function () {
+  this.timeout(300_000);
+  before(function () {
+    needKubernetes(this);
+  });
+
+  describe('of three pods', () => {
+    let pods: Pods;
+
+    before(async () => {
+      pods = new Pods();
+      await pods.startAll();
+    });
+    after(() => pods?.end());
+
+    it('lets all pods stop when they are deleted together', async () => {
+      await Promise.all([0, 1, 2].map((pod) => assertPasses(pods.preStop(pod))));
+    });
+
+    it('holds a pod until the one that stopped before it is back', async () => {
+      await pods.stop(2, 'SIGTERM');
+      const held = pods.preStop(1);
+      // A second hook that begins later and times out shows that the first has seen the lack.
+      assert.equal(await pods.preStop(1, 2).ended, 1);
+      assert.equal(held.out, '');
+      await pods.start(2);
+      await assertPasses(held);
+    });
+
+    it('gives up after its timeout while a node is dead, and says why', async () => {
+      await pods.stop(0, 'SIGKILL');
+      await until('a missing node', async () => /suspect|dead/.test(await pods.list(1)));
+      const hook = pods.preStop(1, 1);
+      assert.equal(await hook.ended, 1);
+      assert.match(hook.err, /2 of 3 nodes/);
+    });
+
+    it('does not wait in a pod whose own node is dead', async () => {
+      await pods.stop(0, 'SIGKILL');
+      assert.equal(await pods.preStop(0, 3600).ended, 3);
+    });
+  });
+
+  it('works with tlsSecret', async () => {
+    const pods = new Pods('tlsSecret=certificate');
+    try {
+      await pods.startAll();
+      await assertPasses(pods.preStop(0));
+    } finally {
+      await pods.end();
+    }
+  });
+});
