@@ -72,10 +72,16 @@ spec:
         runAsGroup: 1000
         fsGroup: 1000
         seccompProfile: { type: RuntimeDefault }
-      # The scheduler skips both spread constraints for machines without a zone. This rule still keeps the pods apart.
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
+            # From the fifth pod on, the spread constraint alone counts less than an idle machine in a crowded zone.
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {{ $labels }}
+            # The scheduler skips both spread constraints for machines without a zone. This rule still keeps the pods apart.
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
