@@ -4,6 +4,7 @@ imagePullSecrets: []
 
 # The least number of nodes. "helm upgrade" keeps any further ones, because a node must retire before it goes.
 # "helm rollback" does not: it returns to the number of that revision.
+# After "kubectl scale" or an autoscaler, Helm 4 needs --force-conflicts to set a higher number.
 nodes: 3
 
 # The Secret with the keys `auth` and `mesh`. The default is the name of the release.
