@@ -198,17 +198,18 @@ export class TaskIndex {
   }
 
   /** Returns whether the job exceeds the limits of the mailbox. */
-  #checkJob({ task }: Head, frame: Uint8Array, isBegun: boolean): boolean {
-    const kind = this.spaceForJob(task.parent, frame.length, isBegun);
+  #checkJob({ task }: Head, frame: Uint8Array, isBegun: boolean, parent = task.parent): boolean {
+    const kind = this.spaceForJob(parent, frame.length, isBegun);
     const job = { from: task.asker, bytes: frame, start: 0, end: frame.length };
     if (this.home.storedLimit?.admits(this.home, job) === false)
       throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
     return kind !== 'job';
   }
 
-  create(head: Head, input: Input): Task {
+  /** `waitingParent` cannot end without the new task. */
+  create(head: Head, input: Input, waitingParent: string | null): Task {
     const frame = this.#services.frames.job(head, input);
-    const exceedsLimits = this.#checkJob(head, frame, false);
+    const exceedsLimits = this.#checkJob(head, frame, false, waitingParent);
     if (this.transitOf(head.task.address) === 'returning')
       throw unavailable(`An earlier task with the id ${head.task.id} is being retried.`);
     const ofEarlierParent = this.byAddress.get(head.task.address);

@@ -165,9 +165,12 @@ describe('large payloads on four shards', () => {
     const worker = await on(2, 'worker');
     const to = { capability: 'judge' };
     await worker.work('judge', async (task) => {
-      await assert.rejects(async () => {
-        for (;;) await planner.task(to, FILE, { delay: 60_000 });
-      }, /no room/);
+      await assert.rejects(
+        async () => {
+          for (;;) await planner.task(to, FILE, { delay: 60_000 });
+        },
+        { code: 'MAILBOX_FULL' },
+      );
       return isFile(await task.ask<Uint8Array>(FILE));
     });
     const task = await planner.task(to, 'first', { onQuestion: ({ payload }) => payload });

@@ -21,7 +21,13 @@ import { resumeParent, runsAgainWithParent } from '../stops.js';
 import type { Task } from '../task.js';
 import type { TaskIndex } from '../task-index.js';
 import type { Command } from './command.js';
-import { type AddingCall, type CommandParts, fetchesPayloadFirst, type Query } from './command.js';
+import {
+  type AddingCall,
+  type CommandParts,
+  fetchesPayloadFirst,
+  type Query,
+  waitingParentOf,
+} from './command.js';
 
 /** Stores a new task as a job. If the asker has used the id before, it gets that task instead. */
 export const submit: Command<AskCall> = (index, query, reply, parts) => {
@@ -44,7 +50,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
     hasDurableParent: parent?.isDurable,
     lineage: parent?.lineage,
   };
-  const task = index.create(head, call);
+  const task = index.create(head, call, waitingParentOf(caller));
   whenSafe(index, task, reply);
   reserveWorker(index, task, call);
 };

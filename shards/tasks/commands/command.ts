@@ -1,6 +1,6 @@
 /** What all commands have in common. table.ts lists them. */
 import type { AskCall, StepCall, StepKind, TaskCall } from '../../../lib/wire/task.js';
-import { type Reply, replyWith, type TaskQuery } from '../../control/task-query.js';
+import { type Caller, type Reply, replyWith, type TaskQuery } from '../../control/task-query.js';
 import type { Keeper } from '../../payloads/keeper.js';
 import type { Accounts } from '../accounts.js';
 import type { CleanUps } from '../clean-ups.js';
@@ -54,7 +54,7 @@ export function fetchesPayloadFirst(
   const { caller, call } = query;
   const payload = partsOfBody(call.body);
   if (payload === null || home.payloads?.has(payload)) return false;
-  const parent = caller.parent?.address ?? null;
+  const parent = waitingParentOf(caller);
   const fetched =
     call.call === 'ask'
       ? keeper.keep(home, payload, index.spaceForJob(parent, keeper.roomFor(home, payload)), caller.name)
@@ -74,4 +74,9 @@ export function fetchesPayloadFirst(
     reply,
   );
   return true;
+}
+
+/** The task that cannot end without the one that this caller submits. The task of a clean-up has ended already. */
+export function waitingParentOf({ parent, cleanUp }: Caller): string | null {
+  return parent === undefined || cleanUp !== undefined ? null : parent.address;
 }
