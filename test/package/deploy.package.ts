@@ -118,7 +118,7 @@ describe('flowbus deploy', function () {
   it('changes a setting node by node, also after an interruption', async () => {
     editCluster('meshHost: 192.0.2.1', 'taskDepth: 5');
     const first = start('echo $$; exec flowbus deploy apply');
-    await until('a restart', () => first.out.includes('restarting bus-2'), 300_000);
+    await until('a restart', () => first.out.includes('restarting bus-2'), { limit: 300_000 });
     machines.shell('desk', `kill -INT ${first.lines[0]}`);
     await first.ended;
     assert.match(await desk('flowbus deploy apply'), /^bus-1: nothing to do$.*^restarting bus-3$/ms);
@@ -171,11 +171,9 @@ describe('flowbus deploy', function () {
   it('removes a lost node', async () => {
     assert.match(await desk('flowbus deploy remove bus-2 --lost', 1), /bus-2/);
     await machines.cutPower(2);
-    await until(
-      'the death of bus-2',
-      async () => /bus-2 +dead/.test(await operate('flowbus cluster')),
-      60_000,
-    );
+    await until('the death of bus-2', async () => /bus-2 +dead/.test(await operate('flowbus cluster')), {
+      limit: 60_000,
+    });
     await desk('flowbus deploy remove bus-2 --lost');
     assert.doesNotMatch(read('flowbus-cluster/cluster.yaml') + read('flowbus-cluster/env'), /bus-2/);
     await desk('flowbus deploy apply');
