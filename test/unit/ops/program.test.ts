@@ -45,6 +45,7 @@ const COMMANDS = [
   'route',
   'top',
   'cluster',
+  'deploy',
   'mailbox',
   'dlq',
   'quota',
