@@ -43,6 +43,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('runs no id again that is on its way to a partial copy which has taken over (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'partitions', '--seed', '9102361');
+    assert.equal(status, 0, text);
+  });
+
   it('refuses to put back a fault whose place has changed', () => {
     const replacement = { file: 'test/simulation/random.js', right: 'no such text', wrong: '' };
     assert.throws(() => putBack(replacement), /has this text 0 times/);
