@@ -3432,6 +3432,9 @@ components:
         retiring:
           type: boolean
           description: True from the start of a retirement until that is cancelled or the node stops.
+        leftEmpty:
+          type: boolean
+          description: True if it has left and need not return, because it had retired or had no data directory.
         mailboxes: { type: integer, description: The mailboxes that live on it. }
         copies: { type: integer, description: The copies that it keeps for other nodes. }
         uncopied:

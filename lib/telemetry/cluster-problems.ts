@@ -28,11 +28,11 @@ export interface ClusterProblem {
 
 type Rows = readonly ClusterNode[];
 
-/** A certificate is overdue by the rule of the alert FlowbusCertificateNotRenewed: in this last share of its life, and this time (ms). */
+/** A certificate is overdue in the last sixth of its life, but at most 14 days before its end. The alert FlowbusCertificateNotRenewed agrees. */
 const OVERDUE_SHARE = 1 / 6;
 const OVERDUE_AT_MOST = 14 * 86_400_000;
 /** A home, a copy and a witness. */
-const NODES_FOR_FAILOVER = 3;
+export const NODES_FOR_FAILOVER = 3;
 
 function namesOf(rows: Rows): string[] {
   return rows.map(({ node }) => node).sort();
@@ -171,18 +171,20 @@ function* differencesOfRights(rows: Rows): Generator<ClusterProblem> {
   }
 }
 
-function isSilent({ state }: ClusterNode): boolean {
-  return state === 'suspect' || state === 'dead';
+export function isDown({ state, leftEmpty }: ClusterNode): boolean {
+  return state === 'suspect' || state === 'dead' || (state === 'left' && !leftEmpty);
 }
 
-function* lacksOfNodes(rows: Rows): Generator<ClusterProblem> {
+function* missingNodesAndCopies(rows: Rows): Generator<ClusterProblem> {
   const hasVotes = rows.some(({ replicas }) => replicas === 2);
   for (const row of rows) {
     const { node, state, waiting, uncopied } = row;
-    // A node for which mailboxes wait has a problem of its own.
-    if (isSilent(row) && !waiting) {
+    // `mailboxes-wait` already names a node for which mailboxes wait.
+    if (isDown(row) && !waiting) {
       const forGood = hasVotes ? ` If it cannot return, run "flowbus cluster declare-lost ${node}".` : '';
-      const message = `${node} is ${state}. Start it, or check its network.${forGood}`;
+      const fault =
+        state === 'left' ? 'has stopped. Start it again' : `is ${state}. Start it, or check its network`;
+      const message = `${node} ${fault}.${forGood}`;
       yield { event: 'node-down', nodes: [node], message };
     } else if (state === 'alive' && uncopied) {
       const message = `${node} has no complete copy of ${counted(uncopied, 'mailbox', 'mailboxes')}. Stop no node now. If this lasts, the logs say why a node refuses a copy.`;
@@ -192,8 +194,8 @@ function* lacksOfNodes(rows: Rows): Generator<ClusterProblem> {
 }
 
 function* singlePointsOfFailure(rows: Rows): Generator<ClusterProblem> {
-  // A node that is silent or has no link reports no zone, and the remedy is to bring that node back.
-  if (rows.some((row) => isSilent(row) || (row.state === 'alive' && row.version === undefined))) return;
+  // A node that is down or has no link reports no zone, and the remedy is to bring that node back.
+  if (rows.some((row) => isDown(row) || (row.state === 'alive' && row.version === undefined))) return;
   const homes = rows.filter(({ journal, retiring }) => journal && !retiring);
   const zones = nodesBy(homes, ({ zone }) => zone);
   const hasCopies = homes.some(({ replicas }) => replicas === 2);
@@ -212,10 +214,10 @@ function* singlePointsOfFailure(rows: Rows): Generator<ClusterProblem> {
   }
 }
 
-/** All problems, with those that `flowbus cluster` shows in its table and its line on rights. `rows` begins with the node that was asked. */
+/** All problems, for `flowbus cluster check` and the dashboard. `rows` begins with the node that was asked. */
 export function findingsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
   return [
-    ...lacksOfNodes(rows),
+    ...missingNodesAndCopies(rows),
     ...problemsOfCluster(rows, now),
     ...differencesOfRights(rows),
     ...singlePointsOfFailure(rows),

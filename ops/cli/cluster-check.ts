@@ -28,11 +28,11 @@ ${EXIT_HELP}`;
 /** Null if the node was checked in full, or if a finding says why it was not. */
 function whyUnchecked({ state, version, setup }: ClusterNode, asked: ClusterNode): string | null {
   if (state === 'joining') return 'it has not answered yet';
-  if (state === 'left') return 'it has left';
   if (state !== 'alive' || setup !== undefined) return null;
   if (asked.setup === undefined)
     return `${asked.node}, which was asked, is older than 0.4.0, and passes on no settings or certificates`;
-  return `it has not reported its settings and its certificate, which needs 0.4.0 (it runs ${version ?? 'an unknown release'})`;
+  if (version === undefined) return `it has no link to ${asked.node}`;
+  return `it has not reported its settings and its certificate, which needs 0.4.0 (it runs ${version})`;
 }
 
 async function check(options: ClientOptions, output: Output): Promise<Exit> {

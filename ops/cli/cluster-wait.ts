@@ -1,6 +1,8 @@
 /** `flowbus cluster wait`: the rule for a safe stop, for an orchestrator that restarts the nodes itself. */
 import type { Command } from 'commander';
-import { checkAlive, checkCopies, checkStandbys, lackAfter, viewOf } from '../deploy/safe-stop.js';
+import type { ClusterNode } from '../../lib/mesh.js';
+import { isDown, NODES_FOR_FAILOVER } from '../../lib/telemetry/cluster-problems.js';
+import { checkAlive, checkCopies, checkStandbys, Lack, lackAfter, viewOf } from '../deploy/safe-stop.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { type ClientOptions, parseCount, parseWait } from './options.js';
@@ -10,8 +12,8 @@ import { escapeControl } from './text.js';
 const DEFAULT_TIMEOUT = 120_000;
 
 const EXAMPLES = `
-One node may stop when all nodes are alive, each mailbox has a whole copy, and each standby is filled.
-A node that has left stays in the list for a while. After you have removed one, give the new size with --nodes.
+One node may stop when all nodes are alive and ready, each mailbox has a whole copy, and each standby is filled.
+The command does not wait for a node that has retired and left, or was declared lost.
 
 Examples:
   flowbus cluster wait && sudo systemctl restart flowbus
@@ -20,17 +22,29 @@ ${EXIT_HELP}`;
 
 type Options = ClientOptions & { timeout?: number; nodes?: number };
 
+function sizeOf(view: readonly ClusterNode[]): number {
+  const known = view.filter((row) => row.state === 'alive' || isDown(row)).length;
+  // After its own restart, a node may not know of another that is down.
+  return view[0].replicas === 2 ? Math.max(known, NODES_FOR_FAILOVER) : known;
+}
+
+/** Judges by the view of one node, because the caller may not reach the others. Throws Lack. */
+function checkView(view: readonly ClusterNode[], size = sizeOf(view)): void {
+  checkAlive(view[0].node, view, size);
+  for (const row of view.filter(({ state }) => state === 'alive')) {
+    if (row.trouble !== undefined) throw new Lack(`${row.node} is not ready: ${row.trouble}`);
+    if (row.uncopied === undefined) throw new Lack(`${row.node} has not reported its copies`);
+    checkCopies(row.node, row);
+    checkStandbys(row.node, row);
+  }
+}
+
 async function wait(options: Options, output: Output): Promise<Exit> {
   const client = new HttpClient(options);
   // A wrong URL or token must fail at once, and with its own exit code.
   await client.ask('GET', '/v1/cluster');
   const lack = await lackAfter(options.timeout ?? DEFAULT_TIMEOUT, async () => {
-    const view = await viewOf({ name: 'the broker', client });
-    checkAlive(view[0].node, view, options.nodes ?? view.filter(({ state }) => state !== 'joining').length);
-    for (const row of view.filter(({ state }) => state === 'alive')) {
-      checkCopies(row.node, row);
-      checkStandbys(row.node, row);
-    }
+    checkView(await viewOf({ name: 'the broker', client }), options.nodes);
   });
   if (lack)
     throw new CommandError(
@@ -53,7 +67,7 @@ export function addWait(cluster: Command, output: Output, done: (exit: Exit) => 
     .option('--timeout <duration>', 'give up after this time (default: 2min)', parseWait)
     .option(
       '--nodes <count>',
-      'how many nodes must be alive (default: all that the broker lists)',
+      'how many nodes must be alive (default: all, and at least 3 with replicas 2)',
       parseCount,
     )
     .addHelpText('after', EXAMPLES)

@@ -103,6 +103,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   readonly #connected = new Map<string, RemoteNode>();
   /** The live nodes that are refused for their release. */
   readonly #tooOld = new Set<string>();
+  /** The nodes that had retired, or had no data directory, when their connection ended. */
+  #emptyNodes: readonly string[] = [];
   #toFlush: RemoteNode[] = [];
   #hasJoined = false;
   #notReady: string | null = null;
@@ -405,6 +407,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     const nodes = this.agents.nodes().map((one): ClusterNode => {
       const status = this.mailboxes.statusOf(one.node);
       if (this.#tooOld.has(one.node)) return { ...one, trouble: tooOld('It') };
+      if (one.state === 'left' && this.#emptyNodes.includes(one.node)) return { ...one, leftEmpty: true };
       if (status === null) return one;
       const connected = this.#connected.get(one.node);
       const setup = one.node === this.#node ? this.mailboxes.setup : connected?.setup;
@@ -438,7 +441,15 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     return node?.connection === connection ? node : null;
   }
 
+  /** Also drops the nodes that the mesh has forgotten, which bounds the list. */
+  #noteIfEmpty({ name, status }: RemoteNode): void {
+    const isEmpty = status?.journal === false || (status?.retiring && status.mailboxes + status.copies === 0);
+    const known = this.agents.nodes().map(({ node }) => node);
+    this.#emptyNodes = known.filter((node) => (node === name ? isEmpty : this.#emptyNodes.includes(node)));
+  }
+
   #disconnect(node: RemoteNode): void {
+    this.#noteIfEmpty(node);
     this.#connected.delete(node.name);
     this.exchange.topics.invalidateAll();
     this.mailboxes.onConnectionLost(node);

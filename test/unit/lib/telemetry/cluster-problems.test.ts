@@ -44,6 +44,7 @@ describe('the findings of a check', () => {
   const set = (settings: Record<string, string>): Row => ({ setup: { settings, contradictions: [] } });
   const gone = (state: ClusterNode['state']): Row =>
     ({ state, version: undefined, journal: undefined }) as Row;
+  const retired: Row = { ...gone('left'), leftEmpty: true };
 
   it('name each value of a setting that differs, among the nodes that report it', () => {
     const [large, small] = [set({ maxMessage: '16MiB', fsync: 'always' }), set({ maxMessage: '1MiB' })];
@@ -73,11 +74,12 @@ describe('the findings of a check', () => {
     ]);
   });
 
-  it('include missing copies and silent nodes, each once', () => {
+  it('include missing copies and nodes that are down, each once', () => {
     assert.deepEqual(found({ uncopied: 2 }, { cold: 1 }, {}), ['copies-missing a']);
     assert.deepEqual(found({}, gone('suspect'), gone('dead')), ['node-down b', 'node-down c']);
     assert.deepEqual(found({}, {}, { ...gone('dead'), waiting: 1 }), ['mailboxes-wait c']);
-    assert.deepEqual(found({}, {}, {}, gone('left')), []);
+    assert.deepEqual(found({}, {}, gone('left')), ['node-down c']);
+    assert.deepEqual(found({}, {}, {}, retired), []);
   });
 
   for (const [urls, unusable] of [
@@ -130,7 +132,7 @@ describe('the findings of a check', () => {
     });
 
   it('say that two nodes have no failover, if they keep copies', () => {
-    for (const third of [gone('left'), { retiring: true }, { journal: false }])
+    for (const third of [retired, { retiring: true }, { journal: false }])
       assert.deepEqual(found({}, {}, third), ['too-few-nodes a,b']);
     assert.deepEqual(found({}, {}, gone('alive')), []);
     assert.deepEqual(found({ replicas: 1 }, { replicas: 1 }), []);

@@ -1,0 +1,75 @@
+import assert from 'node:assert/strict';
+import type { ClusterNode } from '../../../lib/mesh.js';
+import { tempDir } from '../../support/temp-dir.js';
+import { until } from '../../support/until.js';
+import { TestApi } from '../../unit/shards/connections/http/test-api.js';
+import { Member, untilComplete } from '../member.js';
+import { Command, endAll, type Run } from './run.js';
+
+describe('flowbus cluster wait', function () {
+  this.timeout(120_000);
+  const runs: Run[] = [];
+  const wait = (url: string) => new Command(['cluster', 'wait', '--timeout=1ms'], url);
+
+  afterEach(() => endAll(runs.splice(0)));
+
+  for (const [fault, third, reason] of [
+    ['lacks copies', { uncopied: 2 }, /c .* 2 mailboxes/],
+    ['lacks copies of finished tasks', { archiveUncopied: 1 }, /c .* finished tasks/],
+    ['has a cold standby', { cold: 1 }, /standbys of c/],
+    ['has not reported', { uncopied: undefined }, /c has not reported/],
+    ['is not ready', { trouble: 'it gives way' }, /c .* it gives way/],
+    ['has never answered', { state: 'joining' }, /2 of 3 nodes/],
+  ] as const)
+    it(`fails while the third node ${fault}`, async () => {
+      const server = await TestApi.open();
+      try {
+        const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0, addresses: [] };
+        const sound = { state: 'alive', since: 0, incarnation: 1, replicas: 2, uncopied: 0, ...traffic };
+        const rows = [{}, {}, third].map((row, i) => ({ node: 'abc'[i], ...sound, ...row }));
+        server.joinCluster().nodes = rows as ClusterNode[];
+        const command = wait(server.url('/'));
+        assert.equal(await command.exit(), 1);
+        assert.match(command.err, reason);
+      } finally {
+        await server.close();
+      }
+    });
+
+  it('waits for a node that has stopped, unless it had retired', async () => {
+    const dir = tempDir('wait');
+    const member = (name: string, ...flags: string[]) =>
+      new Member(
+        dir,
+        runs,
+        name,
+        '--shards=1',
+        '--mesh-port=0',
+        '--stop-delay=0',
+        `--data-dir=${name}`,
+        ...flags,
+      );
+    const a = member('a');
+    await a.start();
+    const [b, c] = ['b', 'c'].map((name) => member(name, `--join=${a.address}`));
+    const stop = async ({ name, run }: Member): Promise<void> => {
+      run!.child.kill('SIGTERM');
+      await run!.ended;
+      await until(`the end of ${name}`, async () => (await a.stateOf(name)) === 'left');
+    };
+    await Promise.all([b.start(), c.start()]);
+    await untilComplete([a, b, c]);
+
+    assert.equal(await new Command(['cluster', 'retire'], c.url).exit(), 0);
+    await stop(c);
+    assert.equal(await wait(a.url).exit(), 0);
+
+    await stop(b);
+    assert.equal(await wait(a.url).exit(), 1);
+
+    // After its restart, b does not know that c had retired.
+    await b.start();
+    await untilComplete([a, b]);
+    assert.equal(await wait(b.url).exit(), 0);
+  });
+});
