@@ -84,10 +84,12 @@ function* problemsOfSetup({ node, setup }: ClusterNode, now: number): Generator<
   yield { event: 'certificate-ends', nodes: [node], message };
 }
 
-/** Judges the addresses by their text, because the networks of the agents may differ from that of the operator. */
+/** Judges the addresses by their text. Only `flowbus cluster check` also connects to them. */
 function* unusableAddresses(rows: Rows): Generator<ClusterProblem> {
   const urls = new Map(rows.map((row) => [row, parseAddress(row.announce ?? '')]));
   const known = [...urls.values()].filter((url) => url !== null);
+  // A cluster without any announced address is fine: its agents have all URLs, or a load balancer.
+  if (known.length === 0) return;
   const isSpread =
     nodesBy(rows, ({ machine }) => machine).size > 1 ||
     known.some(({ hostname }) => !LOOPBACK.test(hostname));
@@ -101,8 +103,8 @@ function* unusableAddresses(rows: Rows): Generator<ClusterProblem> {
       return `${url.origin}, which the agents that use TLS on other nodes ignore`;
     return undefined;
   };
-  // A cluster without any announced address is fine: its agents have all URLs, or a load balancer.
-  for (const [{ node, version }, url] of known.length === 0 ? [] : urls) {
+  for (const [{ node, version }, url] of urls) {
+    // A node without a link has reported nothing, not even its version.
     const fault = version === undefined ? undefined : faultOf(url);
     if (fault === undefined) continue;
     const message = `${node} announces ${fault}. Set announce to a URL at which agents reach this very node.`;

@@ -1,7 +1,7 @@
 /** `flowbus cluster check`: says what is wrong with a cluster, and fails if anything is. */
 import type { Command } from 'commander';
 import type { ClusterNode } from '../../lib/mesh.js';
-import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import { type ClusterProblem, findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { counted } from '../../lib/telemetry/format.js';
 import { note } from './client.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
@@ -10,11 +10,14 @@ import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
 
+/** The time that an announced address gets for its answer (ms). */
+const ANSWER_TIME = 5000;
+
 const EXAMPLES = `
 The command prints one line for each problem, with its remedy, and then exits with 1. It looks for:
   - settings, secrets and rights files that differ between nodes, and settings of one node that contradict each other
   - nodes that are down or not ready, broken links, and missing copies
-  - announced addresses that cannot work. It does not connect to them
+  - announced addresses that cannot work, or that this machine cannot reach
   - certificates in the last sixth of their lifetime, and at most 14 days from their end
   - a zone whose loss stops work, and replicas 2 with fewer than three nodes
 It changes nothing, and needs admin: "read". Standard error names the nodes that could not be checked in full.
@@ -24,6 +27,8 @@ Examples:
   flowbus cluster check
   flowbus cluster check --json | jq -r 'select(.event == "settings-differ").setting'
 ${EXIT_HELP}`;
+
+type Options = ClientOptions & { readonly dial: boolean };
 
 /** Null if the node was checked in full, or if a finding says why it was not. */
 function whyUnchecked({ state, version, setup }: ClusterNode, asked: ClusterNode): string | null {
@@ -35,7 +40,21 @@ function whyUnchecked({ state, version, setup }: ClusterNode, asked: ClusterNode
   return `it has not reported its settings and its certificate, which needs 0.4.0 (it runs ${version})`;
 }
 
-async function check(options: ClientOptions, output: Output): Promise<Exit> {
+/** Sends no token, because a wrong address may lead to a stranger. */
+async function dial({ node, announce }: ClusterNode, { caFile }: Options): Promise<ClusterProblem[]> {
+  if (announce === undefined) return [];
+  const fault = await new HttpClient({ url: [announce], caFile }).raw('GET', '/healthz', ANSWER_TIME).then(
+    ({ status }) => (status === 200 ? null : `status ${status}`),
+    (error: Error) => error.message,
+  );
+  if (fault === null) return [];
+  const message =
+    `${node} announces ${announce}, which fails from this machine (${fault}). ` +
+    'Correct announce, or open that port. If only agents can reach it, add --no-dial.';
+  return [{ event: 'announce-unusable', nodes: [node], setting: 'announce', message }];
+}
+
+async function check(options: Options, output: Output): Promise<Exit> {
   const json = options.json === true;
   const { nodes } = await new HttpClient(options).ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster');
   for (const row of nodes) {
@@ -44,7 +63,13 @@ async function check(options: ClientOptions, output: Output): Promise<Exit> {
     if (reason !== null)
       note(output, json, 'unchecked', { node, reason }, `${node} was not checked in full: ${reason}`);
   }
+  const alive = nodes.filter(({ state }) => state === 'alive');
   const findings = findingsOfCluster(nodes);
+  if (options.dial) {
+    const unusable = findings.flatMap((one) => (one.event === 'announce-unusable' ? one.nodes : []));
+    const plausible = alive.filter(({ node }) => !unusable.includes(node));
+    findings.push(...(await Promise.all(plausible.map((row) => dial(row, options)))).flat());
+  }
   for (const finding of findings)
     output.line(json ? JSON.stringify(finding) : escapeControl(finding.message));
   if (findings.length > 0)
@@ -54,7 +79,6 @@ async function check(options: ClientOptions, output: Output): Promise<Exit> {
       `the cluster has ${counted(findings.length, 'problem')}`,
       'Follow the advice for each, and check again.',
     );
-  const alive = nodes.filter(({ state }) => state === 'alive');
   if (!json) output.line(`No problems found on ${counted(alive.length, 'node')}.`);
   return Exit.ok;
 }
@@ -66,8 +90,9 @@ export function addCheck(cluster: Command, output: Output, done: (exit: Exit) =>
     .description(
       'Compare the settings of all nodes, and check their copies, addresses, certificates and zones.',
     )
+    .option('--no-dial', 'do not connect to the announced addresses')
     .addHelpText('after', EXAMPLES)
     .action(async (_options: unknown, self: Command) => {
-      done(await check(self.optsWithGlobals<ClientOptions>(), output));
+      done(await check(self.optsWithGlobals<Options>(), output));
     });
 }

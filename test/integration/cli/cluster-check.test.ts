@@ -1,6 +1,9 @@
 /** `flowbus cluster check` on real nodes. The rules have unit tests. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { copyFileSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { issueToken } from '../../../lib/security/token.js';
@@ -66,6 +69,37 @@ describe('flowbus cluster check', function () {
     const renewed = authority.issue().files;
     for (const name of ['tlsCertFile', 'tlsKeyFile'] as const) copyFileSync(renewed[name], files[name]);
     await finds('maxMessage', 'retryBase');
+  });
+
+  it('connects to an announced address without the token, unless --no-dial is given', async () => {
+    let status = 200;
+    const tokens: unknown[] = [];
+    const proxy = createServer(({ headers }, response) => {
+      tokens.push(headers.authorization);
+      response.writeHead(status).end();
+    }).unref();
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    const announce = `--announce=ws://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    const a = new Member(
+      tempDir('check'),
+      runs,
+      'a',
+      '--shards=1',
+      '--mesh-port=0',
+      '--stop-delay=0',
+      announce,
+    );
+    await a.start();
+    const check = (...flags: string[]) => new Command(['cluster', 'check', '--token=t', ...flags], a.url);
+    assert.equal(await check().exit(), 0);
+    status = 502;
+    assert.equal(await check().exit(), 1);
+    assert.equal(await check('--no-dial').exit(), 0);
+    assert.deepEqual(tokens, [undefined, undefined]);
+    proxy.close();
+    const refused = check();
+    assert.equal(await refused.exit(), 1);
+    assert.match(refused.out, /^a announces ws:.*refused/i);
   });
 
   it('names a node that reports no setup, and does not fail for it', async () => {
