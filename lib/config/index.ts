@@ -8,7 +8,7 @@ export {
 } from './keys.js';
 export {
   type ConfigSources,
-  hasOwnReplicas,
+  givenSettings,
   isNamed,
   loadConfig,
   makeConfig,

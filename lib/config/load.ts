@@ -491,9 +491,9 @@ export function isNamed(sources: ConfigSources): boolean {
   return givenIn(sources, 'node') !== undefined;
 }
 
-/** Whether `replicas` is set. `sources` must have passed `loadConfig`. */
-export function hasOwnReplicas(sources: ConfigSources): boolean {
-  return givenIn(sources, 'replicas') !== undefined;
+/** The settings that the user has set. `sources` must have passed `loadConfig`. */
+export function givenSettings(sources: ConfigSources): ConfigName[] {
+  return gather(sources, new Problems()).found.map(({ key }) => key.name);
 }
 
 /**

@@ -6,7 +6,7 @@ import {
   type ConfigKey,
   type ConfigName,
   type ConfigSources,
-  hasOwnReplicas,
+  givenSettings,
   isInMesh,
   isLoopback,
   isNamed,
@@ -223,11 +223,13 @@ async function start(options: StartOptions, output: Output): Promise<number> {
     if (warning !== null) log.warn({ setting: 'history' }, warning.message);
   for (const { setting, message } of [...securityWarnings(config), ...contradictionsOf(config)])
     log.warn({ setting }, message);
+  const given = givenSettings(sources);
   const node = await startNode(config, log, {
     signals: true,
     dedicated: true,
     acceptMissingJournals: options.acceptMissingJournals,
-    adoptsReplicas: !hasOwnReplicas(sources),
+    adoptsReplicas: !given.includes('replicas'),
+    given,
     routes: OPS_ROUTES,
     ...(isInMesh(config) && { mesh: MESH_WORKER }),
   }).catch((error: unknown) => {

@@ -64,6 +64,8 @@ export interface GatewayBoot {
   asleep?: readonly number[];
   node: string;
   config: BrokerConfig;
+  /** The settings that the user has set. */
+  given?: readonly string[];
   /** The package version, which `flowbus cluster` shows. */
   version?: string;
   /** The URL at which agents reach this node. */
@@ -177,7 +179,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       this.#majority,
       log,
     );
-    this.#setupSources = { config, announce };
+    this.#setupSources = { config, announce, given: boot.given };
     this.updateSetup({});
     this.values = new NodeValues(this.exchange, retained, this.#connected, log);
     this.breaks = new NodeBreaks(this.exchange);

@@ -7,6 +7,7 @@ import { isIP } from 'node:net';
 import { type Contradiction, contradictionsOf, hostOf } from '../../lib/config/contradictions.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigName } from '../../lib/config/keys.js';
 import { authSecretsOf, meshSecretsOf } from '../../lib/config/secrets.js';
+import { formatSize } from '../../lib/config/units.js';
 import type { NodeSetup } from '../../lib/mesh.js';
 import type { PublicKey } from '../../lib/security/public-keys.js';
 import type { RightsFile } from '../../lib/security/rights-file.js';
@@ -20,6 +21,8 @@ export interface ToldSetup extends NodeSetup {
 
 export interface SetupSources {
   readonly config: BrokerConfig;
+  /** The settings that the user has set. */
+  readonly given?: readonly string[] | undefined;
   readonly announce?: string | undefined;
   /** PEM, and the validity of each certificate in it. */
   readonly certificate?: { readonly cert: string; readonly validities: readonly Validity[] };
@@ -45,7 +48,7 @@ const OF_EVERY_NODE: readonly ConfigName[] = [
   'rightsClaim',
   'enforceExpiry',
 ];
-/** These follow a mailbox's home. Sizes whose defaults follow the memory or the disk are left out, because machines differ. */
+/** If one of these differs, a mailbox behaves differently after it has moved to another node. */
 const OF_HOMES: readonly ConfigName[] = [
   'fsync',
   'mailboxAge',
@@ -60,6 +63,8 @@ const OF_HOMES: readonly ConfigName[] = [
   'maxAttempts',
   'poisonAfter',
 ];
+/** Their defaults follow the memory or the disk, so all defaults count as equal. */
+const OF_MACHINES = ['mailboxSize', 'journalSize'] as const;
 /** Characters of a value. With this limit a setup stays below 4 KiB. */
 const MAX_VALUE = 80;
 const NONE = 'none';
@@ -78,7 +83,7 @@ function digestOfSecret(secret: string | undefined): string {
   return createHmac('sha256', secret).update('flowbus setup').digest('hex').slice(0, 16);
 }
 
-function settingsOf({ config, keys }: SetupSources): Record<string, string> {
+function settingsOf({ config, given, keys }: SetupSources): Record<string, string> {
   const names = config.dataDir === undefined ? OF_EVERY_NODE : [...OF_EVERY_NODE, ...OF_HOMES];
   const settings: Record<string, string> = {};
   for (const { name, kind } of CONFIG_KEYS.filter(({ name }) => names.includes(name))) {
@@ -87,6 +92,9 @@ function settingsOf({ config, keys }: SetupSources): Record<string, string> {
     const plain = name === 'history' || name === 'otherAudiences' ? config[name].toSorted() : value;
     settings[name] = value === undefined ? NONE : shortened(kind.format(plain));
   }
+  if (config.dataDir !== undefined && given !== undefined)
+    for (const name of OF_MACHINES)
+      settings[name] = given.includes(name) ? formatSize(config[name]) : 'the default';
   // Fetched keys are left out, because each node fetches them at another time.
   if (config.jwksFile === undefined) settings.jwksFile = NONE;
   else if (keys)

@@ -30,11 +30,11 @@ describe('flowbus cluster check', function () {
     const { files } = authority.issue('DNS:localhost', -1);
     const start = async (name: string, ...flags: string[]): Promise<Member> => {
       const common = ['--shards=1', '--mesh-port=0', '--stop-delay=0', `--auth-secret-file=${name}.secret`];
-      const member = new Member(dir, runs, name, ...common, ...flags);
+      const member = new Member(dir, runs, name, `--data-dir=${name}`, ...common, ...flags);
       await member.start();
       return member;
     };
-    const a = await start('a');
+    const a = await start('a', '--mailbox-size=32MiB');
     const token = await issueToken(secret, 'operator');
     const check = (...flags: string[]) =>
       new Command(['cluster', 'check', '--token', token, ...flags], a.url);
@@ -58,17 +58,20 @@ describe('flowbus cluster check', function () {
 
     const tls = [`--tls-cert-file=${files.tlsCertFile}`, `--tls-key-file=${files.tlsKeyFile}`];
     const b = await start('b', `--join=${a.address}`, '--max-message=1MiB', '--retry-base=60s', ...tls);
-    await finds('maxMessage', 'authSecret', 'retryBase', 'certificate-ends');
+    await finds('retryBase', 'maxMessage', 'mailboxSize', 'authSecret', 'retryBase', 'certificate-ends');
     assert.match(b.run!.err, /"setting":"retryBase"/);
     const shown = check();
     assert.equal(await shown.exit(), 1);
-    assert.match(shown.out, /16MiB on a; 1MiB on b.*\n.*secret 1 on a; secret 2 on b/);
-    assert.match(shown.err, /4 problems \(CHECK_FAILED\)/);
+    assert.match(
+      shown.out,
+      /16MiB on a; 1MiB on b.*32MiB on a; the default on b.*secret 1 on a; secret 2 on b/s,
+    );
+    assert.match(shown.err, /6 problems \(CHECK_FAILED\)/);
 
     writeFileSync(join(dir, 'b.secret'), secret);
     const renewed = authority.issue().files;
     for (const name of ['tlsCertFile', 'tlsKeyFile'] as const) copyFileSync(renewed[name], files[name]);
-    await finds('maxMessage', 'retryBase');
+    await finds('retryBase', 'maxMessage', 'mailboxSize', 'retryBase');
   });
 
   it('connects to an announced address without the token, unless --no-dial is given', async () => {

@@ -14,6 +14,11 @@ describe('the setup of a node', () => {
     assert.deepEqual([fsync, maxMessage, retryBase], ['always', '16MiB', 'none']);
   });
 
+  it('has the value of a size that follows the machine only if the user has set it', () => {
+    const { settings } = setup({ dataDir: 'data' }, { given: ['mailboxSize'] });
+    assert.deepEqual([settings.mailboxSize, settings.journalSize], ['256MiB', 'the default']);
+  });
+
   it('ignores the order of patterns and keys', () => {
     const keys = ['a', 'b', 'c'].map((id): PublicKey => ({ id, algorithms: [], jwk: {} }));
     const of = (history: string[], ...at: number[]) =>
