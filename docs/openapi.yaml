@@ -3434,7 +3434,7 @@ components:
           description: True from the start of a retirement until that is cancelled or the node stops.
         leftEmpty:
           type: boolean
-          description: True if it has left and need not return, because it had retired or had no data directory.
+          description: Whether it had retired, or had no data directory, when it left. Absent unless the answering node saw it leave.
         mailboxes: { type: integer, description: The mailboxes that live on it. }
         copies: { type: integer, description: The copies that it keeps for other nodes. }
         uncopied:

@@ -155,8 +155,8 @@ export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost'>
   readonly hasRevocations?: true;
   /** The mailboxes that wait until it returns with its disk, or is declared lost. Missing if there are none. */
   readonly waiting?: number;
-  /** It has left, and need not return: it had retired, or had no data directory. Absent otherwise. */
-  readonly leftEmpty?: true;
+  /** Whether it had retired, or had no data directory, when it left. Absent unless this node saw it leave. */
+  readonly leftEmpty?: boolean;
   readonly setup?: NodeSetup;
 }
 

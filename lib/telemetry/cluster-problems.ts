@@ -173,8 +173,8 @@ function* differencesOfRights(rows: Rows): Generator<ClusterProblem> {
   }
 }
 
-export function isDown({ state, leftEmpty }: ClusterNode): boolean {
-  return state === 'suspect' || state === 'dead' || (state === 'left' && !leftEmpty);
+function isDown({ state, leftEmpty }: ClusterNode): boolean {
+  return state === 'suspect' || state === 'dead' || leftEmpty === false;
 }
 
 function* missingNodesAndCopies(rows: Rows): Generator<ClusterProblem> {

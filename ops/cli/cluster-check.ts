@@ -31,8 +31,9 @@ ${EXIT_HELP}`;
 type Options = ClientOptions & { readonly dial: boolean };
 
 /** Null if the node was checked in full, or if a finding says why it was not. */
-function whyUnchecked({ state, version, setup }: ClusterNode, asked: ClusterNode): string | null {
+function whyUnchecked({ state, version, setup, leftEmpty }: ClusterNode, asked: ClusterNode): string | null {
   if (state === 'joining') return 'it has not answered yet';
+  if (state === 'left' && leftEmpty === undefined) return 'it has left';
   if (state !== 'alive' || setup !== undefined) return null;
   if (asked.setup === undefined)
     return `${asked.node}, which was asked, is older than 0.4.0, and passes on no settings or certificates`;

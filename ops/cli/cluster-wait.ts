@@ -1,7 +1,7 @@
 /** `flowbus cluster wait`: the rule for a safe stop, for an orchestrator that restarts the nodes itself. */
 import type { Command } from 'commander';
 import type { ClusterNode } from '../../lib/mesh.js';
-import { isDown, NODES_FOR_FAILOVER } from '../../lib/telemetry/cluster-problems.js';
+import { NODES_FOR_FAILOVER } from '../../lib/telemetry/cluster-problems.js';
 import { checkAlive, checkCopies, checkStandbys, Lack, lackAfter, viewOf } from '../deploy/safe-stop.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -14,6 +14,7 @@ const DEFAULT_TIMEOUT = 120_000;
 const EXAMPLES = `
 One node may stop when all nodes are alive and ready, each mailbox has a whole copy, and each standby is filled.
 The command does not wait for a node that has retired and left, or was declared lost.
+A broker that has restarted since does not know of the retirement. Give the new size with --nodes then.
 
 Examples:
   flowbus cluster wait && sudo systemctl restart flowbus
@@ -23,7 +24,7 @@ ${EXIT_HELP}`;
 type Options = ClientOptions & { timeout?: number; nodes?: number };
 
 function sizeOf(view: readonly ClusterNode[]): number {
-  const known = view.filter((row) => row.state === 'alive' || isDown(row)).length;
+  const known = view.filter(({ state, leftEmpty }) => state !== 'joining' && !leftEmpty).length;
   // After its own restart, a node may not know of another that is down.
   return view[0].replicas === 2 ? Math.max(known, NODES_FOR_FAILOVER) : known;
 }
@@ -32,9 +33,9 @@ function sizeOf(view: readonly ClusterNode[]): number {
 function checkView(view: readonly ClusterNode[], size = sizeOf(view)): void {
   checkAlive(view[0].node, view, size);
   for (const row of view.filter(({ state }) => state === 'alive')) {
-    if (row.trouble !== undefined) throw new Lack(`${row.node} is not ready: ${row.trouble}`);
     if (row.uncopied === undefined) throw new Lack(`${row.node} has not reported its copies`);
     checkCopies(row.node, row);
+    if (row.trouble !== undefined) throw new Lack(`${row.node} is not ready: ${row.trouble}`);
     checkStandbys(row.node, row);
   }
 }

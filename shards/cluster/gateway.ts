@@ -105,8 +105,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   readonly #connected = new Map<string, RemoteNode>();
   /** The live nodes that are refused for their release. */
   readonly #tooOld = new Set<string>();
-  /** The nodes that had retired, or had no data directory, when their connection ended. */
-  #emptyNodes: readonly string[] = [];
+  /** Whether each node that the mesh knows had retired, or had no data directory, when its connection ended. */
+  readonly #wasEmpty = new Map<string, boolean>();
   #toFlush: RemoteNode[] = [];
   #hasJoined = false;
   #notReady: string | null = null;
@@ -409,7 +409,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     const nodes = this.agents.nodes().map((one): ClusterNode => {
       const status = this.mailboxes.statusOf(one.node);
       if (this.#tooOld.has(one.node)) return { ...one, trouble: tooOld('It') };
-      if (one.state === 'left' && this.#emptyNodes.includes(one.node)) return { ...one, leftEmpty: true };
+      const leftEmpty = this.#wasEmpty.get(one.node);
+      if (one.state === 'left' && leftEmpty !== undefined) return { ...one, leftEmpty };
       if (status === null) return one;
       const connected = this.#connected.get(one.node);
       const setup = one.node === this.#node ? this.mailboxes.setup : connected?.setup;
@@ -443,11 +444,13 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     return node?.connection === connection ? node : null;
   }
 
-  /** Also drops the nodes that the mesh has forgotten, which bounds the list. */
   #noteIfEmpty({ name, status }: RemoteNode): void {
-    const isEmpty = status?.journal === false || (status?.retiring && status.mailboxes + status.copies === 0);
-    const known = this.agents.nodes().map(({ node }) => node);
-    this.#emptyNodes = known.filter((node) => (node === name ? isEmpty : this.#emptyNodes.includes(node)));
+    const known = new Set(this.agents.nodes().map(({ node }) => node));
+    for (const node of this.#wasEmpty.keys())
+      if (node === name || !known.has(node)) this.#wasEmpty.delete(node);
+    if (status === null) return;
+    const { journal, retiring, mailboxes, copies } = status;
+    this.#wasEmpty.set(name, journal === false || (retiring && mailboxes + copies === 0));
   }
 
   #disconnect(node: RemoteNode): void {

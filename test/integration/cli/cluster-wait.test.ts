@@ -10,6 +10,7 @@ describe('flowbus cluster wait', function () {
   this.timeout(120_000);
   const runs: Run[] = [];
   const wait = (url: string) => new Command(['cluster', 'wait', '--timeout=1ms'], url);
+  const check = (url: string) => new Command(['cluster', 'check'], url);
 
   afterEach(() => endAll(runs.splice(0)));
 
@@ -66,10 +67,12 @@ describe('flowbus cluster wait', function () {
 
     await stop(b);
     assert.equal(await wait(a.url).exit(), 1);
+    assert.equal(await check(a.url).exit(), 1);
 
-    // After its restart, b does not know that c had retired.
+    // After its restart, b does not know that c had retired. In doubt it waits, but raises no alarm.
     await b.start();
     await untilComplete([a, b]);
-    assert.equal(await wait(b.url).exit(), 0);
+    assert.equal(await wait(b.url).exit(), 1);
+    assert.equal(await check(b.url).exit(), 0);
   });
 });

@@ -78,7 +78,8 @@ describe('the findings of a check', () => {
     assert.deepEqual(found({ uncopied: 2 }, { cold: 1 }, {}), ['copies-missing a']);
     assert.deepEqual(found({}, gone('suspect'), gone('dead')), ['node-down b', 'node-down c']);
     assert.deepEqual(found({}, {}, { ...gone('dead'), waiting: 1 }), ['mailboxes-wait c']);
-    assert.deepEqual(found({}, {}, gone('left')), ['node-down c']);
+    assert.deepEqual(found({}, {}, { ...gone('left'), leftEmpty: false }), ['node-down c']);
+    assert.deepEqual(found({}, {}, {}, gone('left')), []);
     assert.deepEqual(found({}, {}, {}, retired), []);
   });
 
