@@ -218,6 +218,15 @@ describe('the Helm chart', function () {
       assert.deepEqual([imagePullSecrets, tolerations], [[{ name: 'registry' }], [{ operator: 'Exists' }]]);
     });
 
+    it('lets env replace the announced address and the zone', async () => {
+      deploy('flowbus', 'env.FLOWBUS_ANNOUNCE=wss://$(FLOWBUS_NODE).example.com', 'env.FLOWBUS_ZONE=');
+      const { env } = (await statefulSet()).template.spec!.containers[0];
+      assert.deepEqual(
+        env!.filter(({ name }) => /^FLOWBUS_(ANNOUNCE|ZONE)$/.test(name)),
+        [{ name: 'FLOWBUS_ANNOUNCE', value: 'wss://$(FLOWBUS_NODE).example.com' }, { name: 'FLOWBUS_ZONE' }],
+      );
+    });
+
     it('has a manifest and autoscalers that the API server accepts field by field', async () => {
       for (const file of ['flowbus.yaml', 'workers.yaml', 'more-nodes.yaml'])
         for (const object of parseAllDocuments(read(file)).map((one) => one.toJS())) {

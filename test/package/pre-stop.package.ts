@@ -33,13 +33,17 @@ class Pods {
     for (const [name, file] of Object.entries(files)) cpSync(file, join(this.#dir, 'tls', name));
   }
 
-  async startAll(): Promise<void> {
+  async choosePorts(): Promise<void> {
     for (let i = 0; i < 3; i++) this.#ports.push({ agents: await freePort(), mesh: await freePort() });
+  }
+
+  async startAll(): Promise<void> {
+    await this.choosePorts();
     await Promise.all([0, 1, 2].map((pod) => this.start(pod)));
   }
 
-  async start(pod: number): Promise<void> {
-    const node = this.exec(pod, ['flowbus', 'start', '--json']);
+  async start(pod: number, ...variables: string[]): Promise<void> {
+    const node = this.exec(pod, [...variables, 'flowbus', 'start', '--json']);
     this.#nodes[pod] = node;
     const isReady = () => {
       assert.equal(node.child.exitCode, null, node.err);
@@ -64,7 +68,7 @@ class Pods {
     const local = (text: string): string =>
       text
         .replaceAll('/etc/flowbus', this.#dir)
-        .replaceAll('$(FLOWBUS_NODE)', `flowbus-${pod}`)
+        .replace(/\$\(?FLOWBUS_NODE\)?/g, `flowbus-${pod}`)
         .replace(/flowbus-(\d)\.flowbus-nodes:8081/g, (_, i) => `127.0.0.1:${this.#ports[i].agents}`)
         .replace(/flowbus-(\d)\.flowbus-nodes:9081/g, (_, i) => `127.0.0.1:${this.#ports[i].mesh}`);
     const env = {
@@ -82,9 +86,9 @@ class Pods {
     return run;
   }
 
-  /** The output of `flowbus cluster` in a pod. */
-  async list(pod: number): Promise<string> {
-    const run = this.exec(pod, ['sh', '-c', 'FLOWBUS_TOKEN=$(flowbus token me) flowbus cluster']);
+  /** The output of a command of flowbus in a pod. */
+  async flowbus(pod: number, words: string): Promise<string> {
+    const run = this.exec(pod, ['sh', '-c', `FLOWBUS_TOKEN=$(flowbus token me) flowbus ${words}`]);
     assert.equal(await run.ended, 0, run.err);
     return run.out;
   }
@@ -135,7 +139,7 @@ describe("the chart's preStop hook", function () {
 
     it('gives up after its timeout while a node is dead, and says why', async () => {
       await pods.stop(0, 'SIGKILL');
-      await until('a missing node', async () => /suspect|dead/.test(await pods.list(1)));
+      await until('a missing node', async () => /suspect|dead/.test(await pods.flowbus(1, 'cluster')));
       const hook = pods.preStop(1, 1);
       assert.equal(await hook.ended, 1);
       assert.match(hook.err, /2 of 3 nodes/);
@@ -145,6 +149,28 @@ describe("the chart's preStop hook", function () {
       await pods.stop(0, 'SIGKILL');
       assert.equal(await pods.preStop(0, 3600).ended, 3);
     });
+  });
+
+  it('holds a pod while all nodes are alive and a copy is missing', async () => {
+    const pods = new Pods();
+    try {
+      await pods.choosePorts();
+      await pods.start(0, 'FLOWBUS_REPLICAS=1', 'FLOWBUS_JOIN=');
+      await pods.flowbus(0, 'task run work 1 --detach --wait-for-worker');
+      await pods.stop(0, 'SIGTERM');
+      // Without a data directory, the other two can take no copy.
+      const diskless = [1, 2].map((pod) => pods.start(pod, 'FLOWBUS_REPLICAS=1', 'FLOWBUS_DATA_DIR='));
+      await Promise.all([pods.start(0), ...diskless]);
+      await until('a missing copy', async () => /1 missing/.test(await pods.flowbus(0, 'cluster')));
+      const hook = pods.preStop(0, 5);
+      assert.equal(await hook.ended, 1);
+      assert.match(hook.err, /flowbus-0 .*cop.* 1 mailbox/);
+      const held = pods.preStop(0);
+      await Promise.all([1, 2].map((pod) => pods.stop(pod, 'SIGTERM').then(() => pods.start(pod))));
+      await assertPasses(held);
+    } finally {
+      await pods.end();
+    }
   });
 
   it('works with tlsSecret', async () => {

@@ -22,6 +22,7 @@ requireZones: false
 copiesTimeoutSeconds: 300
 
 # Further settings of the nodes, such as FLOWBUS_LOG_LEVEL. See docs/settings.md.
+# FLOWBUS_ANNOUNCE and FLOWBUS_ZONE replace the chart's own values. $(FLOWBUS_NODE) stands for the name of the pod.
 env:
   FLOWBUS_SHARDS: 2
 

@@ -1,5 +1,6 @@
 {{- $name := .Release.Name }}
 {{- $labels := printf "{ app.kubernetes.io/name: %s }" $name }}
+{{- $env := .Values.env | default dict }}
 {{- $tls := .Values.tlsSecret }}
 {{- $scheme := empty $tls | ternary "HTTP" "HTTPS" }}
 {{- $grace := add .Values.copiesTimeoutSeconds 60 }}
@@ -105,9 +106,11 @@ spec:
           env:
             - name: FLOWBUS_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            {{- if not (hasKey $env "FLOWBUS_ZONE") }}
             # Kubernetes 1.35 copies this label from the machine to the pod. Without the label, the node has no zone.
             - name: FLOWBUS_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- end }}
             # Each mailbox has a copy on a second node, so one pod may be down.
             - { name: FLOWBUS_REPLICAS, value: '2' }
             - { name: FLOWBUS_AUTH_SECRET_FILE, value: /etc/flowbus/secrets/auth }
@@ -120,13 +123,15 @@ spec:
               value: {{ $name }}-0.{{ $name }}-nodes:9081,{{ $name }}-1.{{ $name }}-nodes:9081,{{ $name }}-2.{{ $name }}-nodes:9081
             # Announce the DNS name, because a restarted pod gets a new address.
             - { name: FLOWBUS_MESH_ANNOUNCE, value: $(FLOWBUS_NODE).{{ $name }}-nodes:9081 }
+            {{- if not (hasKey $env "FLOWBUS_ANNOUNCE") }}
             # Where agents in this namespace reach this very node.
             - { name: FLOWBUS_ANNOUNCE, value: '{{ if $tls }}wss{{ else }}ws{{ end }}://$(FLOWBUS_NODE).{{ $name }}-nodes:8081' }
+            {{- end }}
             {{- if $tls }}
             - { name: FLOWBUS_TLS_CERT_FILE, value: /etc/flowbus/tls/tls.crt }
             - { name: FLOWBUS_TLS_KEY_FILE, value: /etc/flowbus/tls/tls.key }
             {{- end }}
-            {{- range $key, $value := .Values.env }}
+            {{- range $key, $value := $env }}
             {{- /* Helm would print a large number as 1e+06. */}}
             - { name: {{ $key }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }} }
             {{- end }}
@@ -161,7 +166,7 @@ spec:
                   - >-
                     FLOWBUS_TOKEN=$(flowbus token pre-stop --admin read --expires {{ $grace }}s)
                     flowbus cluster wait --timeout {{ int .Values.copiesTimeoutSeconds }}s
-                    {{- if $tls }} --url "$FLOWBUS_ANNOUNCE" --ca-file /etc/flowbus/tls/ca.crt{{ end }}
+                    {{- if $tls }} --url "wss://$FLOWBUS_NODE.{{ $name }}-nodes:8081" --ca-file /etc/flowbus/tls/ca.crt{{ end }}
                     && sleep 5
           # The node takes its budgets from the memory limit, and holds publishers before it would be killed.
           resources:
