@@ -64,6 +64,8 @@ export interface GatewayBoot {
   asleep?: readonly number[];
   node: string;
   config: BrokerConfig;
+  /** The settings that the user has set. */
+  given?: readonly string[];
   /** The package version, which `flowbus cluster` shows. */
   version?: string;
   /** The URL at which agents reach this node. */
@@ -103,6 +105,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   readonly #connected = new Map<string, RemoteNode>();
   /** The live nodes that are refused for their release. */
   readonly #tooOld = new Set<string>();
+  /** Whether each node that the mesh knows had retired, or had no data directory, when its connection ended. */
+  readonly #wasEmpty = new Map<string, boolean>();
   #toFlush: RemoteNode[] = [];
   #hasJoined = false;
   #notReady: string | null = null;
@@ -175,7 +179,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       this.#majority,
       log,
     );
-    this.#setupSources = { config, announce };
+    this.#setupSources = { config, announce, given: boot.given };
     this.updateSetup({});
     this.values = new NodeValues(this.exchange, retained, this.#connected, log);
     this.breaks = new NodeBreaks(this.exchange);
@@ -405,6 +409,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     const nodes = this.agents.nodes().map((one): ClusterNode => {
       const status = this.mailboxes.statusOf(one.node);
       if (this.#tooOld.has(one.node)) return { ...one, trouble: tooOld('It') };
+      const leftEmpty = this.#wasEmpty.get(one.node);
+      if (one.state === 'left' && leftEmpty !== undefined) return { ...one, leftEmpty };
       if (status === null) return one;
       const connected = this.#connected.get(one.node);
       const setup = one.node === this.#node ? this.mailboxes.setup : connected?.setup;
@@ -438,7 +444,17 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     return node?.connection === connection ? node : null;
   }
 
+  #noteIfEmpty({ name, status }: RemoteNode): void {
+    const known = new Set(this.agents.nodes().map(({ node }) => node));
+    for (const node of this.#wasEmpty.keys())
+      if (node === name || !known.has(node)) this.#wasEmpty.delete(node);
+    if (status === null) return;
+    const { journal, retiring, mailboxes, copies } = status;
+    this.#wasEmpty.set(name, journal === false || (retiring && mailboxes + copies === 0));
+  }
+
   #disconnect(node: RemoteNode): void {
+    this.#noteIfEmpty(node);
     this.#connected.delete(node.name);
     this.exchange.topics.invalidateAll();
     this.mailboxes.onConnectionLost(node);

@@ -1,6 +1,9 @@
 /** `flowbus cluster check` on real nodes. The rules have unit tests. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { copyFileSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { issueToken } from '../../../lib/security/token.js';
@@ -27,11 +30,11 @@ describe('flowbus cluster check', function () {
     const { files } = authority.issue('DNS:localhost', -1);
     const start = async (name: string, ...flags: string[]): Promise<Member> => {
       const common = ['--shards=1', '--mesh-port=0', '--stop-delay=0', `--auth-secret-file=${name}.secret`];
-      const member = new Member(dir, runs, name, ...common, ...flags);
+      const member = new Member(dir, runs, name, `--data-dir=${name}`, ...common, ...flags);
       await member.start();
       return member;
     };
-    const a = await start('a');
+    const a = await start('a', '--mailbox-size=32MiB');
     const token = await issueToken(secret, 'operator');
     const check = (...flags: string[]) =>
       new Command(['cluster', 'check', '--token', token, ...flags], a.url);
@@ -55,17 +58,51 @@ describe('flowbus cluster check', function () {
 
     const tls = [`--tls-cert-file=${files.tlsCertFile}`, `--tls-key-file=${files.tlsKeyFile}`];
     const b = await start('b', `--join=${a.address}`, '--max-message=1MiB', '--retry-base=60s', ...tls);
-    await finds('maxMessage', 'authSecret', 'retryBase', 'certificate-ends');
+    await finds('retryBase', 'maxMessage', 'mailboxSize', 'authSecret', 'retryBase', 'certificate-ends');
     assert.match(b.run!.err, /"setting":"retryBase"/);
     const shown = check();
     assert.equal(await shown.exit(), 1);
-    assert.match(shown.out, /16MiB on a; 1MiB on b.*\n.*secret 1 on a; secret 2 on b/);
-    assert.match(shown.err, /4 problems \(CHECK_FAILED\)/);
+    assert.match(
+      shown.out,
+      /16MiB on a; 1MiB on b.*32MiB on a; the default on b.*secret 1 on a; secret 2 on b/s,
+    );
+    assert.match(shown.err, /6 problems \(CHECK_FAILED\)/);
 
     writeFileSync(join(dir, 'b.secret'), secret);
     const renewed = authority.issue().files;
     for (const name of ['tlsCertFile', 'tlsKeyFile'] as const) copyFileSync(renewed[name], files[name]);
-    await finds('maxMessage', 'retryBase');
+    await finds('retryBase', 'maxMessage', 'mailboxSize', 'retryBase');
+  });
+
+  it('connects to an announced address without the token, unless --no-dial is given', async () => {
+    let status = 200;
+    const tokens: unknown[] = [];
+    const proxy = createServer(({ headers }, response) => {
+      tokens.push(headers.authorization);
+      response.writeHead(status).end();
+    }).unref();
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    const announce = `--announce=ws://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    const a = new Member(
+      tempDir('check'),
+      runs,
+      'a',
+      '--shards=1',
+      '--mesh-port=0',
+      '--stop-delay=0',
+      announce,
+    );
+    await a.start();
+    const check = (...flags: string[]) => new Command(['cluster', 'check', '--token=t', ...flags], a.url);
+    assert.equal(await check().exit(), 0);
+    status = 502;
+    assert.equal(await check().exit(), 1);
+    assert.equal(await check('--no-dial').exit(), 0);
+    assert.deepEqual(tokens, [undefined, undefined]);
+    proxy.close();
+    const refused = check();
+    assert.equal(await refused.exit(), 1);
+    assert.match(refused.out, /^a announces ws:.*refused/i);
   });
 
   it('names a node that reports no setup, and does not fail for it', async () => {
