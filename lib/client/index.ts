@@ -12,8 +12,8 @@ import { openWs } from './transport/ws.js';
 export * from './types.js';
 
 /**
- * Connects an agent to a broker. `url` is one `ws:` or `wss:` URL, or a list of up to 64 that are tried in
- * order. When the connection is lost, the agent reconnects by itself, at the next URL in turn.
+ * Connects an agent to a broker. `url` is one `ws:` or `wss:` URL, or up to 64 in a list or separated by commas.
+ * They are tried in order. When the connection is lost, the agent reconnects by itself, at the next URL in turn.
  *
  * Under `flowbus supervise`, the first agent without an `agentId` gets the worker's name and token.
  *

@@ -348,7 +348,8 @@ function parseUrl(text: string): URL | null {
 
 /** The URLs to try, in order. Each carries the agentId, from which the broker picks a shard. */
 export function checkUrls(urls: string | readonly string[], agentId: string): string[] {
-  const list: readonly unknown[] = Array.isArray(urls) ? urls : [urls];
+  const list: readonly unknown[] =
+    typeof urls === 'string' ? urls.split(/,\s*(?=wss?:\/\/)/i) : [urls].flat();
   if (list.length === 0 || list.length > 64) throw badOption('url', urls, 'one to 64 URLs');
   return list.map((text) => {
     const url = typeof text === 'string' ? parseUrl(text) : null;

@@ -19,8 +19,7 @@ export async function connectAsWorker(
   if (given === undefined || typeof options !== 'object' || options === null) return connect(url, options);
   // The programs that a worker starts must not take its name either.
   delete process.env.FLOWBUS_SUPERVISED;
-  const { FLOWBUS_URL, FLOWBUS_AGENT_ID, FLOWBUS_TOKEN, FLOWBUS_CA_FILE, FLOWBUS_LEARN_ADDRESSES } = given;
-  const urls = FLOWBUS_URL !== undefined && url === FLOWBUS_URL ? url.split(',') : url;
+  const { FLOWBUS_AGENT_ID, FLOWBUS_TOKEN, FLOWBUS_CA_FILE, FLOWBUS_LEARN_ADDRESSES } = given;
   const agentId = options.agentId ?? (isNameTaken ? undefined : FLOWBUS_AGENT_ID);
   const isWorker = agentId === FLOWBUS_AGENT_ID;
   const hosts = FLOWBUS_LEARN_ADDRESSES ? FLOWBUS_LEARN_ADDRESSES.split(',') : undefined;
@@ -33,7 +32,7 @@ export async function connectAsWorker(
   };
   isNameTaken ||= isWorker;
   try {
-    return await connect(urls, filled);
+    return await connect(url, filled);
   } catch (error) {
     if (isWorker) isNameTaken = false;
     throw error;

@@ -6,8 +6,7 @@ import { connect } from '../../lib/client/index.js';
 const { FLOWBUS_URL = '', FLOWBUS_CA_FILE = '', FLOWBUS_TOKEN_FILE = '' } = process.env;
 const CAPABILITIES = ['draft', 'review', 'render', 'scan'];
 const options = { ca: readFileSync(FLOWBUS_CA_FILE), token: () => readFileSync(FLOWBUS_TOKEN_FILE, 'utf8') };
-const join = async () =>
-  (await connect(FLOWBUS_URL.split(','), options)).on('error', () => {}).on('warning', () => {});
+const join = async () => (await connect(FLOWBUS_URL, options)).on('error', () => {}).on('warning', () => {});
 const [worker, asker] = [await join(), await join()];
 
 let isOver = false;

@@ -143,6 +143,14 @@ describe('checkUrls', () => {
     ]);
   });
 
+  it('takes several URLs with commas between them, as FLOWBUS_URL has them', () => {
+    assert.deepEqual(checkUrls('ws://g/x,y,wss://h:1, wss://i', 'a'), [
+      'ws://g/x,y?agentId=a',
+      'wss://h:1/?agentId=a',
+      'wss://i/?agentId=a',
+    ]);
+  });
+
   it('refuses anything but WebSocket URLs', () => {
     for (const url of ['http://h', 'h:1', '', 'ws://h/#x', 7 as unknown as string]) {
       assert.throws(() => checkUrls(url, 'a'), { code: 'BAD_OPTION', message: /WebSocket URL/ });
