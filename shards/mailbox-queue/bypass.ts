@@ -13,6 +13,8 @@ export interface Gate {
   readonly shortage: Shortage | null;
   /** During a shortage: whether the job at `offset` goes out, waits until the shortage ends, or must be asked for again later. */
   verdictOn(offset: number): 'pass' | 'wait' | 'later';
+  /** During a shortage: the job at `offset` goes out next. */
+  onPass(offset: number): void;
 }
 
 export class Bypass {

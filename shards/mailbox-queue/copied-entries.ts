@@ -15,6 +15,9 @@ export class CopiedEntries {
   #packedBelow = 0;
   /** The number of messages from `#packedBelow` on. */
   #unpacked = 0;
+  /** The sizes of all frames, and of their records in the journal. */
+  bytes = 0;
+  stored = 0;
 
   get size(): number {
     return this.#index.size;
@@ -63,6 +66,8 @@ export class CopiedEntries {
   /** Adds a message at an offset that has none. */
   add(entry: MailboxEntry): void {
     this.#index.set(entry.offset, entry);
+    this.bytes += entry.size;
+    this.stored += entry.stored;
     if (entry.offset >= this.#packedBelow) this.#unpacked++;
   }
 
@@ -72,11 +77,16 @@ export class CopiedEntries {
     if (found === undefined) return null;
     this.#index.delete(offset);
     if (offset >= this.#packedBelow) this.#unpacked--;
-    if (!(found instanceof EntryBlock)) return found;
-    const row = found.rowOf(offset);
-    const entry = found.get(row);
-    found.clear(row);
-    this.#unpackIfSparse(found);
+    const entry = found instanceof EntryBlock ? this.#takeRow(found, found.rowOf(offset)) : found;
+    this.bytes -= entry.size;
+    this.stored -= entry.stored;
+    return entry;
+  }
+
+  #takeRow(block: EntryBlock, row: number): MailboxEntry {
+    const entry = block.get(row)!;
+    block.clear(row);
+    this.#unpackIfSparse(block);
     return entry;
   }
 

@@ -980,7 +980,9 @@ export class Mailbox {
   #next(consumer: Consumer, wall: number): MailboxEntry | null {
     if (this.#isBarring) {
       this.restartAges(wall);
-      return this.#nextPassing(consumer.readsStandIns);
+      const passing = this.#nextPassing(consumer.readsStandIns);
+      if (passing !== null) this.gate!.onPass(passing.offset);
+      return passing;
     }
     // A message that has failed before is a poor probe for a consumer.
     const fresh = consumer.breaker.state === 'half-open' ? this.#lanes.fresh() : null;

@@ -16,6 +16,7 @@ import type { OffsetRange } from '../mailbox-queue/offset-index.js';
 import type { Steps } from '../queues/chores.js';
 import type { RecentIds } from '../queues/recent-ids.js';
 import type { Exchange } from '../routing/exchange.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import type { ClockChange } from '../runtime/wall-clock.js';
 import type { PassedLeases } from './passed-leases.js';
 import type { Destination } from './pending-write.js';
@@ -52,6 +53,8 @@ export class Copy implements MailboxKeeper, Destination {
   leases: PassedLeases | null = null;
   /** Whether the last request has worked. Null if that did not have to wait for the disk. */
   outcome: Promise<boolean> | null = null;
+  /** It has had a message of the bus itself, such as a step of a task. Only those can exceed the mailbox's limit. */
+  #hasSteps = false;
   /** Offsets that still have to be removed. */
   readonly #unwanted = new Fifo<OffsetRange>();
   /** One more than the newest offset that its home had at the last request, or 0 if that message has left. */
@@ -99,6 +102,17 @@ export class Copy implements MailboxKeeper, Destination {
   /** The newest message that its home has named has not arrived. False after a restart, which forgets that. */
   get lacksMessages(): boolean {
     return this.#expectedEnd > 0 && !this.byOffset.has(this.#expectedEnd - 1);
+  }
+
+  /** See `Home.excessOver`. */
+  excessOver(maxBytes: number): number {
+    const { bytes, stored } = this.byOffset;
+    return this.#hasSteps && bytes > maxBytes ? stored * (1 - maxBytes / bytes) : 0;
+  }
+
+  add(entry: MailboxEntry): void {
+    this.#hasSteps ||= entry.from === BUS_NAME;
+    this.byOffset.add(entry);
   }
 
   *entries(segment: number): Generator<MailboxEntry | null> {

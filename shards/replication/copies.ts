@@ -130,7 +130,7 @@ export class Copies {
     if (this.#silences.length === 0) this.#silences.push({ question: 0, since: now });
     for (const entry of entries) {
       this.#journal!.holds(entry);
-      copy.byOffset.add(entry);
+      copy.add(entry);
       copy.byOffset.pack();
     }
   }

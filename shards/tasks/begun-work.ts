@@ -2,9 +2,9 @@
  * Counts what the begun tasks of one mailbox have stored, and decides which tasks must wait for room.
  *
  * A task is admitted by its input, but grows by its steps. One that waits frees its slot, so a whole batch would start
- * and outgrow the node. Steps must not be refused, because only the end of a task frees its room. So a full mailbox
- * starts no new task instead, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
- * Subtasks never wait here, because begun tasks may need them to end.
+ * and outgrow the node. Only the end of a task frees its room, so begun tasks and their subtasks must go on. Instead, a
+ * full mailbox starts no new task, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
+ * If begun tasks outgrow the memory all the same, they end a few at a time: see front-runners.ts.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { CountedMap } from '../../lib/queues/counted-map.js';
@@ -12,6 +12,8 @@ import type { Gate, Shortage } from '../mailbox-queue/bypass.js';
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { Exchange } from '../routing/exchange.js';
+import { MemoryLevel } from '../routing/memory-pressure.js';
+import { FrontRunners } from './front-runners.js';
 import { hasEnded, isRunning } from './life.js';
 import { Overdrafts } from './overdrafts.js';
 import type { Footprint, Task } from './task.js';
@@ -23,8 +25,9 @@ const LEAST_BYTES = 1024 * 1024;
 const LEAST_MESSAGES = 1024;
 /** A step takes about this many bytes besides its payload. */
 const STEP_BYTES = 170;
-/** Begun tasks that take this multiple of the mailbox's memory have grown after their first wait. */
-const OVERGROWN = 1.25;
+/** When begun tasks take these multiples of the mailbox's memory, only front-runners get a worker, or store more. */
+const OVERGROWN = 1.125;
+const FAR_OVERGROWN = 1.25;
 /** Workers repeat a refused call within this time (ms). */
 const REPEAT_TIME = 3000;
 
@@ -38,6 +41,7 @@ export class BegunWork implements Gate {
   readonly #home: Home;
   readonly #byJob: CountedMap<number, Task>;
   readonly #parts: Parts;
+  readonly #frontRunners: FrontRunners;
   /** The number of footprints, and their sums. */
   #tasks = 0;
   #bytes = 0;
@@ -51,6 +55,7 @@ export class BegunWork implements Gate {
     this.#home = home;
     this.#byJob = byJob;
     this.#parts = parts;
+    this.#frontRunners = new FrontRunners(this.#maxMessages);
   }
 
   /** The messages of all open tasks and of their subtasks. Each takes memory for its index, wherever its bytes are. */
@@ -95,20 +100,44 @@ export class BegunWork implements Gate {
     return needed > mailbox.policy.maxBytes ? 'mailboxSize' : 'journalSize';
   }
 
+  /** Whether begun tasks take this multiple of the mailbox's memory. When the node is short of memory, less is too much. */
+  #exceeds(multiple: number): boolean {
+    const { level, isShort } = this.#parts.exchange.memory;
+    if (level === MemoryLevel.holding) return this.shortage === 'memory';
+    return this.#messages + this.#subtasks >= (isShort ? BEGUN_SHARE : multiple) * this.#maxMessages;
+  }
+
   verdictOn(offset: number): ReturnType<Gate['verdictOn']> {
     const task = this.#byJob.get(offset);
-    if (task === undefined || task.record.parent !== null) return 'pass';
-    if (task.footprint === null) return task.record.startedAt === null ? 'wait' : 'pass';
-    return this.#yields(task.footprint) ? 'later' : 'pass';
+    if (task === undefined) return 'pass';
+    const { record, footprint } = task;
+    const isRoot = record.parent === null;
+    if (isRoot && footprint === null && record.startedAt === null) return 'wait';
+    if (this.#exceeds(OVERGROWN)) return this.#frontRunners.hasPlaceFor(task) ? 'pass' : 'later';
+    return isRoot && footprint !== null && this.#yieldsDisk(footprint) ? 'later' : 'pass';
+  }
+
+  onPass(offset: number): void {
+    const task = this.#byJob.get(offset);
+    if (task !== undefined && this.#exceeds(OVERGROWN)) this.#frontRunners.add(task);
+  }
+
+  /** On a full disk, tasks below half the mean size yield to the larger ones, which are nearer to their end. */
+  #yieldsDisk({ bytes }: Footprint): boolean {
+    return this.#parts.writer.isDiskFull && 2 * bytes * this.#tasks < this.#bytes;
   }
 
   /**
-   * Tasks that wait before they grow have all begun by the time that room is short. Near the end of memory or disk, those
-   * below half the mean size yield to the larger ones, which are nearer to their end. The largest never yields.
+   * Throws JOURNAL_FULL, after which workers repeat their call, if a running task must wait with its next checkpoint,
+   * question or subtask. That is the last resort, because a crash would repeat a step whose checkpoint waits.
    */
-  #yields({ bytes, messages }: Footprint): boolean {
-    if (this.#messages >= OVERGROWN * this.#maxMessages) return 2 * messages * this.#tasks < this.#messages;
-    return this.#parts.writer.isDiskFull && 2 * bytes * this.#tasks < this.#bytes;
+  checkGrowth(task: Task): void {
+    if (!this.#exceeds(FAR_OVERGROWN)) return;
+    if (!this.#frontRunners.hasPlaceFor(task)) {
+      const text = `The begun tasks of ${this.#home.notice.name} fill the node's memory. Try again when some have ended.`;
+      this.refuse(task, new FlowbusError('JOURNAL_FULL', text));
+    }
+    this.#frontRunners.add(task);
   }
 
   /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
@@ -171,6 +200,11 @@ export class BegunWork implements Gate {
   /** The task has ended, or has left the index. */
   forget(task: Task): void {
     this.overdrafts.delete(task);
+    if (this.#frontRunners.size > 0) {
+      // A task that waits for weeks must not keep its place until the next shortage.
+      if (this.shortage === null) this.#frontRunners.clear();
+      else this.#frontRunners.delete(task);
+    }
     const { footprint } = task;
     if (footprint === null) return;
     for (const address of footprint.subtasks?.keys() ?? []) this.deleteSubtask(task, address);

@@ -14,7 +14,10 @@ const MAX_SAMPLED = 256;
 export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Waiting | undefined {
   const { mailbox } = index.home;
   const job = waitingJobOf(task);
-  if (job === undefined) return index.begun.wasRefused(task) ? { reason: 'room' } : undefined;
+  if (job === undefined)
+    return index.begun.wasRefused(task)
+      ? { reason: 'room', name: index.begun.shortage ?? undefined }
+      : undefined;
   if (job.state === EntryState.delayed || job.state === EntryState.resting)
     return { reason: isBackingOff(job) ? 'backoff' : 'delay', until: wallTimeOf(index, job.due) };
   if (job.state === EntryState.leased) return { reason: job.consumer!.left ? 'no-worker' : 'busy' };

@@ -6,13 +6,12 @@ import { join as joinPath } from 'node:path';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { showReason } from '../../lib/telemetry/waits.js';
-import type { TaskRecord } from '../../lib/wire/task.js';
 import { closeAgents, fetchPage, join, metric } from '../integration/broker/node.js';
 import { range } from '../integration/security/arrivals.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { Broker } from './broker.js';
-import { approve, DURABLE, drafting, MIB, privateMemoryOf, submit } from './waiting-agents.js';
+import { approve, DURABLE, drafting, MIB, privateMemoryOf, reasonOf, submit } from './waiting-agents.js';
 
 const FEW = { ...DURABLE, concurrency: 2 };
 const SMALL = { journalSize: 16 * MIB, mailboxSize: 4 * MIB, maxMessage: MIB };
@@ -28,15 +27,9 @@ async function start(settings: Partial<BrokerConfig>): Promise<void> {
   [asker, worker] = [await agent(), await agent()];
 }
 
-async function reasonOf({ address }: Pick<Task, 'address'>): Promise<string | undefined> {
-  const { body } = await fetchPage(broker, `/v1/tasks/${encodeURIComponent(address)}`);
-  const page = JSON.parse(body);
-  return ((page.task ?? page) as TaskRecord).waiting?.reason;
-}
-
 /** Resolves with the number of suspended tasks, once the last task waits for room and no handler runs. */
 async function untilHeld(last: Pick<Task, 'address'>): Promise<number> {
-  await until('a task that waits for room', async () => (await reasonOf(last)) === 'room', {
+  await until('a task that waits for room', async () => (await reasonOf(broker, last)) === 'room', {
     limit: 100_000,
   });
   const suspended = () => metric(broker, 'flowbus_tasks_suspended');
@@ -156,7 +149,7 @@ describe('A mailbox that begun tasks have filled', function () {
       (await (await asker.task({ capability: 'parent' }, 'x')).result()).text(),
       'passed,passed,passed',
     );
-    assert.equal(await reasonOf(tasks.at(-1)!), 'room');
+    assert.equal(await reasonOf(broker, tasks.at(-1)!), 'room');
   });
 
   it('takes all subtasks of a parent that answers them only afterwards', async () => {
@@ -199,7 +192,7 @@ describe('A mailbox that begun tasks have filled', function () {
       };
       await worker.work('split', split, { concurrency: 1 });
       const parent = await asker.task({ capability: 'split' }, 'all');
-      await until('the parent to wait for room', async () => (await reasonOf(parent)) === 'room');
+      await until('the parent to wait for room', async () => (await reasonOf(broker, parent)) === 'room');
       assert.ok((await metric(broker, 'flowbus_journal_bytes')) < 10 * MIB);
       mayWork = true;
       assert.equal((await parent.result()).json(), count);
@@ -214,7 +207,10 @@ describe('A mailbox that begun tasks have filled', function () {
       for (const child of await Promise.all(range(10).map(page))) await child.result();
     };
     await worker.work('draft', fanOut, { ...FEW, concurrency: 1 });
-    await until('a parent that waits for room', async () => (await reasonOf(parents.at(-1)!)) === 'room');
+    await until(
+      'a parent that waits for room',
+      async () => (await reasonOf(broker, parents.at(-1)!)) === 'room',
+    );
     assert.ok((await metric(broker, 'flowbus_journal_bytes')) < 8 * MIB);
     await worker.work('page', () => {}, { concurrency: 8 });
     await Promise.all(parents.map((task) => task.result()));
@@ -239,7 +235,7 @@ describe('A mailbox that begun tasks have filled', function () {
       const { bavail, bsize } = statfsSync(disk);
       writeFileSync(joinPath(disk, 'ballast'), Buffer.alloc(bavail * bsize - 5 * MIB));
       await growing.answer('yes');
-      await until('the refusal', async () => (await reasonOf(growing)) === 'room');
+      await until('the refusal', async () => (await reasonOf(broker, growing)) === 'room');
       await ending.answer('yes');
       await ending.result();
       writeFileSync(joinPath(disk, 'ballast'), '');

@@ -3,7 +3,10 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
+import type { TaskRecord } from '../../lib/wire/task.js';
+import { fetchPage } from '../integration/broker/node.js';
 import { range } from '../integration/security/arrivals.js';
+import type { Broker } from './broker.js';
 
 export const MIB = 1024 * 1024;
 export const DURABLE = { durable: true, concurrency: 16, suspendAfter: 0 } as const;
@@ -48,6 +51,16 @@ export function approve(tasks: readonly Task[]): Promise<string[]> {
       return (await task.result()).text();
     }),
   );
+}
+
+/** Why the task waits, if it does. */
+export async function reasonOf(
+  broker: Broker,
+  { address }: Pick<Task, 'address'>,
+): Promise<string | undefined> {
+  const { body } = await fetchPage(broker, `/v1/tasks/${encodeURIComponent(address)}`);
+  const page = JSON.parse(body);
+  return ((page.task ?? page) as TaskRecord).waiting?.reason;
 }
 
 /** The bytes of a process that the system cannot take back. */

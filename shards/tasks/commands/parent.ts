@@ -63,6 +63,7 @@ async function recordAndSubmit(
   if (parent.record.budget !== undefined && isNew()) await accounts.admit(index, parent, child.address);
   if (isNew()) {
     checkStepCount(parent);
+    index.begun.checkGrowth(parent);
     // Later readers shall see the subtask behind the text that led to it.
     if (parent.liveText?.isOnDemand) index.storePieces(parent);
     index.addStep(parent, { kind: 'child', from: BUS_NAME, body: jsonBody(child), token: child.address });

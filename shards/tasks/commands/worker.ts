@@ -88,6 +88,7 @@ export const storeCheckpoint: Command<AddingCall> = (index, query, reply, parts)
   checkDurable(task, query.call);
   checkStepCount(task);
   checkCheckpointBytes(task, query.call.body!);
+  index.begun.checkGrowth(task);
   if (storeStep(index, task, query, reply, parts)) forgiveCrashes(task);
 };
 
@@ -95,6 +96,7 @@ export const askQuestion: Command<AddingCall> = (index, query, reply, parts) => 
   const task = heldTask(index, query, reply, parts);
   if (task === null) return;
   checkStepCount(task);
+  index.begun.checkGrowth(task);
   storeStep(index, task, query, reply, parts);
 };
 
