@@ -10,6 +10,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, extname, join } from 'node:path';
 import type { Run } from '../integration/cli/run.js';
+import { tempDir } from '../support/temp-dir.js';
 import { assertOutput, ROOT, read, UserProject } from './project.js';
 
 const INTERPRETERS: Record<string, string> = { '.js': 'node', '.sh': 'sh -e', '.py': 'python3' };
@@ -92,6 +93,24 @@ describe('the examples of the manual', function () {
     run.child.kill('SIGINT');
     assert.equal(await run.exit(), 0, run.err);
     assert.match(run.lines.at(-1)!, /was cancelled/);
+  });
+});
+
+describe('the script that approves the calls of a coding agent', () => {
+  /** `exec` keeps the id of the process, which is the number to type. */
+  const answerTo = (typed: string): string =>
+    spawnSync(
+      'sh',
+      ['-c', `printf "${typed}" > typed; exec sh "$0" typed`, join(ROOT, 'docs/examples/attach/approve.sh')],
+      {
+        cwd: tempDir('approve'),
+        encoding: 'utf8',
+      },
+    ).stdout;
+
+  it('says yes only to its own number', () => {
+    assert.equal(answerTo('0\n$$\n'), 'yes\n');
+    assert.equal(answerTo('0\nyes\nno\n'), 'no\n');
   });
 });
 

@@ -74,10 +74,23 @@ describe('the first steps of a new user', function () {
     await walk(commandsOf('Recover a job that failed'), recovered);
   });
 
-  it("the README's example runs in a project that has installed flowbus", async () => {
-    const [, code] = /^```js\n([\s\S]*?)^```$/m.exec(read('README.md')) ?? assert.fail('no example');
-    assert.ok(code.includes("from 'flowbus'"));
+  function saveExample(heading: string): void {
+    const [, section] = read('README.md').split(`\n## ${heading}\n`);
+    const [, code] = /^```js\n([\s\S]*?)^```$/m.exec(section) ?? assert.fail('no example');
     writeFileSync(join(project.dir, 'app.mjs'), code);
+  }
+
+  it("the README's message arrives in a project that has installed flowbus", async () => {
+    saveExample('A message');
+    const run = project.type('node app.mjs');
+    await run.until('the message', () => run.lines.length > 0);
+    run.child.kill('SIGINT');
+    await run.ended;
+    assert.equal(run.out, 'sensor.kitchen { celsius: 21 }\n');
+  });
+
+  it("the README's task runs there too", async () => {
+    saveExample('A task');
     await walk(['node app.mjs'], [/^Published: A short post on otters\.\n$/]);
   });
 
