@@ -74,7 +74,7 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
   },
   { title: 'Mailboxes', class: 'number minor', cell: ({ mailboxes }) => mailboxes ?? '-' },
   { title: 'Without a copy', class: 'number minor', cell: ({ uncopied }) => uncopied || '-' },
-  { title: 'History to copy', class: 'number minor', cell: ({ archiveUncopied }) => archiveUncopied || '-' },
+  { title: 'Archive to copy', class: 'number minor', cell: ({ archiveUncopied }) => archiveUncopied || '-' },
   { title: 'Round trip', class: 'number minor', cell: ({ roundTrip }) => showDuration(roundTrip) },
   { title: 'Version', class: 'number minor', cell: ({ version }) => version ?? '-' },
 ];
