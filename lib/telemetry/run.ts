@@ -49,6 +49,8 @@ export interface RunRow {
   /** Absent for a subtask that the reader cannot see. */
   readonly record?: TaskRecord | undefined;
   readonly isSlow?: boolean;
+  /** For a fan-out, such as "198 done, 2 failed". Absent while it is folded, because its subtasks are not read then. */
+  readonly subtasks?: string | undefined;
   /** How many of a task's own rows follow it. Absent if it has none. */
   readonly shown?: number | undefined;
 }
@@ -81,6 +83,7 @@ const PHASE_AFTER: { readonly [Kind in StepKind]?: Span['phase'] } = {
 /** The kinds of steps that the picture needs. */
 export const RUN_STEPS = [...Object.keys(PHASE_AFTER), 'question', 'answer', 'checkpoint', 'usage', 'child'];
 
+const isWait = ({ phase }: Span): boolean => phase === 'waiting' || phase === 'asking';
 const durationOf = (spans: readonly Span[]): number =>
   spans.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
 /** Without time in the queue, or the last task of a batch or of an outage would always be the slow one. */
@@ -125,7 +128,11 @@ function wakesOf(steps: readonly RunStep[]): Map<number | undefined, RunStep> {
   return wakes;
 }
 
-function stepRowsOf({ address, depth, record }: RunRow, steps: readonly RunStep[], now: number): RunRow[] {
+function stepRowsOf(
+  { address, depth, record, spans }: RunRow,
+  steps: readonly RunStep[],
+  now: number,
+): RunRow[] {
   const end = record?.endedAt ?? now;
   const hasAttempts = steps.filter(({ kind }) => kind === 'begin' || kind === 'interrupted').length > 1;
   const wakes = wakesOf(steps);
@@ -178,7 +185,18 @@ function stepRowsOf({ address, depth, record }: RunRow, steps: readonly RunStep[
     const to = last < steps.length ? timeOf(steps, last) : end;
     if (kind === 'question') return row(kind, '', 'asking', at, to);
     const phase = failsAttempt(steps[last]?.kind) ? 'failed' : 'working';
-    return row('attempt', `${attempt}`, phase, at, to, steps[last]?.error);
+    const whole = row('attempt', `${attempt}`, phase, at, to, steps[last]?.error);
+    // An attempt lasts through its suspensions and questions, which are not work.
+    const parts = spans
+      .filter((span) => span.to > at && span.from < to)
+      .map(
+        (span): Span => ({
+          phase: isWait(span) ? span.phase : phase,
+          from: Math.max(span.from, at),
+          to: Math.min(span.to, to),
+        }),
+      );
+    return parts.length > 0 ? { ...whole, spans: parts } : whole;
   });
 }
 
@@ -197,6 +215,17 @@ function rowsToShow(rows: readonly RunRow[], limit: number): Set<RunRow> {
   const longest = [...rows].sort((a, b) => activeTimeOf(b) - activeTimeOf(a));
   const troubled = longest.filter(({ record }) => record?.state === 'failed' || record?.state === 'asking');
   return new Set([...new Set([...troubled.slice(0, limit / 2), ...longest])].slice(0, limit));
+}
+
+/** A subtask that is deleted or out of reach counts as unknown, so that the sum stays right. */
+function countsOf({ records }: Run, steps: readonly RunStep[]): string | undefined {
+  const children = steps.flatMap(({ kind, child }) => (kind === 'child' && child) || []);
+  if (children.length < 2) return undefined;
+  const counts = { done: 0, failed: 0, cancelled: 0, asking: 0, working: 0, waiting: 0, unknown: 0 };
+  for (const { address } of children) counts[records.get(address)?.state ?? 'unknown']++;
+  return Object.entries(counts)
+    .flatMap(([state, count]) => (count > 0 ? `${exactly(count)} ${state}` : []))
+    .join(', ');
 }
 
 function rowOfRest({ address, depth }: RunRow, rest: readonly RunRow[], shown: number): RunRow {
@@ -244,7 +273,8 @@ export function waterfallOf(run: Run, limits: Limits, now: number): Waterfall {
       );
     const rest = all.filter((row) => !chosen.has(row));
     if (chosen.size > 0 && rest.length > 0) below.push(rowOfRest(task, rest, chosen.size));
-    return [{ ...task, shown: chosen.size }, ...below];
+    const subtasks = chosen.size > 0 ? countsOf(run, steps) : undefined;
+    return [{ ...task, shown: chosen.size, subtasks }, ...below];
   };
   const root = run.records.get(run.root)!;
   const rows = rowsFrom(taskRow(root, 0), 1);
@@ -257,7 +287,7 @@ export const titleOf = ({ kind, name }: RunRow): string =>
 
 /** How long a row has waited and worked. */
 export function timesOf(row: RunRow): [waited: string, worked: string] {
-  const waited = durationOf(row.spans.filter(({ phase }) => phase === 'waiting' || phase === 'asking'));
+  const waited = durationOf(row.spans.filter(isWait));
   const show = (ms: number): string => (ms < 1 ? '' : ms < 10 ? `${Math.round(ms)} ms` : showDuration(ms));
   return [show(waited), show(durationOf(row.spans) - waited)];
 }

@@ -35,7 +35,9 @@ interface Handlers {
 }
 
 function Row({ row, axis, onOpen, onStep, onLimit }: Handlers & { row: RunRow; axis: Waterfall }) {
-  const { address, kind, name, depth, shown, record, note } = row;
+  const { address, kind, name, depth, shown, record } = row;
+  // The counts of the first row stand above the table.
+  const note = [depth > 0 && row.subtasks, row.note].filter(Boolean).join(' · ');
   const percent = (ms: number): string => `${(100 * Math.max(0, ms)) / (axis.to - axis.from)}%`;
   const [waited, worked] = timesOf(row);
   const open = (): void => {
@@ -65,7 +67,7 @@ function Row({ row, axis, onOpen, onStep, onLimit }: Handlers & { row: RunRow; a
           <Opener name={titleOf(row)} onOpen={open} />
         </div>
       </td>
-      <td class="minor" title={note ?? undefined}>
+      <td class="minor" title={note || undefined}>
         {record ? <StateBadge state={record.state} /> : kind === 'task' && 'unknown'}{' '}
         <bdi class="dim">{note}</bdi>
       </td>
@@ -93,6 +95,11 @@ function Chart({ waterfall, ...handlers }: Handlers & { waterfall: Waterfall }) 
   const [waited, worked] = slow ? timesOf(slow) : [];
   return (
     <>
+      {rows[0].subtasks && (
+        <p class="subtasks">
+          Subtasks: <strong>{rows[0].subtasks}</strong>
+        </p>
+      )}
       {slow && (
         <p class="slowest">
           Slowest: <Opener name={slow.name} onOpen={() => handlers.onOpen(slow.address)} /> worked{' '}

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { statesFor } from '../../../../lib/telemetry/bulk.js';
-import { counted, exactly, showDuration, showTotal } from '../../../../lib/telemetry/format.js';
+import { counted, exactly, showTotal } from '../../../../lib/telemetry/format.js';
 import { showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
 import { splitTarget, TASK_STATES, type TaskPage, type TaskRecord } from '../../../../lib/wire/task.js';
@@ -18,13 +18,14 @@ import { showAge } from '../text.js';
 import { Task } from './task.js';
 import { type BulkChoice, BulkDialog, VERBS } from './task-bulk.js';
 import { FilterFields, type Filters, filtersOf, parametersOf } from './task-filters.js';
+import { WorkTime } from './work-time.js';
 
 /** Milliseconds. */
 const INTERVAL = 3000;
 
-function timeOf({ startedAt, endedAt, state }: TaskRecord): string {
-  if (startedAt === null || state === 'waiting') return '-';
-  return endedAt === null ? showAge(startedAt) : showDuration(Math.max(0, endedAt - startedAt));
+function timeOf(task: TaskRecord): ComponentChildren {
+  if (task.startedAt === null || (task.state === 'waiting' && !task.suspended)) return '-';
+  return <WorkTime key={task.createdAt} task={task} />;
 }
 
 /** No column sorts, because it would sort only this page. */

@@ -170,6 +170,7 @@ function Summary({ rows, omitted, totals, missing }: WorkPage) {
           keyOf={({ to }) => to}
           empty="The shards that answered have no tasks."
         />
+        <p class="note minor">Median and P95 run from submission to result, and include all waits.</p>
         {omitted > 0 && <Note>{exactly(omitted)} more are not listed. The totals include them.</Note>}
       </Panel>
       {errors.length > 0 && (

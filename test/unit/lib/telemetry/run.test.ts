@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { showCheckpoint } from '../../../../lib/telemetry/checkpoint-labels.js';
-import { type RunStep, waterfallOf } from '../../../../lib/telemetry/run.js';
+import { type RunStep, timesOf, waterfallOf } from '../../../../lib/telemetry/run.js';
 import type { TaskRecord } from '../../../../lib/wire/task.js';
 
 describe('the waterfall of a run', () => {
@@ -16,6 +16,40 @@ describe('the waterfall of a run', () => {
       [['sleep', 500, 'ended early by an admin']],
     );
     assert.equal(showCheckpoint(steps[1].checkpoint, 'flowbus'), 'day, ended early by an admin');
+  });
+
+  it('counts no suspension as the work of a task or of its attempts', () => {
+    const steps =
+      'begin 0,suspended 100,resumed 5100,interrupted 5200,begin 5200,question 5500,suspended 5600'
+        .split(',')
+        .map((text) => text.split(' '))
+        .map(([kind, at], n) => ({ n, kind, at: Number(at) }) as RunStep);
+    const record = { id: 'root', address: 'root', to: 'capability:read', createdAt: 0 } as TaskRecord;
+    const run = { root: 'root', records: new Map([['root', record]]), steps: new Map([['root', steps]]) };
+    assert.deepEqual(
+      waterfallOf(run, () => undefined, 9500).rows.map((row) => [row.kind, ...timesOf(row)]),
+      [
+        ['task', '9.0 s', '500 ms'],
+        ['attempt', '5.0 s', '200 ms'],
+        ['attempt', '4.0 s', '300 ms'],
+        ['question', '4.0 s', ''],
+      ],
+    );
+  });
+
+  it('counts the subtasks without a row, and those without a record as unknown', () => {
+    const linkTo = (id: string) => ({ id, address: id, to: 'capability:read' });
+    const steps = ['gone', 'failed', 'done'].map(
+      (id, n) => ({ n, kind: 'child', child: linkTo(id) }) as RunStep,
+    );
+    const records = new Map(
+      ['working', 'failed', 'done'].map((state) => [
+        state,
+        { ...linkTo(state), state, createdAt: 0 } as TaskRecord,
+      ]),
+    );
+    const run = { root: 'working', records, steps: new Map([['working', steps]]) };
+    assert.equal(waterfallOf(run, () => 1, 0).rows[0].subtasks, '1 done, 1 failed, 1 unknown');
   });
 
   it('marks the subtask that worked longest, not one that waited for its retry', () => {

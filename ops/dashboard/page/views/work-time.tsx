@@ -1,0 +1,50 @@
+/** How long the latest attempt of a task has worked. Its record lacks the waits, so they are read from its steps. */
+import { useState } from 'preact/hooks';
+import { showDuration } from '../../../../lib/telemetry/format.js';
+import type { Step, TaskRecord } from '../../../../lib/wire/task.js';
+import { workTimeOf } from '../../../../shards/tasks/work-clock.js';
+import { ask, brokerTime } from '../api.js';
+import { useRepeat } from '../hooks.js';
+import { pathOf } from '../tasks.js';
+
+/** Milliseconds. */
+const RETRY = 3000;
+/** `workTimeOf` knows only attempts that end with `done`. */
+const OTHER_ENDS = ['interrupted', 'later', 'failed', 'cancelled'];
+const KINDS = 'begin,suspended,resumed,question,answer,interrupted,later';
+
+interface Read {
+  readonly steps: readonly Pick<Step, 'kind' | 'at'>[];
+  readonly after: number;
+}
+
+export function WorkTime({ task }: { task: TaskRecord }) {
+  const { address, createdAt, startedAt, endedAt } = task;
+  const [{ steps, after }, setRead] = useState<Read>({ steps: [], after: 0 });
+  const [hasFailed, setFailed] = useState(false);
+  // A task that has only begun and ended cannot have waited, and costs no request.
+  const isBehind = task.steps > Math.max(after, endedAt === null ? 1 : 2);
+  useRepeat(
+    async (signal) => {
+      const query = { createdAt, after, only: KINDS };
+      const page = await ask<Read>(pathOf(address, '/steps'), query, { signal }).catch(() => null);
+      if (signal.aborted) return 0;
+      setFailed(page === null);
+      const added = page?.steps.map(({ kind, at }) => ({
+        kind: OTHER_ENDS.includes(kind) ? 'done' : kind,
+        at,
+      }));
+      if (page) setRead({ steps: [...steps, ...added!], after: page.after });
+      return RETRY;
+    },
+    [after],
+    isBehind,
+  );
+  if (isBehind && (hasFailed || after === 0)) return hasFailed ? '?' : '…';
+  const at = Math.max(endedAt ?? brokerTime(), steps.at(-1)?.at ?? 0, startedAt!);
+  const worked = workTimeOf([...steps, { kind: 'done', at }], startedAt!);
+  // The broker's clock is known only to a second.
+  return task.state === 'working' && worked < 10_000
+    ? `${Math.round(worked / 1000)} s`
+    : showDuration(worked);
+}
