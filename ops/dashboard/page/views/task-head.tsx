@@ -1,5 +1,5 @@
 /** The title of a task's page, with the buttons that change the task. */
-import { useState } from 'preact/hooks';
+import { useId, useState } from 'preact/hooks';
 import { showWaiting } from '../../../../lib/telemetry/waits.js';
 import { isStopped } from '../../../../lib/wire/stops.js';
 import { canRunAgain, hasEnded, splitTarget, type TaskRecord } from '../../../../lib/wire/task.js';
@@ -42,11 +42,18 @@ export function RunAgain({ task }: { task: TaskRecord }) {
 }
 
 /** What skipping the wait would do. Null unless the task is suspended in a sleep, or in a question with a timeout. */
-function effectOfWake({ suspended }: TaskRecord): string | null {
+function effectOfWake({ suspended }: TaskRecord): { hint: string; warning: string } | null {
   if (!suspended?.until || suspended.until <= brokerTime()) return null;
-  if (suspended.for.includes('time')) return 'Its earliest sleep ends now, and the task goes on.';
+  if (suspended.for.includes('time'))
+    return {
+      hint: 'If you skip, the sleep ends.',
+      warning: 'Its earliest sleep ends now, and the task goes on.',
+    };
   return suspended.for.includes('answer')
-    ? 'Its question times out now, and the task goes on without an answer.'
+    ? {
+        hint: 'If you skip, the question times out unanswered.',
+        warning: 'Its question times out now, and the task goes on without an answer.',
+      }
     : null;
 }
 
@@ -56,7 +63,8 @@ async function wake({ address, id }: TaskRecord): Promise<string> {
 }
 
 export function TaskHead({ task }: { task: TaskRecord }) {
-  const { change } = usePageState();
+  const { change, may } = usePageState();
+  const hint = useId();
   const [asked, setAsked] = useState<'cancel' | 'wake' | null>(null);
   const close = (): void => setAsked(null);
   const effect = effectOfWake(task);
@@ -73,7 +81,16 @@ export function TaskHead({ task }: { task: TaskRecord }) {
         <p class="dim">{about.join(' · ')}</p>
       </div>
       <div class="tools">
-        {effect && <ChangeButton onClick={() => setAsked('wake')}>Skip the wait</ChangeButton>}
+        {effect && may.changeTopics && (
+          <>
+            <span id={hint} class="dim">
+              {effect.hint}
+            </span>
+            <ChangeButton describedBy={hint} onClick={() => setAsked('wake')}>
+              Skip the wait
+            </ChangeButton>
+          </>
+        )}
         {canRunAgain(task.state) && !task.error && <RunAgain task={task} />}
         {(!hasEnded(task.state) || isStopped(task)) && (
           <ChangeButton class="danger" onClick={() => setAsked('cancel')}>
@@ -83,7 +100,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
       </div>
       {asked === 'wake' && (
         <Dialog title={`Skip the wait of ${task.id}?`} onClose={close}>
-          <p>{effect} This has no undo.</p>
+          <p>{effect?.warning} This has no undo.</p>
           <div class="tools">
             <ChangeButton class="primary last" onClick={() => change(() => wake(task)).then(close)}>
               Skip it
