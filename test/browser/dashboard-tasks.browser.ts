@@ -3,7 +3,9 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import type { BrowserContextOptions, Locator } from 'playwright-core';
 import type { Agent, RunningTask } from '../../lib/client/index.js';
+import { EncodedPayload } from '../../lib/client/payload.js';
 import type { Grant } from '../../lib/security/grant.js';
+import { Encoding } from '../../lib/wire/frame.js';
 import { MESH_WORKER } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
@@ -218,6 +220,87 @@ describe("the dashboard's tasks", function () {
     assert.equal(await tab.rows('Run', 'embargo').count(), 1);
     await tab.lacks('Skip the wait');
     await tab.picture('task-woken');
+  });
+
+  it('show an approval: its fields, the counts of its fan-out, its timeout and its time of work', async () => {
+    const body =
+      'Dear customer,\n\nWe charged you twice in March, and are sorry. The second payment will be back in your account within five working days. You need not do anything.\n\nKind regards,\nAcme Billing';
+    const refund = async (task: RunningTask): Promise<unknown> => {
+      const check = async (_: unknown, i: number) =>
+        (await task.subtask({ capability: 'invoice' }, i, { id: `invoice-${i}` })).result();
+      await Promise.allSettled(Array.from({ length: 200 }, check));
+      const question = {
+        action: 'Send 198 refunds?',
+        total: 4851.5,
+        mail: { cc: ['billing@acme.test', 'audit@acme.test'], body },
+      };
+      return task.ask(question, { timeout: 86_400_000 });
+    };
+    await worker.work(
+      'invoice',
+      ({ id }) => (/-(3|150)$/.test(id) ? Promise.reject(new Error('The card has expired.')) : 'ok'),
+      { atOnce: 50 },
+    );
+    await worker.work('refund', refund, { durable: true, suspendAfter: 0 });
+    const task = await planner.task({ capability: 'refund' }, '', { id: 'refunds' });
+    // From the question on, the time of work stands still, so two views must agree on it.
+    for await (const { kind } of task) if (kind === 'question') break;
+    const tab = await visit(viewOf(task.address));
+    await tab.sees('If you skip, the question times out unanswered.', panel(tab, 'Task refunds'));
+    for (const place of [panel(tab, 'Question'), panel(tab, 'Timeline')]) {
+      assert.deepEqual(await place.locator('dt').allInnerTexts(), [
+        'action',
+        'total',
+        'mail',
+        'cc',
+        '1.',
+        '2.',
+        'body',
+      ]);
+      assert.equal(await place.locator('dd dd').last().innerText(), body);
+    }
+    await tab.sees(/^Subtasks: 198 done, 2 failed$/, panel(tab, 'Run').locator('.loaded > :first-child'));
+    const worked = await tab.rows('Run', 'refunds').getByRole('cell').nth(3).innerText();
+    await tab.picture('approval');
+    await tab.go('Tasks');
+    const atWork = tab.rows('Tasks', 'refunds').getByRole('cell').nth(-2).filter({ hasText: /\d/ });
+    assert.equal(await atWork.innerText(), worked);
+  });
+
+  it('hide and change nothing in a question, or say that they cannot show it', async () => {
+    const odd = String.raw`{"pay":1,"pay":12345678901234567890,"2":1e400,"__proto__":["1","",{},null],"<img>\u200b":"<img>\u202e\u0000\r\\n\ud800"}`;
+    const deep = `${'['.repeat(400)}"\\u202E"${']'.repeat(400)}`;
+    const wide = JSON.stringify(Array.from({ length: 6000 }, (_, i) => i));
+    const long = randomBytes(100_000).toString('base64').replaceAll('+', ' ').trim();
+    const whole = 'It is too large or too deep for fields. This is all of its JSON.\n\n';
+    const cases = [
+      [
+        odd,
+        String.raw`pay 1 pay 12345678901234567890 "2" 1e400 __proto__ 1. "1" 2. "" 3. {} 4. null <img>U+200B <img>U+202EU+0000U+000D\nU+D800`.replaceAll(
+          ' ',
+          '\n',
+        ),
+      ],
+      [deep, whole + deep],
+      [wide, whole + wide],
+      [JSON.stringify({ long }), `long\n${long}`],
+    ];
+    await worker.work('odd', async (task) => {
+      for (const [json] of cases) await task.ask(new EncodedPayload(Buffer.from(json), Encoding.json));
+      await task.ask('x'.repeat(2 * 1024 * 1024));
+    });
+    const task = await planner.task({ capability: 'odd' }, '');
+    const tab = await visit(viewOf(task.address), OPERATOR, PHONE);
+    for (const [i, [, shown]] of cases.entries()) {
+      await untilCount(panel(tab, 'Timeline').locator('.badge', { hasText: 'question' }), i + 1);
+      assert.equal(await panel(tab, 'Question').locator('.question').innerText(), shown);
+      assert.equal(await tab.page.evaluate(() => document.documentElement.scrollWidth), PHONE.viewport.width);
+      await tab.picture(`phone-odd-question-${i}`);
+      await tab.button('Answer').click();
+    }
+    await tab.sees('2.00 MiB. The dashboard cannot show it.', panel(tab, 'Question'));
+    await tab.button('Show this long question').first().click();
+    assert.equal(await tab.dialog.locator('code').innerText(), wide);
   });
 
   it("show a model's answers and prompts, their tools by name, and the stack of a step that threw", async () => {

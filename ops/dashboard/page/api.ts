@@ -92,9 +92,14 @@ function asWritten(_key: string, value: unknown, context?: { source: string }): 
   return (JSON as { rawJSON?: (text: string) => unknown }).rawJSON?.(context.source) ?? value;
 }
 
-/** For an answer with a user's payload. */
-export async function askExactly<T>(path: string, parameters: Parameters, init: RequestInit): Promise<T> {
-  return JSON.parse(await (await openBriefly(path, parameters, init)).text(), asWritten);
+/** For an answer with a user's payload. `source` is the answer's text. */
+export async function askExactly<T>(
+  path: string,
+  parameters: Parameters,
+  init: RequestInit,
+): Promise<T & { source: string }> {
+  const source = await (await openBriefly(path, parameters, init)).text();
+  return { ...JSON.parse(source, asWritten), source };
 }
 
 export const whoami = (signal: AbortSignal): Promise<Whoami> => ask('whoami', {}, { signal });

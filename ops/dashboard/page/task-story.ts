@@ -7,11 +7,14 @@ export interface JsonBody {
   readonly data: unknown;
   readonly encoding?: 'base64';
   /** The payload is large, and `data` is only a notice. */
-  readonly payload?: { readonly address: string; readonly size: number };
+  readonly payload?: { readonly address: string; readonly size: number; readonly encoding: string };
 }
 
 export type JsonStep = JsonBody &
-  Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage'>;
+  Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage'> & {
+    /** The JSON of `data`, as its author wrote it. Only a question has it, unless that is empty or binary. */
+    readonly source?: string;
+  };
 
 export interface Story {
   /** The latest steps. Text is among them only when its attempt is over, and then as one step. */

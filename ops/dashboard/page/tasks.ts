@@ -4,6 +4,7 @@ import { useRef, useState } from 'preact/hooks';
 import type { Waterfall } from '../../../lib/telemetry/run.js';
 import { RunReader } from '../../../lib/telemetry/run-reader.js';
 import type { TaskApi } from '../../../lib/telemetry/task-api.js';
+import { itemTexts, memberText } from '../../../lib/wire/json-text.js';
 import { hasEnded, type TaskRecord } from '../../../lib/wire/task.js';
 import { ask, askExactly, brokerTime } from './api.js';
 import { type Polled, usePoll, useRepeat } from './hooks.js';
@@ -34,9 +35,19 @@ export interface FollowedTask extends Omit<StepPage, 'steps'> {
 /** `task` is an address or an id. */
 export const pathOf = (task: string, rest = ''): string => `tasks/${encodeURIComponent(task)}${rest}`;
 
+async function readSteps(task: string, after: number, signal: AbortSignal): Promise<StepPage> {
+  const { source, ...page } = await askExactly<StepPage>(pathOf(task, '/steps'), { after }, { signal });
+  let texts: string[] | undefined;
+  const steps = page.steps.map((step, i) => {
+    if (step.kind !== 'question' || step.encoding || step.data === '') return step;
+    texts ??= itemTexts(memberText(source, 'steps')!);
+    return { ...step, source: memberText(texts[i], 'data')! };
+  });
+  return { ...page, steps };
+}
+
 async function readOn(name: string, last: FollowedTask | null, signal: AbortSignal): Promise<FollowedTask> {
-  const path = pathOf(last?.task.address ?? name, '/steps');
-  const { steps, ...page } = await askExactly<StepPage>(path, { after: last?.after ?? 0 }, { signal });
+  const { steps, ...page } = await readSteps(last?.task.address ?? name, last?.after ?? 0, signal);
   if (last === null) {
     const history = page.task.state === 'done' ? 'true' : '';
     const { input } = await askExactly<FollowedTask>(
@@ -86,11 +97,7 @@ export function useTask(name: string): Polled<FollowedTask> {
 
 /** `step` is undefined if the broker has dropped it. */
 export async function readStep(address: string, n: number, signal: AbortSignal) {
-  const { steps, ...page } = await askExactly<StepPage>(
-    pathOf(address, '/steps'),
-    { after: n - 1 },
-    { signal },
-  );
+  const { steps, ...page } = await readSteps(address, n - 1, signal);
   return { ...page, step: steps.find((step) => step.n === n) };
 }
 

@@ -1,4 +1,4 @@
-/** One step of a task in a dialog: a model call, a tool or a checkpoint. */
+/** One step of a task in a dialog: a model call, a tool, a checkpoint or a question. */
 import { topicOfTarget } from '../../../../lib/wire/task.js';
 import { useOnce } from '../hooks.js';
 import { Dialog, Loaded, Note } from '../parts.js';

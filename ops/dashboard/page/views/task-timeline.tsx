@@ -24,6 +24,7 @@ import { Badge, Note, Opener, Panel, type Tone } from '../parts.js';
 import { type JsonStep, MAX_TEXT, textOf } from '../task-story.js';
 import type { FollowedTask } from '../tasks.js';
 import { ENCRYPTED, showClock } from '../text.js';
+import { QuestionText } from './question.js';
 
 /** UTF-16 units of a payload in the timeline. */
 const PREVIEW = 2000;
@@ -97,6 +98,7 @@ export function Detail({
   if (kind === 'interrupted' || kind === 'retry') return <Failure failure={data as TaskFailure} />;
   if (kind === 'later') return <p>Again in {showDuration((data as { ms: number }).ms)}.</p>;
   if (kind === 'suspended') return <p>It {showWaits((data as { waits: Wait[] }).waits)}.</p>;
+  if (step.source) return <QuestionText step={step} />;
   if (isEncryptedValue(step)) return <Note>{ENCRYPTED}</Note>;
   const { value, error } =
     step.checkpoint === undefined ? { value: data, error: undefined } : (data as Record<string, unknown>);
@@ -153,6 +155,11 @@ export function Timeline({
                     onOpen={() =>
                       onStep({ address: task.address, n: step.n, title: `Model call ${step.usage!.model}` })
                     }
+                  />
+                ) : step.source && (step.payload || step.source.length > PREVIEW) ? (
+                  <Opener
+                    name="Show this long question"
+                    onOpen={() => onStep({ address: task.address, n: step.n, title: 'Question' })}
                   />
                 ) : (
                   <Detail step={step} isHidden={hidden === true} />

@@ -17,6 +17,7 @@ import { type JsonBody, type JsonStep, MAX_TEXT, textOf } from '../task-story.js
 import { type FollowedTask, pathOf, useRecord, useTask } from '../tasks.js';
 import { ENCRYPTED } from '../text.js';
 import { HiddenPayload } from '../tokens.js';
+import { QuestionText } from './question.js';
 import { RunAgain, TaskHead } from './task-head.js';
 import { RunPanel } from './task-run.js';
 import { StepDialog } from './task-step.js';
@@ -58,7 +59,7 @@ function Question({ task, step, isHidden }: { task: TaskRecord; step: JsonStep; 
   return (
     <Panel title="Question">
       <div class="inside">
-        <Body body={step} isHidden={isHidden} />
+        {step.source ? <QuestionText step={step} /> : <Body body={step} isHidden={isHidden} />}
         {may.changeTopics && (
           <>
             <label>
