@@ -1,5 +1,7 @@
 /** The page of a link, and the example of docs/guides/sharing.md. */
 import assert from 'node:assert/strict';
+import { EncodedPayload } from '../../lib/client/payload.js';
+import { Encoding } from '../../lib/wire/frame.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { ROOT, read, UserProject } from '../manual/project.js';
 import { until } from '../support/until.js';
@@ -39,12 +41,13 @@ describe('a shared task in a browser', function () {
     await agent.work('review', async (task) => {
       await task.progress('Checked 3 of 3 orders');
       await task.write('Order 1042 was lost in transit.\n\nThe customer wrote: <b>Where is my parcel?</b>');
-      return `Refund approved: ${await task.ask('Refund 40 euros to Ann?')}`;
+      const question = '{"action":"Refund 40 euros","account":12345678901234567890}';
+      return `Refund approved: ${await task.ask(new EncodedPayload(Buffer.from(question), Encoding.json))}`;
     });
     const task = await agent.task({ capability: 'review' }, 'x');
     const tab = await open(await task.share({ answer: true }), PHONE);
     await tab.sees('<b>Where is my parcel?</b>');
-    await tab.sees('Refund 40 euros');
+    await tab.sees('12345678901234567890');
     await tab.picture('link-question');
     const readOnly = await task.share();
     const viewer = await open(readOnly);

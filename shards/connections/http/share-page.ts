@@ -25,6 +25,8 @@ const STATES = { waiting: 'Waiting', working: 'Working', asking: 'Needs an answe
 const events = new EventSource(location.pathname + '/events?poll=true');
 let link = {}, asked, answered;
 
+// Keeps a number that parsing would change, such as a 64-bit id.
+const asWritten = (_, value, context) => typeof value === 'number' && context && context.source !== String(value) ? JSON.rawJSON(context.source) : value;
 function textOf({ data, encoding, omitted }) {
   if (omitted || (encoding && data)) return '(This content is ' + (omitted ?? 'binary') + ', and cannot be shown here.)';
   return typeof data === 'string' ? data : JSON.stringify(data, null, 2) ?? '';
@@ -40,7 +42,7 @@ events.addEventListener('link', ({ data }) => {
   render();
 });
 events.addEventListener('step', ({ data }) => {
-  const step = JSON.parse(data), text = textOf(step);
+  const step = JSON.parse(data, asWritten), text = textOf(step);
   if (step.kind === 'begin') show('text', '');
   if (step.kind === 'text') $('text').append(text);
   if (step.kind === 'progress') show('progress', text);
