@@ -60,23 +60,26 @@ describe('A node whose begun tasks would outgrow its memory (long)', function ()
     assert.equal(runs.count, 300_000);
   });
 
-  it('stays within it, and ends tasks that all grow alike between their sleeps', async () => {
-    const tasks = await submit(asker, 1000);
+  it('stays within it, and ends tasks that all grow alike between their questions', async () => {
+    const tasks = await submit(asker, 500);
     const loop = async (task: RunningTask): Promise<void> => {
-      await task.ask('Begin?');
-      for (const round of range(10)) {
-        await grow(task, round, 35);
-        await task.sleep(`pause ${round}`, 100);
+      for (const round of range(6)) {
+        await task.ask(`Begin round ${round}?`);
+        await grow(task, round, 90);
       }
     };
     await worker.work('draft', loop, DURABLE);
-    await until(
-      'all questions',
-      async () => (await metric(broker, 'flowbus_tasks_suspended')) === 1000,
-      PATIENT,
-    );
-    await Promise.all(tasks.map((task) => task.answer('yes')));
-    await staysWithinMemory(Promise.all(tasks.map((task) => task.result())));
+    const isHeld = async () => (await reasonOf(broker, tasks.at(-1)!)) === 'room';
+    const allAsk = async () => (await metric(broker, 'flowbus_tasks', 'state="asking"')) === tasks.length;
+    // No task gets ahead of the others, unless the node picks some.
+    const answerInRounds = async (): Promise<unknown> => {
+      for (;;) {
+        await until('the end of a round', async () => (await isHeld()) || allAsk(), { limit: 550_000 });
+        if (!(await allAsk())) return approve(tasks);
+        await Promise.all(tasks.map(async (task) => (await task.refresh()).answer('yes')));
+      }
+    };
+    await staysWithinMemory(answerInRounds());
   });
 
   it('stays within it, and ends tasks that all run at once', async () => {
