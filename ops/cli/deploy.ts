@@ -22,7 +22,7 @@ const help = (text: string, ...examples: string[]): string =>
   `\n${text}\n\nExamples:\n${examples.map((example) => `  flowbus deploy ${example}\n`).join('')}${EXIT_HELP}`;
 
 const INIT = 'init bus-1 bus-2 bus-3';
-const HOSTS = `A host needs Linux with systemd, Node.js 20.19 or later, and ssh as root or with sudo, both without a question.`;
+const HOSTS = `A host needs Linux with systemd, Node.js 20.19 or later, and ssh as root or with sudo, both without a prompt.`;
 const APPLY = `The command checks all hosts, shows its plan, and then carries it out. It installs the release that runs it.
 Nodes restart one at a time, once copies and standbys are whole. It stops at a node that does not return, and shows its log.
 It is safe to repeat and to interrupt.`;
@@ -31,7 +31,7 @@ const REMOVE = `The node first moves its mailboxes to the others. Its data direc
 const ROTATE = `No node restarts. Tokens of the old secret work until you run the command with --finish.
 Certificates keep their authority. Replace the files of your own certificates, and run "flowbus deploy apply".`;
 
-async function init(hosts: string[], { dir }: Options, output: Output): Promise<Exit> {
+async function init(hosts: string[], { dir }: Options, output: Output): Promise<void> {
   const { Folder } = await import('../deploy/folder.js');
   const { path } = await Folder.create(dir, hosts);
   if (output.isJson) output.line(JSON.stringify({ event: 'created', path }));
@@ -40,7 +40,6 @@ async function init(hosts: string[], { dir }: Options, output: Output): Promise<
     output.line(escapeControl(`created ${path}. Keep a copy of its folder secrets/, which git ignores`));
     output.line(escapeControl(`Look at its cluster.yaml, and then run: ${next}`));
   }
-  return Exit.ok;
 }
 
 async function open({ dir, timeout = DEFAULT_TIMEOUT }: Options, output: Output): Promise<Deployment> {
@@ -56,6 +55,7 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
     .description('Install, change and upgrade a cluster on Linux machines, over ssh.')
     .configureHelp({ showGlobalOptions: false })
     .hook('preAction', (self) => refuseClientOptions(self))
+    .hook('postAction', () => done(Exit.ok))
     .addHelpText('after', help(HOSTS, INIT, 'apply'));
   const inFolder = (name: string): Command =>
     deploy.command(name).option('--dir <path>', 'the folder of the cluster', DEFAULT_DIR);
@@ -76,7 +76,7 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
       'after',
       help(HOSTS, INIT, 'init admin@10.0.0.1 admin@10.0.0.2 admin@10.0.0.3 --dir staging'),
     )
-    .action(async (hosts: string[], options: Options) => done(await init(hosts, options, output)));
+    .action((hosts: string[], options: Options) => init(hosts, options, output));
   onHosts('apply')
     .summary('make the hosts match cluster.yaml')
     .description('Make the hosts match cluster.yaml: install, upgrade, add a node, or change a setting.')
@@ -84,7 +84,7 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
     .addHelpText('after', help(APPLY, 'apply --dry-run', 'apply'))
     .action(async (options: Options & { dryRun?: boolean }) => {
       const { apply } = await import('../deploy/apply.js');
-      done(await apply(await open(options, output), options.dryRun === true));
+      await apply(await open(options, output), options.dryRun === true);
     });
   onHosts('remove')
     .summary('take a host out of the cluster')
@@ -95,7 +95,7 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
     .addHelpText('after', help(REMOVE, 'remove bus-4', 'remove bus-2 --lost'))
     .action(async (host: string, options: Options & Removal) => {
       const { remove } = await import('../deploy/remove.js');
-      done(await remove(await open(options, output), host, options));
+      await remove(await open(options, output), host, options);
     });
   onHosts('rotate')
     .summary('replace secrets and certificates')
@@ -108,10 +108,7 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
         throw new FlowbusError('BAD_OPTION', '--finish is only for tokens');
       const { finishRotation, rotate } = await import('../deploy/rotate.js');
       const deployment = await open(options, output);
-      done(
-        await (options.finish
-          ? finishRotation(deployment)
-          : rotate(deployment, parts.length > 0 ? parts : ROTATABLE)),
-      );
+      if (options.finish) await finishRotation(deployment);
+      else await rotate(deployment, parts.length > 0 ? parts : ROTATABLE);
     });
 }

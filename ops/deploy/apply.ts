@@ -1,6 +1,5 @@
 /** `flowbus deploy apply`. It keeps no state of its own, and reads all from the hosts. So any run can be repeated. */
 import { join } from 'node:path';
-import { Exit } from '../cli/exit.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
 import { describePlan, type HostPlan, planFor } from './plan.js';
 import { Release } from './release.js';
@@ -8,7 +7,7 @@ import { restartSafely } from './rolling.js';
 import { Lack } from './safe-stop.js';
 import { onHost, quoted } from './ssh.js';
 
-export async function apply(deployment: Deployment, isDryRun: boolean): Promise<Exit> {
+export async function apply(deployment: Deployment, isDryRun: boolean): Promise<void> {
   const { folder, say } = deployment;
   const { hosts } = folder.file;
   const facts = await deployment.survey();
@@ -18,7 +17,7 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
     else await folder.renewCertificate(host);
   const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports));
   for (const plan of plans) say(`${plan.host.name}: ${describePlan(plan)}`);
-  if (isDryRun) return Exit.ok;
+  if (isDryRun) return;
 
   await forAll(plans, (plan) => prepare(deployment, release, plan));
   await folder.writeEnvironment();
@@ -33,15 +32,15 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const nodes = await deployment.nodes();
   await deployment.awaitComplete(nodes);
   await restartInTurn(deployment, nodes, plans);
-  // Copies take over the mailboxes of each node that stops, and a new node has none.
-  const hasMoved = plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
-  if (hasMoved && hosts.length > 1) await deployment.flowbus(hosts[0], 'cluster', 'rebalance');
+  // Copies take over the mailboxes of each node that stops, and a new node has no mailboxes.
+  const needsRebalance =
+    plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
+  if (needsRebalance && hosts.length > 1) await deployment.runCommand(hosts[0], 'cluster', 'rebalance');
   say(
     `all ${hosts.length} nodes run ${release.name}. To reach them, run: . ${quoted(join(folder.path, 'env'))}`,
   );
   // The hosts match the file, whatever the check finds.
-  await deployment.flowbus(hosts[0], 'cluster', 'check');
-  return Exit.ok;
+  await deployment.runCommand(hosts[0], 'cluster', 'check');
 }
 
 /** Does all that needs no restart. */
@@ -72,7 +71,7 @@ async function restartInTurn(
     };
     await restartSafely({ nodes, timeout, say, restart }, nodes[i]).catch((error) => {
       if (!(error instanceof Lack)) throw error;
-      return deployment.stop(error, hasRestarted ? host : undefined);
+      return deployment.failWithLog(error, hasRestarted ? host : undefined);
     });
   }
 }

@@ -16,7 +16,7 @@ import { onHost } from './ssh.js';
 
 const PROGRAM = fileURLToPath(new URL('../cli/main.js', import.meta.url));
 /** The token of one command lasts this long (ms). */
-const TOKEN_LIFE = 86_400_000;
+const COMMAND_TOKEN_LIFE = 86_400_000;
 
 export interface DeployedNode extends Endpoint {
   readonly host: Host;
@@ -73,7 +73,7 @@ export class Deployment {
 
   async nodes(hosts = this.folder.file.hosts): Promise<DeployedNode[]> {
     const { folder } = this;
-    const access = { token: await folder.token(TOKEN_LIFE), caFile: join(folder.path, 'ca.pem') };
+    const access = { token: await folder.token(COMMAND_TOKEN_LIFE), caFile: join(folder.path, 'ca.pem') };
     return hosts.map((host) => ({
       host,
       name: host.name,
@@ -86,26 +86,26 @@ export class Deployment {
     if (lack === null) return;
     const answers = await Promise.allSettled(nodes.map(viewOf));
     const silent = nodes.find((_, i) => answers[i].status === 'rejected');
-    await this.stop(new Lack(`the cluster is not complete: ${lack.message}`), silent?.host);
+    await this.failWithLog(new Lack(`the cluster is not complete: ${lack.message}`), silent?.host);
   }
 
   /** Ends the command, and shows the log of the host that is to blame. */
-  async stop({ message }: Lack, host?: Host): Promise<never> {
+  async failWithLog({ message }: Lack, host?: Host): Promise<never> {
     const log = host && (await onHost(host, 'log', {}).catch((error: Error) => error.message));
     if (host) for (const line of [`the log of ${host.name}:`, ...log!.split('\n')]) this.say(line);
-    const remedy = `Mend that, and run the command again. This machine and all hosts must reach port ${this.ports[0]} of each, and the hosts also port ${this.ports[1]}.`;
+    const remedy = `Fix that, and run the command again. This machine and all hosts must reach port ${this.ports[0]} of each, and the hosts also port ${this.ports[1]}.`;
     throw new CommandError(Exit.failed, 'CLUSTER_INCOMPLETE', escapeControl(message), remedy);
   }
 
   /** Runs another command of flowbus against one node, with its own output. Resolves with whether it has succeeded. */
-  async flowbus(host: Host, ...words: string[]): Promise<boolean> {
+  async runCommand(host: Host, ...words: string[]): Promise<boolean> {
     const { folder } = this;
     const output = this.#output;
     const env = {
       ...process.env,
       FLOWBUS_URL: folder.urlOf(host),
       FLOWBUS_CA_FILE: join(folder.path, 'ca.pem'),
-      FLOWBUS_TOKEN: await folder.token(TOKEN_LIFE),
+      FLOWBUS_TOKEN: await folder.token(COMMAND_TOKEN_LIFE),
       FLOWBUS_TOKEN_FILE: '',
     };
     await output.end();

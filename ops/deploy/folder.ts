@@ -127,9 +127,8 @@ export class Folder {
 
   /** A token without a subject, so that several commands can use it at once. */
   token(expiresIn: number): Promise<string> {
-    const { tokenAudience: audience, tokenIssuer: issuer } = this.file.settings as Record<string, string>;
     const secret = this.read('secrets/auth-secret').trimEnd();
-    return issueToken(secret, undefined, { expiresIn, grant: OPERATOR, audience, issuer });
+    return issueToken(secret, undefined, { expiresIn, grant: OPERATOR });
   }
 
   /** Also renews the operator's token. */

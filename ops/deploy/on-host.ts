@@ -17,7 +17,7 @@ const UNIT = '/etc/systemd/system/flowbus.service';
 const SERVICE = 'flowbus';
 /** It is not in CONFIG_DIR, whose files a removal deletes. It stays with the data directory. */
 const RECORD = '/opt/flowbus/deployed.json';
-/** So many releases stay on a host, for a quick way back. */
+/** This many releases stay on a host, for a quick way back. */
 const KEPT_RELEASES = 3;
 
 /** What the last deploy has left on a host. */
@@ -32,14 +32,14 @@ export interface Deployed {
 export interface Facts {
   readonly nodeProgram: string;
   readonly platform: { readonly os: string; readonly cpu: string; readonly libc: string };
-  readonly lacks: readonly string[];
+  readonly missingPrograms: readonly string[];
   readonly deployed: Deployed | null;
   readonly hasData: boolean;
   readonly releases: readonly string[];
   /** The digests of the files in CONFIG_DIR, by name. */
   readonly files: Readonly<Record<string, string>>;
-  /** `running`: systemd has started the node, but it takes no agents. */
-  readonly service: 'stopped' | 'running' | 'ready';
+  /** `unready`: systemd has started the node, but it takes no agents. */
+  readonly service: 'stopped' | 'unready' | 'ready';
   readonly busyPorts: readonly number[];
   /** The other hosts whose names it cannot resolve. */
   readonly unknownHosts: readonly string[];
@@ -77,7 +77,7 @@ function isBusy(port: number): Promise<boolean> {
   });
 }
 
-/** The host asks its own node, so that a firewall before the operator cannot make a healthy node seem down. */
+/** The host asks its own node, so that a firewall on the way from the operator cannot make a healthy node seem down. */
 function isReady(port: number): Promise<boolean> {
   const options = {
     host: '127.0.0.1',
@@ -96,7 +96,9 @@ function isReady(port: number): Promise<boolean> {
 export const requests = {
   async facts({ ports, peers }: { ports: readonly number[]; peers: readonly string[] }): Promise<Facts> {
     const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } };
-    const lacks = ['systemctl', 'tar', 'useradd'].filter((program) => spawnSync(program, ['--help']).error);
+    const missingPrograms = ['systemctl', 'tar', 'useradd'].filter(
+      (program) => spawnSync(program, ['--help']).error,
+    );
     const isRunning = succeeds('systemctl', 'is-active', '--quiet', SERVICE);
     const busyPorts: number[] = [];
     if (!isRunning) for (const port of ports) if (await isBusy(port)) busyPorts.push(port);
@@ -108,14 +110,14 @@ export const requests = {
         cpu: process.arch,
         libc: header.glibcVersionRuntime ? 'glibc' : 'musl',
       },
-      lacks,
+      missingPrograms,
       deployed: fs.existsSync(RECORD) ? JSON.parse(fs.readFileSync(RECORD, 'utf8')) : null,
       hasData: namesIn(DATA_DIR).length > 0,
       releases: namesIn(RELEASES),
       files: Object.fromEntries(
         files.map((name) => [name, digestOf(fs.readFileSync(join(CONFIG_DIR, name)))]),
       ),
-      service: !isRunning ? 'stopped' : (await isReady(ports[0])) ? 'ready' : 'running',
+      service: !isRunning ? 'stopped' : (await isReady(ports[0])) ? 'ready' : 'unready',
       busyPorts,
       unknownHosts: peers.filter((peer) => !/^[\d.]+$/.test(peer) && !succeeds('getent', 'hosts', peer)),
     };

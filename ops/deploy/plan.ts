@@ -78,7 +78,7 @@ export function liveFilesOf(folder: Folder, host: Host): Record<string, string |
   ]);
 }
 
-/** The files that the host has in another state. */
+/** The files that differ on the host. */
 export function changedFiles(files: HostPlan['files'], facts: Facts): HostPlan['files'] {
   return Object.fromEntries(
     Object.entries(files).filter(
@@ -89,13 +89,13 @@ export function changedFiles(files: HostPlan['files'], facts: Facts): HostPlan['
 
 /** Throws if the host cannot become a node of this cluster. */
 export function checkFit(folder: Folder, { name }: Host, facts: Facts, ports: readonly number[]): void {
-  const { deployed, lacks, busyPorts, unknownHosts, nodeProgram } = facts;
+  const { deployed, missingPrograms, busyPorts, unknownHosts, nodeProgram } = facts;
   const refuse = (code: string, what: string, remedy: string): never => {
     throw new CommandError(Exit.failed, code, `${name} ${what}`, remedy);
   };
   const isOurs = deployed?.cluster === folder.file.id;
-  if (lacks.length > 0)
-    refuse('HOST_UNFIT', `lacks ${lacks.join(' and ')}`, 'A host must run Linux with systemd.');
+  if (missingPrograms.length > 0)
+    refuse('HOST_UNFIT', `lacks ${missingPrograms.join(' and ')}`, 'A host must run Linux with systemd.');
   if (!isOurs && (facts.hasData || 'flowbus.yaml' in facts.files))
     refuse(
       'HOST_TAKEN',

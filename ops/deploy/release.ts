@@ -32,6 +32,7 @@ export class Release {
   constructor() {
     const { devDependencies: _tools, scripts: _scripts, ...manifest } = JSON.parse(this.read('package.json'));
     const listed: string[] = [...manifest.files, manifest.bin.flowbus];
+    // An entry of `files` that begins with "!" leaves out its folder.
     const isLeftOut = (file: string): boolean => listed.some((one) => `!${file}/`.startsWith(`${one}/`));
     this.#files = listed.flatMap((one) => [...filesBelow(one)]).filter((file) => !isLeftOut(file));
     this.#manifest = JSON.stringify(manifest, null, 2);
@@ -53,7 +54,7 @@ export class Release {
 
   async #pack({ os, cpu, libc }: Facts['platform']): Promise<string> {
     const cwd = mkdtempSync(join(tmpdir(), 'flowbus-release-'));
-    // Without the variable, a Mac's tar adds a second file for each.
+    // Without the variable, a Mac's tar adds a ._ file beside each file.
     const env = { ...process.env, COPYFILE_DISABLE: '1' };
     const run = (program: string, ...words: string[]) =>
       promisify(execFile)(program, words, { cwd, env, encoding: 'buffer', maxBuffer: MAX_ARCHIVE });

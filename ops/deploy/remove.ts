@@ -14,7 +14,7 @@ export interface Removal {
   readonly yes?: boolean;
 }
 
-export async function remove(deployment: Deployment, name: string, removal: Removal): Promise<Exit> {
+export async function remove(deployment: Deployment, name: string, removal: Removal): Promise<void> {
   const { folder, say } = deployment;
   const { hosts } = folder.file;
   const host = hosts.find((one) => one.name === name);
@@ -28,7 +28,6 @@ export async function remove(deployment: Deployment, name: string, removal: Remo
   await new Folder(folder.path).writeEnvironment();
   say(`${name} has left the cluster and cluster.yaml. Its data directory /var/lib/flowbus was not touched`);
   if (removal.lost) say('Its disk still has the secrets. If others can get it, run "flowbus deploy rotate"');
-  return Exit.ok;
 }
 
 async function retire(deployment: Deployment, host: Host): Promise<void> {
@@ -37,7 +36,7 @@ async function retire(deployment: Deployment, host: Host): Promise<void> {
   if (deployed === null) return;
   if (deployed.digest !== undefined) {
     await deployment.awaitComplete(await deployment.nodes());
-    if (!(await deployment.flowbus(host, 'cluster', 'retire')))
+    if (!(await deployment.runCommand(host, 'cluster', 'retire')))
       throw new CommandError(
         Exit.failed,
         'CANNOT_RETIRE',
@@ -64,7 +63,7 @@ async function declareLost(
   const { resumed, emptied } = await declare(true);
   if (resumed.count + emptied.count === 0 || acceptsLoss) await declare(false);
   else {
-    await deployment.flowbus(survivor, 'cluster', 'declare-lost', host.node);
+    await deployment.runCommand(survivor, 'cluster', 'declare-lost', host.node);
     const remedy = 'Bring it back if you can. To accept the loss, add --yes.';
     throw new CommandError(Exit.failed, 'NOT_CONFIRMED', `${host.name} may take data with it`, remedy);
   }

@@ -1,6 +1,5 @@
 /** `flowbus deploy rotate`. Nodes reread their secrets and certificates, so none restarts. */
 import { sleep } from '../../lib/repeating.js';
-import { Exit } from '../cli/exit.js';
 import { type Deployment, forAll } from './deployment.js';
 import { changedFiles, liveFilesOf } from './plan.js';
 import { onHost } from './ssh.js';
@@ -21,16 +20,16 @@ async function distribute(deployment: Deployment): Promise<void> {
   await folder.writeEnvironment();
 }
 
-export async function rotate(deployment: Deployment, parts: readonly Rotatable[]): Promise<Exit> {
+export async function rotate(deployment: Deployment, parts: readonly Rotatable[]): Promise<void> {
   const { folder, say } = deployment;
-  const ownHosts = folder.file.hosts.filter(({ cert }) => cert === undefined);
+  const issuedHosts = folder.file.hosts.filter(({ cert }) => cert === undefined);
   await deployment.survey();
   if (parts.includes('mesh')) folder.changeSecret('mesh-secret');
   const hasNewAuthSecret = parts.includes('tokens') && folder.changeSecret('auth-secret');
-  if (parts.includes('certificates')) for (const host of ownHosts) await folder.renewCertificate(host);
+  if (parts.includes('certificates')) for (const host of issuedHosts) await folder.renewCertificate(host);
   await distribute(deployment);
   if (parts.includes('certificates'))
-    say(`${ownHosts.length} hosts have a new certificate from the same authority`);
+    say(`${issuedHosts.length} hosts have a new certificate from the same authority`);
   if (parts.includes('mesh')) {
     await sleep(REREAD_TIME);
     folder.dropOld('mesh-secret');
@@ -45,14 +44,12 @@ export async function rotate(deployment: Deployment, parts: readonly Rotatable[]
     );
     say('Old tokens still work. Give each agent a new one, and then run "flowbus deploy rotate --finish"');
   }
-  return Exit.ok;
 }
 
-export async function finishRotation(deployment: Deployment): Promise<Exit> {
+export async function finishRotation(deployment: Deployment): Promise<void> {
   // An interrupted rotation may have left a node without the new secret.
   await distribute(deployment);
   deployment.folder.dropOld('auth-secret');
   await distribute(deployment);
   deployment.say('in a minute, all nodes refuse the tokens of the old secret');
-  return Exit.ok;
 }

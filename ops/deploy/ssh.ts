@@ -15,14 +15,14 @@ export function quoted(word: string): string {
   return `'${word.replaceAll("'", `'"'"'`)}'`;
 }
 
-const Failure = { noNode: 90, oldNode: 91, noSudo: 92, ssh: 255 } as const;
+const SshExit = { noNode: 90, oldNode: 91, noSudo: 92, ssh: 255 } as const;
 /** A login script may print other lines. */
 const ANSWER = 'flowbus-answer ';
 
 /** An old Node.js must be able to parse this. The mask keeps what it creates readable for the node's user. */
 const LOADER = `
 const [major, minor] = process.versions.node.split(".").map(Number);
-if (major * 1000 + minor < 20019) process.exit(${Failure.oldNode});
+if (major * 1000 + minor < 20019) process.exit(${SshExit.oldNode});
 process.umask(0o22);
 require("stream/consumers").json(process.stdin).then(async ({ program, name, request }) => {
   const { requests } = await import("data:text/javascript," + encodeURIComponent(program));
@@ -32,9 +32,9 @@ require("stream/consumers").json(process.stdin).then(async ({ program, name, req
 /** The same for all hosts and requests. It is one line, because the login shell may be no POSIX shell. */
 const COMMAND = `sh -c ${quoted(
   [
-    `node=$(command -v node) || exit ${Failure.noNode}`,
+    `node=$(command -v node) || exit ${SshExit.noNode}`,
     'sudo=',
-    `[ "$(id -u)" = 0 ] || { sudo="sudo -n"; $sudo true || exit ${Failure.noSudo}; }`,
+    `[ "$(id -u)" = 0 ] || { sudo="sudo -n"; $sudo true || exit ${SshExit.noSudo}; }`,
     `exec $sudo env PATH="$PATH:/usr/sbin:/sbin" "$node" -e ${quoted(LOADER.replace(/\n */g, ' '))}`,
   ].join('; '),
 )}`;
@@ -44,26 +44,26 @@ const OPTIONS = ['BatchMode=yes', 'ConnectTimeout=15', 'ServerAliveInterval=15']
   one,
 ]);
 
-function failureOf({ name, ssh }: Host, exit: number | null, errors: string): CommandError {
+function errorOf({ name, ssh }: Host, exit: number | null, errors: string): CommandError {
   const reason = escapeControl(errors.trim().split(/\r?\n/).slice(-3).join(' ').replace(/\.$/, ''));
   const failure = (code: string, what: string, remedy: string): CommandError =>
     new CommandError(Exit.failed, code, `${name} ${what}`, remedy);
   const install = 'Install Node.js 20.19 or later there, for all users.';
   switch (exit) {
-    case Failure.noNode:
+    case SshExit.noNode:
       return failure('HOST_UNFIT', 'has no Node.js', install);
-    case Failure.oldNode:
+    case SshExit.oldNode:
       return failure('HOST_UNFIT', 'has too old a Node.js', install);
-    case Failure.noSudo:
+    case SshExit.noSudo:
       return failure('HOST_UNFIT', 'allows no sudo without a password', 'Allow that, or log in as root.');
-    case Failure.ssh:
+    case SshExit.ssh:
       return failure(
         'HOST_UNREACHABLE',
         `cannot be reached: ${reason}`,
-        `"ssh ${ssh}" must work without a question. If the host is gone for good, run "flowbus deploy remove ${name} --lost".`,
+        `"ssh ${ssh}" must work without a prompt. If the host is gone for good, run "flowbus deploy remove ${name} --lost".`,
       );
     default:
-      return failure('HOST_FAILED', `has failed: ${reason}`, 'Mend that, and run the command again.');
+      return failure('HOST_FAILED', `has failed: ${reason}`, 'Fix that, and run the command again.');
   }
 }
 
@@ -90,6 +90,6 @@ export async function onHost<Name extends keyof Requests>(
     );
   });
   const answer = output.split('\n').findLast((line) => line.startsWith(ANSWER));
-  if (exit !== 0 || answer === undefined) throw failureOf(host, exit, errors);
+  if (exit !== 0 || answer === undefined) throw errorOf(host, exit, errors);
   return JSON.parse(answer.slice(ANSWER.length))[0];
 }

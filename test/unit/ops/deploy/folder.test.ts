@@ -16,7 +16,7 @@ const PORTS = [8081, 9081];
 const FRESH: Facts = {
   nodeProgram: '/usr/bin/node',
   platform: { os: 'linux', cpu: 'x64', libc: 'glibc' },
-  lacks: [],
+  missingPrograms: [],
   deployed: null,
   hasData: false,
   releases: [],
@@ -170,7 +170,7 @@ describe('The folder of flowbus deploy', () => {
     ]);
     const zoned = edit(/^ {2}bus-1:.*/m, '  bus-1: { zone: a }');
     assert.deepEqual(changeFor(zoned), ['restart', ...secrets]);
-    assert.deepEqual(changeFor(zoned, { ...running, service: 'running' }), ['start', ...secrets]);
+    assert.deepEqual(changeFor(zoned, { ...running, service: 'unready' }), ['start', ...secrets]);
   });
 
   it('refuses a host of another cluster, other ports, and a Node.js that the service cannot run', () => {
