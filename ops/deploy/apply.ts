@@ -1,10 +1,11 @@
 /** `flowbus deploy apply`. It keeps no state of its own, and reads all from the hosts. So any run can be repeated. */
 import { join } from 'node:path';
+import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
 import { describePlan, type HostPlan, planFor } from './plan.js';
 import { Release } from './release.js';
 import { restartSafely } from './rolling.js';
-import { Lack } from './safe-stop.js';
+import { checkComplete, checkCopies, Lack, lackAfter, viewOf } from './safe-stop.js';
 import { onHost, quoted } from './ssh.js';
 
 export async function apply(deployment: Deployment, isDryRun: boolean): Promise<void> {
@@ -17,7 +18,8 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
     else await folder.renewCertificate(host);
   const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports));
   for (const plan of plans) say(`${plan.host.name}: ${describePlan(plan)}`);
-  if (isDryRun) return;
+  if (isDryRun) return say('This was a dry run, so nothing has changed');
+  if (plans.some(({ needsRelease }) => needsRelease)) say(`packing ${release.name} with npm`);
 
   await forAll(plans, (plan) => prepare(deployment, release, plan));
   await folder.writeEnvironment();
@@ -36,11 +38,25 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const needsRebalance =
     plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
   if (needsRebalance && hosts.length > 1) await deployment.runCommand(hosts[0], 'cluster', 'rebalance');
-  say(
-    `all ${hosts.length} nodes run ${release.name}. To reach them, run: . ${quoted(join(folder.path, 'env'))}`,
-  );
-  // The hosts match the file, whatever the check finds.
-  await deployment.runCommand(hosts[0], 'cluster', 'check');
+  await warnOfProblems(deployment, nodes);
+  const who = hosts.length === 1 ? 'the node runs' : `all ${hosts.length} nodes run`;
+  say(`${who} ${release.name}. To reach the cluster, run: . ${quoted(join(folder.path, 'env'))}`);
+}
+
+/** The hosts match the file by now, so these problems do not fail the command. */
+async function warnOfProblems({ folder, timeout, say }: Deployment, nodes: DeployedNode[]): Promise<void> {
+  // After a rebalance, the new copies take a moment, and the first node learns of them later still.
+  const lack = await lackAfter(timeout, async () => {
+    await checkComplete(nodes);
+    const view = await viewOf(nodes[0]);
+    for (const row of view) if (row.state === 'alive') checkCopies(row.node, row);
+    for (const { message } of findingsOfCluster(view)) say(`warning: ${message}`);
+  });
+  if (lack) say(`warning: ${lack.message}`);
+  if (folder.findSecret('old-mesh-secret'))
+    say('warning: the old mesh secret works until you run "flowbus deploy rotate mesh"');
+  if (folder.findSecret('old-auth-secret'))
+    say('warning: old tokens work until you run "flowbus deploy rotate --finish"');
 }
 
 /** Does all that needs no restart. */

@@ -36,7 +36,8 @@ const HOST_NAME = /^[a-z\d](?:[a-z\d.-]{0,62}[a-z\d])?$/i;
 const DESTINATION = /^\w[\w.@:/-]*$/;
 const HOST_FIELDS = ['ssh', 'zone', 'cert', 'key'];
 /** `deploy` sets these for each node. */
-const MANAGED = /^(node|zone|announce|join|mdns|meshAnnounce|dataDir|tls.*|(old)?(auth|mesh)Secret(File)?)$/i;
+const MANAGED =
+  /^(node|zone|announce|join|mdns|meshAnnounce|dataDir|logFormat|tls.*|(old)?(auth|mesh)Secret(File)?)$/i;
 
 export function hostNameProblem(name: string): string | null {
   const isAddress = /^[\d.]+$/.test(name);
@@ -63,9 +64,9 @@ id: ${id}
 #   bus-4: { zone: eu-1a, ssh: admin@192.0.2.4, cert: own/bus-4.pem, key: secrets/own-key.pem }
 hosts:
 ${hosts.join('')}
-# Any setting of "flowbus start", for all nodes.
+# Settings of "flowbus start", for all nodes. Their data is in /var/lib/flowbus.
 settings:
-  replicas: ${destinations.length < 3 ? 1 : 2}
+  replicas: ${destinations.length < 3 ? '1 # Failover needs 2, and three hosts.' : 2}
   adminNeedsClaim: true
 `;
 }
@@ -135,7 +136,7 @@ export function readClusterFile(path: string): ClusterFile {
     const fields = entriesOf(value, `the host ${name}`, HOST_FIELDS);
     for (const field of fields)
       if (field.key.value === 'zone') checkSetting(field);
-      else if (typeof valueIn(field) !== 'string') refuse(field.key, `${field.key.value} must be a text`);
+      else if (typeof valueIn(field) !== 'string') refuse(field.key, `${field.key.value} must be a string`);
     const host: Host = {
       name,
       node,
@@ -152,7 +153,9 @@ export function readClusterFile(path: string): ClusterFile {
   const settings = entriesOf(settingList?.value, 'settings', settingNames);
   for (const setting of settings)
     if (MANAGED.test(setting.key.value))
-      refuse(setting.key, `remove ${setting.key.value}, which is set for each host`);
+      refuse(setting.key, `remove ${setting.key.value}, which "flowbus deploy" sets itself`);
+    else if (setting.key.value === 'host' && !['0.0.0.0', '::'].includes(String(valueIn(setting))))
+      refuse(setting.key, 'host must be 0.0.0.0 or "::", because all hosts share it');
     else if (/^(mesh)?port$/i.test(setting.key.value) && Number(valueIn(setting)) === 0)
       refuse(setting.key, `${setting.key.value} must be a fixed port`);
     else checkSetting(setting);

@@ -10,8 +10,8 @@ import { escapeControl } from '../cli/text.js';
 import type { Host } from './cluster-file.js';
 import type { Folder } from './folder.js';
 import type { Facts } from './on-host.js';
-import { checkFit, liveFilesOf, portsOf } from './plan.js';
-import { checkComplete, type Endpoint, Lack, lackAfter, viewOf } from './safe-stop.js';
+import { checkFiles, checkFit, portsOf } from './plan.js';
+import { ask, checkComplete, type Endpoint, Lack, lackAfter, viewOf } from './safe-stop.js';
 import { onHost } from './ssh.js';
 
 const PROGRAM = fileURLToPath(new URL('../cli/main.js', import.meta.url));
@@ -28,6 +28,13 @@ export async function forAll<T, R>(all: readonly T[], work: (one: T) => Promise<
   const errors = new Set(outcomes.flatMap((one) => (one.status === 'rejected' ? [one.reason] : [])));
   if (errors.size > 0) throw new CommandErrors([...errors].map(failureOf));
   return outcomes.map((one) => (one as PromiseFulfilledResult<R>).value);
+}
+
+/** Throws unless systemd runs the node of this host. */
+export function checkRunning({ name }: Host, { service }: Facts): void {
+  if (service !== 'stopped') return;
+  const remedy = `Start it with "flowbus deploy apply". If it will never run again, run "flowbus deploy remove ${name} --lost".`;
+  throw new CommandError(Exit.failed, 'CLUSTER_INCOMPLETE', `${name} runs no node`, remedy);
 }
 
 class CommandErrors extends CommandError {
@@ -53,7 +60,6 @@ export class Deployment {
     this.ports = portsOf(folder);
     this.timeout = timeout;
     this.#output = output;
-    for (const host of folder.file.hosts) liveFilesOf(folder, host);
   }
 
   readonly say = (message: string): void => {
@@ -61,14 +67,32 @@ export class Deployment {
     output.line(output.isJson ? JSON.stringify({ event: 'progress', message }) : escapeControl(message));
   };
 
-  /** Checks all hosts, and changes none. */
-  survey(hosts = this.folder.file.hosts): Promise<Facts[]> {
-    return forAll(hosts, async (host) => {
+  /** Checks the folder and all hosts, and changes nothing. */
+  async survey(): Promise<Facts[]> {
+    const { hosts } = this.folder.file;
+    await checkFiles(this.folder);
+    const all = await forAll(hosts, async (host) => {
       const peers = hosts.filter((other) => other !== host).map(({ name }) => name);
       const facts = await onHost(host, 'facts', { ports: this.ports, peers });
       checkFit(this.folder, host, facts, this.ports);
       return facts;
     });
+    await this.#refuseUnlisted(hosts.filter((_, i) => all[i].service === 'ready'));
+    return all;
+  }
+
+  /** A restart would not wait for the copies of a node that the file lacks, and a rotation would lock that node out. */
+  async #refuseUnlisted(readyHosts: readonly Host[]): Promise<void> {
+    const listed = this.folder.file.hosts.map(({ node }) => node);
+    const view = await Promise.any((await this.nodes(readyHosts)).map(viewOf)).catch(() => []);
+    const unlisted = view.find(({ node, state }) => state === 'alive' && !listed.includes(node));
+    if (unlisted)
+      throw new CommandError(
+        Exit.failed,
+        'HOST_UNLISTED',
+        `the node ${escapeControl(unlisted.node)} runs in the cluster, but cluster.yaml lacks it`,
+        'Put its host back into the file. To take a host out, run "flowbus deploy remove HOST".',
+      );
   }
 
   async nodes(hosts = this.folder.file.hosts): Promise<DeployedNode[]> {
@@ -84,16 +108,24 @@ export class Deployment {
   async awaitComplete(nodes: readonly DeployedNode[]): Promise<void> {
     const lack = await lackAfter(this.timeout, () => checkComplete(nodes));
     if (lack === null) return;
-    const answers = await Promise.allSettled(nodes.map(viewOf));
-    const silent = nodes.find((_, i) => answers[i].status === 'rejected');
-    await this.failWithLog(new Lack(`the cluster is not complete: ${lack.message}`), silent?.host);
+    const lacks = await Promise.all(
+      nodes.map((node) =>
+        ask(node, 'GET', '/readyz').then(
+          () => null,
+          (error: Lack) => error,
+        ),
+      ),
+    );
+    // A silent node comes first, because the others may be unready for the lack of it.
+    const blamed = nodes.find((_, i) => lacks[i] && !lacks[i].status) ?? nodes.find((_, i) => lacks[i]);
+    await this.failWithLog(new Lack(`the cluster is not complete: ${lack.message}`), blamed?.host);
   }
 
   /** Ends the command, and shows the log of the host that is to blame. */
   async failWithLog({ message }: Lack, host?: Host): Promise<never> {
     const log = host && (await onHost(host, 'log', {}).catch((error: Error) => error.message));
     if (host) for (const line of [`the log of ${host.name}:`, ...log!.split('\n')]) this.say(line);
-    const remedy = `Fix that, and run the command again. This machine and all hosts must reach port ${this.ports[0]} of each, and the hosts also port ${this.ports[1]}.`;
+    const remedy = `Fix that, and run the command again. If the node runs, check that this machine reaches its port ${this.ports[0]}, and the other hosts its port ${this.ports[1]}.`;
     throw new CommandError(Exit.failed, 'CLUSTER_INCOMPLETE', escapeControl(message), remedy);
   }
 

@@ -10,7 +10,7 @@ import { randomBytes, X509Certificate } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { reasonOf } from '../../lib/config/load.js';
-import { FlowbusError } from '../../lib/errors.js';
+import { describe, FlowbusError } from '../../lib/errors.js';
 import { issueToken } from '../../lib/security/token.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { newAuthority, newCertificate } from './certificates.js';
@@ -52,14 +52,17 @@ export class Folder {
   static async create(path: string, destinations: readonly string[]): Promise<Folder> {
     const id = `c${randomBytes(6).toString('hex')}`;
     const draft = draftClusterFile(id, destinations);
-    if (existsSync(path) && readdirSync(path).length > 0)
+    try {
+      mkdirSync(path, { recursive: true });
+      if (readdirSync(path).length > 0) throw new Error('it is not empty');
+      mkdirSync(join(path, 'secrets'), { mode: 0o700 });
+    } catch (error) {
       throw new FlowbusError(
         'BAD_OPTION',
-        `${path} is not empty: edit its cluster.yaml, or name a new folder with --dir`,
+        `--dir must name a new folder, and ${path} cannot be used: ${describe(error)}`,
       );
-    mkdirSync(path, { recursive: true });
-    mkdirSync(join(path, 'secrets'), { mode: 0o700 });
-    writeFileSync(join(path, '.gitignore'), '/secrets/\n/env\n/agents.env\n');
+    }
+    writeFileSync(join(path, '.gitignore'), '/secrets/\n/env\n/agents.env\n*.key\n*key.pem\n');
     writeFileSync(join(path, 'cluster.yaml'), draft);
     const folder = new Folder(path);
     const authority = await newAuthority(id);
@@ -89,9 +92,14 @@ export class Folder {
     }
   }
 
+  /** Reads a file of secrets/. A copy from a password manager may have lost its last line end. Throws BAD_CONFIG. */
+  secret(name: string): string {
+    return `${this.read(`secrets/${name}`).trimEnd()}\n`;
+  }
+
   /** Returns null if there is no such file in secrets/. */
   findSecret(name: string): string | null {
-    return existsSync(join(this.path, 'secrets', name)) ? this.read(`secrets/${name}`) : null;
+    return existsSync(join(this.path, 'secrets', name)) ? this.secret(name) : null;
   }
 
   #writeSecret(name: string, text: string): void {
@@ -114,7 +122,7 @@ export class Folder {
 
   /** Returns false if the last change of this secret is not finished. A further one would lock out those who still use the old. */
   changeSecret(secret: Secret): boolean {
-    const current = this.read(`secrets/${secret}`);
+    const current = this.secret(secret);
     if ((this.findSecret(`old-${secret}`) ?? current) !== current) return false;
     this.#writeSecret(`old-${secret}`, current);
     this.#writeSecret(secret, newSecret());
@@ -139,7 +147,7 @@ export class Folder {
     const forAgents = `export FLOWBUS_URL=${urls}\nexport FLOWBUS_CA_FILE=${at('ca.pem')}\n`;
     writeFileSync(
       join(this.path, 'agents.env'),
-      `# An agent also needs FLOWBUS_TOKEN. An operator makes it with "flowbus token NAME".\n${forAgents}`,
+      `# On another machine, adjust the path of ca.pem.\n# An agent also needs FLOWBUS_TOKEN, from "flowbus token NAME --expires 90d".\n${forAgents}`,
     );
     writeFileSync(
       join(this.path, 'env'),

@@ -8,6 +8,7 @@ import * as fs from 'node:fs';
 import { get } from 'node:https';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 export const CONFIG_DIR = '/etc/flowbus';
 export const CURRENT = '/opt/flowbus/current';
@@ -24,9 +25,10 @@ const KEPT_RELEASES = 3;
 export interface Deployed {
   readonly cluster: string;
   readonly ports: readonly number[];
-  /** A digest of all that the node reads only at its start, and its release. Both are missing unless it was started. */
+  /** A digest of all that the node reads only at its start. It and the fields below are missing unless it was started. */
   readonly digest?: string;
   readonly release?: string;
+  readonly settings?: Readonly<Record<string, unknown>>;
 }
 
 export interface Facts {
@@ -99,6 +101,9 @@ export const requests = {
     const missingPrograms = ['systemctl', 'tar', 'useradd'].filter(
       (program) => spawnSync(program, ['--help']).error,
     );
+    // After an interrupted run, the node may still be stopping, and hold its ports. systemd limits that time.
+    while (`${spawnSync('systemctl', ['is-active', SERVICE]).stdout}`.trim() === 'deactivating')
+      await sleep(1000);
     const isRunning = succeeds('systemctl', 'is-active', '--quiet', SERVICE);
     const busyPorts: number[] = [];
     if (!isRunning) for (const port of ports) if (await isBusy(port)) busyPorts.push(port);
@@ -170,6 +175,8 @@ export const requests = {
     fs.rmSync(`${CURRENT}.new`, { force: true });
     fs.symlinkSync(release, `${CURRENT}.new`);
     fs.renameSync(`${CURRENT}.new`, CURRENT);
+    // "flowbus backup" runs on the host. A command that the user has installed stays.
+    succeeds('ln', '-s', `${CURRENT}/ops/flowbus.js`, '/usr/local/bin/flowbus');
     run('systemctl', ['daemon-reload']);
     run('systemctl', ['enable', SERVICE]);
     run('systemctl', ['restart', SERVICE]);

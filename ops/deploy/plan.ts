@@ -1,14 +1,23 @@
 /** Compares a host with what the folder asks for, and says what must change. It changes nothing itself. */
-import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { createPrivateKey, type X509Certificate } from 'node:crypto';
 import { isIPv4 } from 'node:net';
+import { resolve } from 'node:path';
 import { stringify } from 'yaml';
+import { readAs } from '../../lib/config/file-watcher.js';
 import { loadConfig, meshPortOf } from '../../lib/config/index.js';
+import type { BrokerConfig } from '../../lib/config/keys.js';
+import { readRightsFile } from '../../lib/config/rights-format.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { certificatesIn } from '../../lib/security/pem.js';
+import { parsePublicKeys } from '../../lib/security/public-keys.js';
 import { CommandError, Exit } from '../cli/exit.js';
 import type { Host } from './cluster-file.js';
 import { type Folder, SECRETS } from './folder.js';
 import { CONFIG_DIR, CURRENT, type Deployed, digestOf, type Facts } from './on-host.js';
 import type { Release } from './release.js';
+
+/** systemd kills a node that takes this much longer to stop than its settings allow (ms). */
+const STOP_MARGIN = 15_000;
 
 export interface HostPlan {
   readonly host: Host;
@@ -28,8 +37,9 @@ function fileSettingsOf({ file }: Folder): [string, string][] {
   );
 }
 
-/** Returns the port for agents and that of the mesh. Throws BAD_CONFIG if the settings contradict each other. */
-export function portsOf(folder: Folder): number[] {
+/** Throws BAD_CONFIG if the settings contradict each other. */
+function configOf(folder: Folder): BrokerConfig {
+  // Some settings are valid only beside these, which each node gets.
   const standIns = {
     dataDir: folder.path,
     join: 'other:1',
@@ -37,7 +47,7 @@ export function portsOf(folder: Folder): number[] {
     meshSecret: '+'.repeat(32),
   };
   try {
-    return [folder.port, meshPortOf(loadConfig({ flags: { ...folder.file.settings, ...standIns } }))];
+    return loadConfig({ flags: { ...folder.file.settings, ...standIns } });
   } catch (error) {
     if (!(error instanceof FlowbusError)) throw error;
     throw new FlowbusError(
@@ -47,39 +57,62 @@ export function portsOf(folder: Folder): number[] {
   }
 }
 
-/** The certificate with its chain and its key. They share a file, so that a node never reads one without the other. */
-function tlsOf(folder: Folder, { name, node, cert, key }: Host): string {
-  if (cert === undefined) return folder.findSecret(`host-${node}.pem`) ?? '';
-  const pem = `${folder.read(cert).trim()}\n${folder.read(key!).trim()}\n`;
+/** The port for agents, and that of the mesh. Throws BAD_CONFIG. */
+export function portsOf(folder: Folder): number[] {
+  return [folder.port, meshPortOf(configOf(folder))];
+}
+
+/**
+ * The certificate with its chain and its key. They share a file, so that a node never reads one without the other.
+ * All running nodes take a new one at once, so a wrong one would lock out every agent.
+ */
+function tlsOf(folder: Folder, host: Host): string {
+  // A new host gets its certificate only after the survey, and not in a dry run.
+  if (host.cert === undefined && folder.findSecret(`host-${host.node}.pem`) === null) return '';
+  const { name, cert = `secrets/host-${host.node}.pem`, key } = host;
+  const pem =
+    key === undefined ? folder.read(cert) : `${folder.read(cert).trim()}\n${folder.read(key).trim()}\n`;
   const refuse = (problem: string): never => {
     throw new FlowbusError('BAD_CONFIG', `the certificate ${cert} ${problem}`);
   };
-  let certificate: X509Certificate;
+  let chain: X509Certificate[];
   try {
-    certificate = new X509Certificate(pem);
-    if (!certificate.checkPrivateKey(createPrivateKey(pem))) throw new Error();
+    chain = certificatesIn(pem);
+    if (!chain[0].checkPrivateKey(createPrivateKey(pem))) throw new Error();
   } catch {
-    return refuse(`and the key ${key} must be a pair in PEM, without a passphrase`);
+    return refuse('and its key must be a pair in PEM, without a passphrase');
   }
-  if (!(isIPv4(name) ? certificate.checkIP(name) : certificate.checkHost(name))) refuse(`is not for ${name}`);
-  if (Date.parse(certificate.validTo) < Date.now()) refuse('has expired');
+  if (!(isIPv4(name) ? chain[0].checkIP(name) : chain[0].checkHost(name))) refuse(`is not for ${name}`);
+  if (key !== undefined && Date.parse(chain[0].validTo) < Date.now()) refuse('has expired');
+  const vouches = ({ raw, publicKey }: X509Certificate): boolean =>
+    chain.some((one) => one.raw.equals(raw) || one.verify(publicKey));
+  if (!certificatesIn(folder.read('ca.pem')).some(vouches))
+    refuse('is from no authority in ca.pem. Add its authority there, and give your agents that file first');
   return pem;
 }
 
 /** An old secret comes before its successor, so that a node accepts it at all times. Throws BAD_CONFIG. */
-export function liveFilesOf(folder: Folder, host: Host): Record<string, string | null> {
+export function secretFilesOf(folder: Folder, host: Host): Record<string, string | null> {
   return Object.fromEntries([
     ...SECRETS.flatMap((secret) => [
       [`old-${secret}`, folder.findSecret(`old-${secret}`)],
-      [secret, folder.read(`secrets/${secret}`)],
+      [secret, folder.secret(secret)],
     ]),
     ['tls.pem', tlsOf(folder, host)],
-    ...fileSettingsOf(folder).map(([name, path]) => [name, folder.read(path)]),
   ]);
 }
 
+/** Rejects with BAD_CONFIG. A running node ignores a broken file, and then fails at its next start. */
+export async function checkFiles(folder: Folder): Promise<void> {
+  await readAs(resolve(folder.path, 'ca.pem'), { holds: 'authorities', parse: certificatesIn });
+  for (const host of folder.file.hosts) secretFilesOf(folder, host);
+  const { rightsFile, jwksFile } = Object.fromEntries(fileSettingsOf(folder));
+  if (rightsFile) await readRightsFile(resolve(folder.path, rightsFile));
+  if (jwksFile) await readAs(resolve(folder.path, jwksFile), { holds: 'keys', parse: parsePublicKeys });
+}
+
 /** The files that differ on the host. */
-export function changedFiles(files: HostPlan['files'], facts: Facts): HostPlan['files'] {
+function changedFiles(files: HostPlan['files'], facts: Facts): HostPlan['files'] {
   return Object.fromEntries(
     Object.entries(files).filter(
       ([name, text]) => facts.files[name] !== (text === null ? undefined : digestOf(text)),
@@ -108,6 +141,17 @@ export function checkFit(folder: Folder, { name }: Host, facts: Facts, ports: re
       `runs on the ports ${deployed.ports.join(' and ')}`,
       'A cluster keeps its port and meshPort.',
     );
+  for (const secret of SECRETS.filter((one) => isOurs && one in facts.files))
+    if (
+      ![secret, `old-${secret}`].some(
+        (file) => digestOf(folder.findSecret(file) ?? '') === facts.files[secret],
+      )
+    )
+      refuse(
+        'SECRETS_DIFFER',
+        `has another ${secret} than this folder`,
+        `Get secrets/ from whoever rotated last. If yours is right, delete ${CONFIG_DIR}/${secret} on the host.`,
+      );
   if (busyPorts.length > 0)
     refuse('PORT_IN_USE', `has another program on port ${busyPorts.join(' and ')}`, 'Stop that program.');
   if (unknownHosts.length > 0)
@@ -149,27 +193,46 @@ export function planFor(
   };
   const join = hosts.filter((other) => other !== host).map(meshAddressOf);
   const settings = `# "flowbus deploy apply" replaces this file.\n${stringify(join.length > 0 ? { ...own, join } : own)}`;
+  const { stopDelay, drainTimeout } = configOf(folder);
   const unit = release
     .read('ops/systemd/flowbus.service')
+    .replace(/(?<=TimeoutStopSec=)\d+/, `${Math.ceil((stopDelay + drainTimeout + STOP_MARGIN) / 1000)}`)
     .replace('/usr/bin/env flowbus', `${facts.nodeProgram} ${CURRENT}/ops/flowbus.js`);
   // Running nodes learn of a new one by gossip, so `join` is no reason to restart them.
   const digest = digestOf(release.name + unit + stringify(own, { sortMapEntries: true }));
   const isCurrent = facts.service !== 'stopped' && facts.deployed?.digest === digest;
-  const live = { ...liveFilesOf(folder, host), ...(isCurrent && { 'flowbus.yaml': settings }) };
+  const live = {
+    ...secretFilesOf(folder, host),
+    ...Object.fromEntries(fileSettingsOf(folder).map(([name, path]) => [name, folder.read(path)])),
+    ...(isCurrent && { 'flowbus.yaml': settings }),
+  };
   return {
     host,
     facts,
     needsRelease: !facts.releases.includes(release.name),
     files: changedFiles(live, facts),
     action: isCurrent ? 'none' : facts.service === 'ready' ? 'restart' : 'start',
-    start: { settings, unit, deployed: { cluster, ports, digest, release: release.name } },
+    start: { settings, unit, deployed: { cluster, ports, digest, release: release.name, settings: own } },
   };
+}
+
+/** For example "replicas 2 -> 1". */
+function describeChanges(...records: [before: Deployed | null, after: Deployed]): string {
+  const [before, after] = records.map(
+    (one): Record<string, unknown> => ({ release: one?.release, ...one?.settings }),
+  );
+  const show = (value: unknown = 'unset'): string =>
+    typeof value === 'string' ? value : JSON.stringify(value);
+  return Object.keys({ ...before, ...after })
+    .filter((name) => show(before[name]) !== show(after[name]))
+    .map((name) => `${name} ${show(before[name])} -> ${show(after[name])}`)
+    .join(', ');
 }
 
 export function describePlan({ needsRelease, files, action, start, facts }: HostPlan): string {
   const { release } = start.deployed;
   const names = Object.keys(files);
-  const why = facts.deployed?.release === release ? 'its new settings' : release;
+  const why = describeChanges(facts.deployed, start.deployed) || 'a new unit';
   const steps = [
     ...(needsRelease ? [`install ${release}`] : []),
     ...(names.length > 0 ? [`update ${names.join(', ')}`] : []),

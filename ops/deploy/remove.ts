@@ -1,10 +1,10 @@
 /** `flowbus deploy remove`. The host leaves cluster.yaml last, so an interrupted run can be repeated. */
 import { join } from 'node:path';
 import { FlowbusError } from '../../lib/errors.js';
-import type { NodeLoss } from '../../lib/mesh.js';
+import type { ClusterNode, NodeLoss } from '../../lib/mesh.js';
 import { CommandError, Exit } from '../cli/exit.js';
 import { dropHost, type Host } from './cluster-file.js';
-import type { Deployment } from './deployment.js';
+import { checkRunning, type DeployedNode, type Deployment } from './deployment.js';
 import { Folder } from './folder.js';
 import { onHost } from './ssh.js';
 
@@ -27,14 +27,18 @@ export async function remove(deployment: Deployment, name: string, removal: Remo
   dropHost(join(folder.path, 'cluster.yaml'), host);
   await new Folder(folder.path).writeEnvironment();
   say(`${name} has left the cluster and cluster.yaml. Its data directory /var/lib/flowbus was not touched`);
-  if (removal.lost) say('Its disk still has the secrets. If others can get it, run "flowbus deploy rotate"');
+  if (!removal.lost) return;
+  if (others.length < 3) say('warning: failover needs three nodes, so add a host');
+  say('Its disk still has the secrets. If others can get it, run "flowbus deploy rotate"');
 }
 
 async function retire(deployment: Deployment, host: Host): Promise<void> {
   const { hosts } = deployment.folder.file;
-  const { deployed } = (await deployment.survey())[hosts.indexOf(host)];
+  const facts = (await deployment.survey())[hosts.indexOf(host)];
+  const { deployed } = facts;
   if (deployed === null) return;
   if (deployed.digest !== undefined) {
+    checkRunning(host, facts);
     await deployment.awaitComplete(await deployment.nodes());
     if (!(await deployment.runCommand(host, 'cluster', 'retire')))
       throw new CommandError(
@@ -54,17 +58,39 @@ async function declareLost(
   acceptsLoss: boolean,
 ): Promise<void> {
   const nodes = await deployment.nodes(others);
+  const refuse = (code: string, what: string, remedy: string): never => {
+    throw new CommandError(Exit.failed, code, `${host.name} ${what}`, remedy);
+  };
+  const confirm = (): void => {
+    if (!acceptsLoss)
+      refuse(
+        'NOT_CONFIRMED',
+        'may take data with it',
+        'Bring it back if you can. To accept the loss, add --yes.',
+      );
+  };
   // Further nodes may be lost too, so the first that answers decides.
-  const { host: survivor, client } = await Promise.any(
-    nodes.map((node) => node.client.ask('GET', '/v1/cluster').then(() => node)),
+  const { nodes: view } = await Promise.any(
+    nodes.map(({ client }) => client.ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster')),
   ).catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
-  const declare = (dryRun: boolean): Promise<NodeLoss> =>
+  if (view.some(({ node, state }) => node === host.node && state === 'alive'))
+    refuse('CANNOT_DECLARE_LOST', 'is alive', 'Run the command without --lost.');
+  // Without copies there are no votes, and so nothing to declare.
+  if (view[0].replicas === 1) return confirm();
+
+  const declare = ({ client }: DeployedNode, dryRun: boolean): Promise<NodeLoss> =>
     client.ask('POST', '/v1/cluster/lost', new URLSearchParams({ dryRun: String(dryRun), node: host.node }));
-  const { resumed, emptied } = await declare(true);
-  if (resumed.count + emptied.count === 0 || acceptsLoss) await declare(false);
-  else {
-    await deployment.runCommand(survivor, 'cluster', 'declare-lost', host.node);
-    const remedy = 'Bring it back if you can. To accept the loss, add --yes.';
-    throw new CommandError(Exit.failed, 'NOT_CONFIRMED', `${host.name} may take data with it`, remedy);
+  const loss = await Promise.any(nodes.map(async (node) => ({ node, ...(await declare(node, true)) }))).catch(
+    ({ errors }: AggregateError) => {
+      // A node that has started since the loss does not know the host, unless a mailbox waits for it.
+      const refusal = errors.find(({ message }) => !message.startsWith('No node named'));
+      if (refusal) throw refusal;
+    },
+  );
+  if (!loss) return;
+  if (loss.resumed.count + loss.emptied.count > 0) {
+    if (!acceptsLoss) await deployment.runCommand(loss.node.host, 'cluster', 'declare-lost', host.node);
+    confirm();
   }
+  await declare(loss.node, false);
 }

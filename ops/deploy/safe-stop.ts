@@ -40,7 +40,7 @@ export async function ask(
     if (!(error instanceof FlowbusError)) throw error;
     throw new Lack(
       /certificate/i.test(error.message)
-        ? `the certificate of ${name} is refused: use a host that it lists, and --ca-file for a private authority`
+        ? `the certificate of ${name} is refused: use a host that it lists, and name a private authority in --ca-file, or in the ca.pem of "flowbus deploy"`
         : `${name} does not answer`,
     );
   });

@@ -60,7 +60,9 @@ function errorOf({ name, ssh }: Host, exit: number | null, errors: string): Comm
       return failure(
         'HOST_UNREACHABLE',
         `cannot be reached: ${reason}`,
-        `"ssh ${ssh}" must work without a prompt. If the host is gone for good, run "flowbus deploy remove ${name} --lost".`,
+        /Host key|Permission denied/.test(errors)
+          ? `Run "ssh ${ssh}" yourself, and check the host's key. It must then work without a prompt.`
+          : `"ssh ${ssh}" must work without a prompt. If the host is gone for good, run "flowbus deploy remove ${name} --lost".`,
       );
     default:
       return failure('HOST_FAILED', `has failed: ${reason}`, 'Fix that, and run the command again.');

@@ -1,11 +1,24 @@
 /** The life of a cluster, as its operator leads it with `flowbus deploy` from the packed archive. Each test builds on the last. */
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { Release } from '../../ops/deploy/release.js';
 import type { Run } from '../integration/cli/run.js';
 import { until } from '../support/until.js';
 import { canMakeMachines, Machines } from './machines.js';
 import { Project, ROOT } from './project.js';
+
+describe('A release of flowbus deploy', () => {
+  it("has the native libraries of the host's processor, and of no other", async () => {
+    const cpu = process.arch === 'arm64' ? 'x64' : 'arm64';
+    const input = Buffer.from(await new Release().archiveFor({ os: 'linux', cpu, libc: 'musl' }), 'base64');
+    const libraries = execFileSync('sh', ['-c', "tar -tzf - | grep '[.]node$'"], { input, encoding: 'utf8' });
+    for (const file of [`linux-${cpu}-musl/index.node`, `musl_${cpu}/koffi.node`])
+      assert.ok(libraries.includes(file), libraries);
+    assert.ok(!libraries.includes(process.arch), libraries);
+  }).timeout(600_000);
+});
 
 describe('flowbus deploy', function () {
   this.timeout(600_000);
@@ -13,7 +26,7 @@ describe('flowbus deploy', function () {
   let project: Project;
   let machines: Machines;
   let env: NodeJS.ProcessEnv;
-  let load: Run;
+  let load: Run | undefined;
 
   const start = (line: string): Run => machines.run('desk', `cd ${project.path}; ${line}`, env);
   async function desk(line: string, exit = 0): Promise<string> {
@@ -58,7 +71,7 @@ describe('flowbus deploy', function () {
   afterEach(async function () {
     if (load === undefined || this.currentTest?.isFailed()) return;
     const { length } = load.lines;
-    await until('more tasks', () => load.lines.length > length + 8);
+    await until('more tasks', () => load!.lines.length > length + 8);
     assert.deepEqual(
       load.lines.filter((line) => line !== 'done'),
       [],
@@ -81,6 +94,7 @@ describe('flowbus deploy', function () {
     assert.match(said, /bus-3 has another program on port 9081 \(PORT_IN_USE\)/);
     assert.match(said, /bus-4 belongs to another cluster \(HOST_TAKEN\)/);
     assert.match(said, /bus-5 cannot be reached: .*Host key verification failed \(HOST_UNREACHABLE\)/);
+    assert.doesNotMatch(said, /bus-5 --lost/);
     assert.match(said, /10\.77\.0\.6 cannot be reached/);
     assert.equal(machines.shell('bus-1', 'ls /opt'), '');
     squatter.child.stdin!.end();
@@ -89,9 +103,23 @@ describe('flowbus deploy', function () {
     machines.shell('bus-4', 'rm -r /var/lib/flowbus');
   });
 
+  it('names a host without Node.js', async () => {
+    const everywhere = (command: string): string =>
+      machines.shell(
+        'bus-1',
+        `for node in $(realpath -eq /usr/local/bin/node /usr/bin/node | uniq); do ${command} $node; done`,
+      );
+    await desk('flowbus deploy init bus-1 --dir bare');
+    everywhere('mount --bind /dev/null');
+    assert.match(await desk('flowbus deploy apply --dir bare', 1), /bus-1 has no Node.js/);
+    everywhere('umount');
+  });
+
   it('starts three nodes with TLS and tokens in two commands', async () => {
     await desk('flowbus deploy init bus-1 bus-2 bus-3');
-    editCluster('settings:', 'settings:\n  shards: 1\n  stopDelay: 0s');
+    editCluster('settings:', 'settings:\n  shards: 1\n  stopDelay: 3s');
+    assert.match(await desk('flowbus deploy rotate', 1), /bus-1 runs no node/);
+    assert.doesNotMatch(await desk('ls flowbus-cluster/secrets'), /old-/);
     assert.match(await desk('flowbus deploy apply --dry-run'), /^bus-1: install .*; start$/m);
     assert.equal(machines.shell('bus-1', 'ls /opt'), '');
     assert.match(await desk('flowbus deploy apply'), /all 3 nodes run/);
@@ -99,6 +127,7 @@ describe('flowbus deploy', function () {
     assert.match(await desk('. flowbus-cluster/agents.env; flowbus agents', 3), /UNAUTHORIZED/);
     await operate('flowbus cluster wait');
     assert.equal(machines.shell('bus-1', 'stat -c "%U %a" /etc/flowbus/* | sort -u'), 'flowbus 400\n');
+    machines.shell('bus-1', '/usr/local/bin/flowbus backup --help');
     load = start(`. flowbus-cluster/env; exec node ${ROOT}dist/test/package/deploy-load.js`);
   });
 
@@ -106,6 +135,13 @@ describe('flowbus deploy', function () {
     const before = await nodes('incarnation');
     assert.equal((await desk('flowbus deploy apply')).match(/: nothing to do$/gm)?.length, 3);
     assert.deepEqual(await nodes('incarnation'), before);
+  });
+
+  it('refuses a file that lacks a running node', async () => {
+    editCluster('  bus-3:', '# bus-3:');
+    for (const command of ['apply', 'rotate'])
+      assert.match(await desk(`flowbus deploy ${command}`, 1), /bus-3 .*HOST_UNLISTED/);
+    editCluster('# bus-3:', '  bus-3:');
   });
 
   it('stops at the first node that does not return, and shows its log', async () => {
@@ -119,9 +155,14 @@ describe('flowbus deploy', function () {
     editCluster('meshHost: 192.0.2.1', 'taskDepth: 5');
     const first = start('echo $$; exec flowbus deploy apply');
     await until('a restart', () => first.out.includes('restarting bus-2'), { limit: 300_000 });
+    await until('the stop', () =>
+      machines.shell('bus-2', '/usr/local/bin/systemctl is-active || true').includes('deactivating'),
+    );
     machines.shell('desk', `kill -INT ${first.lines[0]}`);
     await first.ended;
-    assert.match(await desk('flowbus deploy apply'), /^bus-1: nothing to do$.*^restarting bus-3$/ms);
+    const said = await desk('flowbus deploy apply');
+    assert.match(said, /^bus-1: nothing to do$.*^restarting bus-3$/ms);
+    assert.doesNotMatch(said, /warning|CHECK_FAILED/);
     assert.match(machines.shell('bus-3', 'cat /etc/flowbus/flowbus.yaml'), /^taskDepth: 5$/m);
   });
 
@@ -141,7 +182,14 @@ describe('flowbus deploy', function () {
         .split('\n');
     const [before, incarnations] = [files(), await nodes('incarnation')];
     await operate('flowbus token old > old.token');
+    await desk('cp -a flowbus-cluster stale');
+    // The first attempt reaches all hosts but one.
+    machines.shell('bus-2', 'mkdir /etc/flowbus/old-auth-secret.new');
+    assert.match(await desk('flowbus deploy rotate', 1), /bus-2 has failed/);
+    machines.shell('bus-2', 'rmdir /etc/flowbus/old-auth-secret.new');
     await desk('flowbus deploy rotate');
+    assert.match(await desk('flowbus deploy apply --dir stale', 1), /SECRETS_DIFFER/);
+    assert.match(await desk('flowbus deploy apply'), /^warning: .*rotate --finish/m);
     assert.deepEqual(
       files().filter((file) => before.includes(file)),
       [],
@@ -168,6 +216,11 @@ describe('flowbus deploy', function () {
     await desk('flowbus deploy apply');
   });
 
+  it('removes a lost host that no node knows', async () => {
+    editCluster(/^hosts:/m, 'hosts:\n  bus-5:');
+    await desk('flowbus deploy remove bus-5 --lost');
+  });
+
   it('removes a lost node', async () => {
     assert.match(await desk('flowbus deploy remove bus-2 --lost', 1), /bus-2/);
     await machines.cutPower(2);
@@ -178,5 +231,17 @@ describe('flowbus deploy', function () {
     assert.doesNotMatch(read('flowbus-cluster/cluster.yaml') + read('flowbus-cluster/env'), /bus-2/);
     await desk('flowbus deploy apply');
     assert.deepEqual(await nodes('node'), ['bus-1', 'bus-3', 'bus-4']);
+  });
+
+  it('removes a stopped node without copies only if the loss is accepted', async () => {
+    load!.child.stdin!.end();
+    await load!.ended;
+    load = undefined;
+    editCluster('replicas: 2', 'replicas: 1');
+    await desk('flowbus deploy apply');
+    machines.shell('bus-4', '/usr/local/bin/systemctl stop');
+    assert.match(await desk('flowbus deploy remove bus-4', 1), /bus-4 runs no node/);
+    assert.match(await desk('flowbus deploy remove bus-4 --lost', 1), /NOT_CONFIRMED/);
+    assert.match(await desk('flowbus deploy remove bus-4 --lost --yes'), /failover needs three/);
   });
 });

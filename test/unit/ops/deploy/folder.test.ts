@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
-import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { appendFileSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { newAuthority, newCertificate } from '../../../../ops/deploy/certificates.js';
 import { dropHost } from '../../../../ops/deploy/cluster-file.js';
 import { Folder } from '../../../../ops/deploy/folder.js';
 import { digestOf, type Facts } from '../../../../ops/deploy/on-host.js';
-import { checkFit, liveFilesOf, planFor, portsOf } from '../../../../ops/deploy/plan.js';
+import { checkFit, describePlan, planFor, portsOf, secretFilesOf } from '../../../../ops/deploy/plan.js';
 import { Release } from '../../../../ops/deploy/release.js';
-import { Command } from '../../../integration/cli/run.js';
+import { Command, Run } from '../../../integration/cli/run.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
 const PORTS = [8081, 9081];
@@ -49,6 +49,7 @@ describe('The folder of flowbus deploy', () => {
     const git = (...words: string[]): string =>
       execFileSync('git', words, { cwd: folder.path, stdio: 'pipe' }).toString();
     git('init');
+    for (const name of ['bus-1.key', 'privkey.pem']) writeFileSync(at(name), '');
     assert.equal(git('ls-files', '--others', '--exclude-standard'), '.gitignore\nca.pem\ncluster.yaml\n');
     assert.doesNotMatch(folder.read('ca.pem'), /PRIVATE/);
   });
@@ -56,7 +57,7 @@ describe('The folder of flowbus deploy', () => {
   it('gives each host a certificate of its authority, for its name or its address', () => {
     const authority = new X509Certificate(folder.read('ca.pem'));
     const certificates = folder.file.hosts.map(
-      (host) => new X509Certificate(liveFilesOf(folder, host)['tls.pem']!),
+      (host) => new X509Certificate(secretFilesOf(folder, host)['tls.pem']!),
     );
     assert.ok(certificates.every((one) => one.checkIssued(authority) && one.verify(authority.publicKey)));
     assert.deepEqual(
@@ -79,6 +80,7 @@ describe('The folder of flowbus deploy', () => {
     for (const hosts of [['a;reboot'], ['-oProxyCommand=x@a'], ['$(id)@a'], ['a', 'b@A'], ['10.0.0.300']])
       await assert.rejects(Folder.create(at('other'), hosts), { code: 'BAD_OPTION' }, hosts.join());
     await assert.rejects(Folder.create(folder.path, ['a']), /is not empty/);
+    await assert.rejects(Folder.create(at('ca.pem'), ['a']), { code: 'BAD_OPTION' });
   });
 
   it('names each mistake of cluster.yaml with its line, before it asks any host', async () => {
@@ -92,6 +94,8 @@ describe('The folder of flowbus deploy', () => {
       '  shard: 2',
       '  replicas: 7',
       '  dataDir: /x',
+      '  host: 10.0.0.1',
+      '  logFormat: pretty',
     ];
     writeFileSync(at('cluster.yaml'), `\ufeff${lines.join('\r\n')}`);
     const command = new Command(['deploy', 'apply', '--dir', folder.path], null);
@@ -103,6 +107,8 @@ describe('The folder of flowbus deploy', () => {
       /7: "shard" .* shards\?/,
       /8: replicas must/,
       /9: remove dataDir/,
+      /10: host must/,
+      /11: remove logFormat/,
     ];
     assert.equal(command.err.trim().split('\n').length, mistakes.length, command.err);
     for (const { source } of mistakes) assert.match(command.err, new RegExp(`cluster.yaml line ${source}`));
@@ -116,17 +122,47 @@ describe('The folder of flowbus deploy', () => {
     );
   });
 
-  it("takes a user's certificate only if it fits its host", async () => {
+  it("takes a user's certificate only if it fits its host, its key and ca.pem", async () => {
     const authority = await newAuthority('own');
     for (const host of ['bus-1', 'other'])
       writeFileSync(at(`${host}.pem`), await newCertificate(authority, host));
     const tlsWith = (cert: string, key: string) => {
       const edited = edit(/^ {2}bus-1:.*/m, `  bus-1: { cert: ${cert}.pem, key: ${key}.pem }`);
-      return liveFilesOf(edited, edited.file.hosts[0])['tls.pem']!;
+      return secretFilesOf(edited, edited.file.hosts[0])['tls.pem']!;
     };
+    assert.throws(() => tlsWith('bus-1', 'bus-1'), /no authority in ca.pem/);
+    appendFileSync(at('ca.pem'), `${new X509Certificate(authority)}`.replaceAll('\n', '\r\n'));
+    writeFileSync(at('bare.pem'), `${new X509Certificate(folder.read('bus-1.pem'))}`);
+    assert.throws(() => tlsWith('bare', 'other'), /must be a pair/);
     assert.match(new X509Certificate(tlsWith('bus-1', 'bus-1')).issuer, /own/);
     assert.throws(() => tlsWith('other', 'other'), /is not for bus-1/);
     assert.throws(() => tlsWith('missing', 'other'), /no such file/);
+  });
+
+  for (const setting of ['rightsFile', 'jwksFile'])
+    it(`refuses a broken ${setting} before it asks any host`, async () => {
+      writeFileSync(at('broken'), 'agnets: {}');
+      edit('settings:', `settings:\n  ${setting}: broken`);
+      const command = new Run(['deploy', 'apply', '--dir', folder.path], { PATH: '/nowhere' });
+      assert.equal(await command.exit(), 2, command.err);
+      assert.match(command.err, /broken.*BAD_CONFIG/);
+    });
+
+  it('refuses a host whose secret it does not know, but not one that missed a rotation', () => {
+    const first = folder.secret('auth-secret');
+    const deployed = { cluster: folder.file.id, ports: PORTS };
+    const check = (secret: string): void =>
+      checkFit(
+        folder,
+        folder.file.hosts[0],
+        { ...FRESH, deployed, files: { 'auth-secret': digestOf(secret) } },
+        PORTS,
+      );
+    assert.throws(() => check('newer'), /another auth-secret/);
+    writeFileSync(at('secrets/auth-secret'), first.trim());
+    check(first);
+    folder.changeSecret('auth-secret');
+    check(first);
   });
 
   it('changes a secret only once until its old one is dropped', () => {
@@ -140,7 +176,7 @@ describe('The folder of flowbus deploy', () => {
   it('keeps its comments when a host leaves', () => {
     dropHost(at('cluster.yaml'), folder.file.hosts[2]);
     assert.deepEqual(new Folder(folder.path).file.hosts, folder.file.hosts.slice(0, 2));
-    assert.match(folder.read('cluster.yaml'), /^# Any setting of/m);
+    assert.match(folder.read('cluster.yaml'), /^# Settings of/m);
   });
 
   it('restarts a node for a setting or a zone, but not for a new host or a new secret', () => {
@@ -171,6 +207,12 @@ describe('The folder of flowbus deploy', () => {
     const zoned = edit(/^ {2}bus-1:.*/m, '  bus-1: { zone: a }');
     assert.deepEqual(changeFor(zoned), ['restart', ...secrets]);
     assert.deepEqual(changeFor(zoned, { ...running, service: 'unready' }), ['start', ...secrets]);
+    const slow = planOf(edit('replicas: 2', 'replicas: 1\n  drainTimeout: 1min'), running);
+    assert.match(
+      describePlan(slow),
+      /restart with replicas 2 -> 1, zone unset -> a, drainTimeout unset -> 1min$/,
+    );
+    assert.match(slow.start.unit, /^TimeoutStopSec=80$/m);
   });
 
   it('refuses a host of another cluster, other ports, and a Node.js that the service cannot run', () => {
