@@ -108,7 +108,7 @@ export async function createProgram(
   program.hook('preAction', (_, command) => {
     output.isJson = command.optsWithGlobals().json === true;
     forgetEmptyVariables(program);
-    if (command.name() !== 'start') takeTokenFile(program);
+    if (command.name() !== 'start' && command.parent?.name() !== 'deploy') takeTokenFile(program);
   });
   const start = program.command('start').summary('run a broker');
   addSub(program, output, done, words);

@@ -22,6 +22,7 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   if (plans.some(({ needsRelease }) => needsRelease)) say(`packing ${release.name} with npm`);
 
   await forAll(plans, (plan) => prepare(deployment, release, plan));
+  for (const host of hosts) folder.setLost(host, false);
   await folder.writeEnvironment();
   // No node of a new cluster is ready without a second one, so they start together.
   await forAll(

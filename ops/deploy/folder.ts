@@ -4,6 +4,7 @@
  *   cluster.yaml      its hosts and settings, see cluster-file.ts
  *   ca.pem            the authorities that agents trust
  *   env, agents.env   the variables for an operator's commands, and for agents
+ *   lost-NODE         marks a host that was declared lost
  *   secrets/          the two secrets, the authority's key, the hosts' certificates, and the operator's token
  */
 import { randomBytes, X509Certificate } from 'node:crypto';
@@ -131,6 +132,17 @@ export class Folder {
 
   dropOld(secret: Secret): void {
     rmSync(join(this.path, 'secrets', `old-${secret}`), { force: true });
+  }
+
+  /** Whether the host was declared lost, and has not started anew since. The cluster refuses its old data directory. */
+  isLost({ node }: Host): boolean {
+    return existsSync(join(this.path, `lost-${node}`));
+  }
+
+  setLost({ name, node }: Host, isLost: boolean): void {
+    const path = join(this.path, `lost-${node}`);
+    if (isLost) writeFileSync(path, `${name} was declared lost, and may return only without its data.\n`);
+    else rmSync(path, { force: true });
   }
 
   /** A token without a subject, so that several commands can use it at once. */

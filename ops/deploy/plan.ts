@@ -121,10 +121,10 @@ function changedFiles(files: HostPlan['files'], facts: Facts): HostPlan['files']
 }
 
 /** Throws if the host cannot become a node of this cluster. */
-export function checkFit(folder: Folder, { name }: Host, facts: Facts, ports: readonly number[]): void {
+export function checkFit(folder: Folder, host: Host, facts: Facts, ports: readonly number[]): void {
   const { deployed, missingPrograms, busyPorts, unknownHosts, nodeProgram } = facts;
   const refuse = (code: string, what: string, remedy: string): never => {
-    throw new CommandError(Exit.failed, code, `${name} ${what}`, remedy);
+    throw new CommandError(Exit.failed, code, `${host.name} ${what}`, remedy);
   };
   const isOurs = deployed?.cluster === folder.file.id;
   if (missingPrograms.length > 0)
@@ -141,7 +141,14 @@ export function checkFit(folder: Folder, { name }: Host, facts: Facts, ports: re
       `runs on the ports ${deployed.ports.join(' and ')}`,
       'A cluster keeps its port and meshPort.',
     );
-  for (const secret of SECRETS.filter((one) => isOurs && one in facts.files))
+  const isLost = folder.isLost(host);
+  if (isLost && facts.hasData)
+    refuse(
+      'HOST_UNFIT',
+      'was declared lost, and still has its old data',
+      'Stop its node, and move /var/lib/flowbus away.',
+    );
+  for (const secret of SECRETS.filter((one) => isOurs && !isLost && one in facts.files))
     if (
       ![secret, `old-${secret}`].some(
         (file) => digestOf(folder.findSecret(file) ?? '') === facts.files[secret],

@@ -93,4 +93,5 @@ async function declareLost(
     confirm();
   }
   await declare(loss.node, false);
+  deployment.folder.setLost(host, true);
 }

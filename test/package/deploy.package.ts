@@ -169,7 +169,9 @@ describe('flowbus deploy', function () {
   it('adds a node, and restarts no other', async () => {
     const before = await nodes('incarnation');
     editCluster(/^hosts:/m, 'hosts:\n  bus-4:');
-    await desk('flowbus deploy apply');
+    await desk(
+      'touch flowbus-cluster/lost-bus-4; flowbus deploy apply; test ! -e flowbus-cluster/lost-bus-4',
+    );
     assert.deepEqual((await nodes('incarnation')).slice(0, 3), before);
     assert.ok(Number((await nodes('mailboxes'))[3]) > 0);
   });
@@ -227,7 +229,7 @@ describe('flowbus deploy', function () {
     await until('the death of bus-2', async () => /bus-2 +dead/.test(await operate('flowbus cluster')), {
       limit: 60_000,
     });
-    await desk('flowbus deploy remove bus-2 --lost');
+    await desk('flowbus deploy remove bus-2 --lost; test -e flowbus-cluster/lost-bus-2');
     assert.doesNotMatch(read('flowbus-cluster/cluster.yaml') + read('flowbus-cluster/env'), /bus-2/);
     await desk('flowbus deploy apply');
     assert.deepEqual(await nodes('node'), ['bus-1', 'bus-3', 'bus-4']);

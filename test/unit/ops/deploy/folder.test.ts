@@ -140,10 +140,13 @@ describe('The folder of flowbus deploy', () => {
   });
 
   for (const setting of ['rightsFile', 'jwksFile'])
-    it(`refuses a broken ${setting} before it asks any host`, async () => {
+    it(`refuses a broken ${setting} before it asks any host, whatever token the shell names`, async () => {
       writeFileSync(at('broken'), 'agnets: {}');
       edit('settings:', `settings:\n  ${setting}: broken`);
-      const command = new Run(['deploy', 'apply', '--dir', folder.path], { PATH: '/nowhere' });
+      const command = new Run(['deploy', 'apply', '--dir', folder.path], {
+        PATH: '/nowhere',
+        FLOWBUS_TOKEN_FILE: '/moved',
+      });
       assert.equal(await command.exit(), 2, command.err);
       assert.match(command.err, /broken.*BAD_CONFIG/);
     });
@@ -223,5 +226,17 @@ describe('The folder of flowbus deploy', () => {
     assert.throws(check({ hasData: true, deployed: { ...ours, cluster: 'other' } }), /another cluster/);
     assert.throws(check({ deployed: { ...ours, ports: [1, 2] } }), /runs on the ports 1 and 2/);
     assert.throws(check({ nodeProgram: '/home/ops/.nvm/node' }), /a service cannot use/);
+  });
+
+  it('takes a lost host back only without its data, whatever secrets it has', () => {
+    const [host] = folder.file.hosts;
+    const facts = {
+      ...FRESH,
+      deployed: { cluster: folder.file.id, ports: PORTS },
+      files: { 'auth-secret': 'old' },
+    };
+    folder.setLost(host, true);
+    assert.throws(() => checkFit(folder, host, { ...facts, hasData: true }, PORTS), /declared lost/);
+    checkFit(folder, host, facts, PORTS);
   });
 });
