@@ -28,7 +28,7 @@ async function wait(options: Options, output: Output): Promise<Exit> {
     const view = await viewOf({ name: 'the broker', client });
     checkAlive(view[0].node, view, options.nodes ?? view.filter(({ state }) => state !== 'joining').length);
     for (const row of view.filter(({ state }) => state === 'alive')) {
-      checkCopies(row.node, row);
+      checkCopies(row.node, row, view);
       checkStandbys(row.node, row);
     }
   });

@@ -50,7 +50,7 @@ async function warnOfProblems({ folder, timeout, say }: Deployment, nodes: Deplo
   const lack = await lackAfter(timeout, async () => {
     await checkComplete(nodes);
     const view = await viewOf(nodes[0]);
-    for (const row of view) if (row.state === 'alive') checkCopies(row.node, row);
+    for (const row of view) if (row.state === 'alive') checkCopies(row.node, row, view);
     for (const { message } of findingsOfCluster(view)) say(`warning: ${message}`);
   });
   if (lack) say(`warning: ${lack.message}`);

@@ -66,7 +66,11 @@ export function checkAlive(name: string, view: readonly ClusterNode[], size: num
 }
 
 /** Throws Lack unless a takeover would find all work of the node with this name. */
-export function checkCopies(name: string, { uncopied, archiveUncopied }: ClusterNode): void {
+export function checkCopies(name: string, row: ClusterNode, view: readonly ClusterNode[]): void {
+  // While `replicas` changes node by node, the only node with 2 has nowhere to keep copies.
+  const others = view.filter((other) => other !== row && other.state === 'alive');
+  if (others.length > 0 && others.every(({ replicas }) => replicas === 1)) return;
+  const { uncopied, archiveUncopied } = row;
   if (uncopied) throw new Lack(`${name} has no copies of ${uncopied} mailboxes`);
   if (archiveUncopied)
     throw new Lack(`${name} has not copied the finished tasks of ${archiveUncopied} mailboxes`);
@@ -85,7 +89,7 @@ export async function checkComplete(nodes: readonly Endpoint[]): Promise<void> {
       throw new Lack(`${node.name} does not take agents`);
     });
     checkAlive(node.name, view, nodes.length);
-    checkCopies(node.name, view[0]);
+    checkCopies(node.name, view[0], view);
   }
 }
 
