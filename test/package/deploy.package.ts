@@ -1,7 +1,7 @@
 /** The life of a cluster, as its operator leads it with `flowbus deploy` from the packed archive. Each test builds on the last. */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Release } from '../../ops/deploy/release.js';
 import type { Run } from '../integration/cli/run.js';
@@ -77,7 +77,13 @@ describe('flowbus deploy', function () {
       [],
     );
   });
-  after(() => machines?.stop());
+  after(async () => {
+    if (machines === undefined) return;
+    await machines.stop();
+    // Removing all these releases can take longer than the suite's own clean-up may.
+    rmSync(machines.dir, { recursive: true });
+    await project.remove();
+  });
 
   it('names each unfit host, and changes none', async () => {
     await desk('flowbus deploy init bus-1 bus-2 bus-3 bus-4 bus-5 bus-6 --dir unfit');
