@@ -34,7 +34,7 @@ function checkView(view: readonly ClusterNode[], size = sizeOf(view)): void {
   checkAlive(view[0].node, view, size);
   for (const row of view.filter(({ state }) => state === 'alive')) {
     if (row.uncopied === undefined) throw new Lack(`${row.node} has not reported its copies`);
-    checkCopies(row.node, row);
+    checkCopies(row.node, row, view);
     if (row.trouble !== undefined) throw new Lack(`${row.node} is not ready: ${row.trouble}`);
     checkStandbys(row.node, row);
   }

@@ -1,14 +1,14 @@
 /** `flowbus deploy apply`. It keeps no state of its own, and reads all from the hosts. So any run can be repeated. */
 import { join } from 'node:path';
-import { Exit } from '../cli/exit.js';
+import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
 import { describePlan, type HostPlan, planFor } from './plan.js';
 import { Release } from './release.js';
 import { restartSafely } from './rolling.js';
-import { Lack } from './safe-stop.js';
+import { checkComplete, checkCopies, Lack, lackAfter, viewOf } from './safe-stop.js';
 import { onHost, quoted } from './ssh.js';
 
-export async function apply(deployment: Deployment, isDryRun: boolean): Promise<Exit> {
+export async function apply(deployment: Deployment, isDryRun: boolean): Promise<void> {
   const { folder, say } = deployment;
   const { hosts } = folder.file;
   const facts = await deployment.survey();
@@ -18,9 +18,11 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
     else await folder.renewCertificate(host);
   const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports));
   for (const plan of plans) say(`${plan.host.name}: ${describePlan(plan)}`);
-  if (isDryRun) return Exit.ok;
+  if (isDryRun) return say('This was a dry run, so nothing has changed');
+  if (plans.some(({ needsRelease }) => needsRelease)) say(`packing ${release.name} with npm`);
 
   await forAll(plans, (plan) => prepare(deployment, release, plan));
+  for (const host of hosts) folder.setLost(host, false);
   await folder.writeEnvironment();
   // No node of a new cluster is ready without a second one, so they start together.
   await forAll(
@@ -33,15 +35,29 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const nodes = await deployment.nodes();
   await deployment.awaitComplete(nodes);
   await restartInTurn(deployment, nodes, plans);
-  // Copies take over the mailboxes of each node that stops, and a new node has none.
-  const hasMoved = plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
-  if (hasMoved && hosts.length > 1) await deployment.flowbus(hosts[0], 'cluster', 'rebalance');
-  say(
-    `all ${hosts.length} nodes run ${release.name}. To reach them, run: . ${quoted(join(folder.path, 'env'))}`,
-  );
-  // The hosts match the file, whatever the check finds.
-  await deployment.flowbus(hosts[0], 'cluster', 'check');
-  return Exit.ok;
+  // Copies take over the mailboxes of each node that stops, and a new node has no mailboxes.
+  const needsRebalance =
+    plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
+  if (needsRebalance && hosts.length > 1) await deployment.runCommand(hosts[0], 'cluster', 'rebalance');
+  await warnOfProblems(deployment, nodes);
+  const who = hosts.length === 1 ? 'the node runs' : `all ${hosts.length} nodes run`;
+  say(`${who} ${release.name}. To reach the cluster, run: . ${quoted(join(folder.path, 'env'))}`);
+}
+
+/** The hosts match the file by now, so these problems do not fail the command. */
+async function warnOfProblems({ folder, timeout, say }: Deployment, nodes: DeployedNode[]): Promise<void> {
+  // After a rebalance, the new copies take a moment, and the first node learns of them later still.
+  const lack = await lackAfter(timeout, async () => {
+    await checkComplete(nodes);
+    const view = await viewOf(nodes[0]);
+    for (const row of view) if (row.state === 'alive') checkCopies(row.node, row, view);
+    for (const { message } of findingsOfCluster(view)) say(`warning: ${message}`);
+  });
+  if (lack) say(`warning: ${lack.message}`);
+  if (folder.findSecret('old-mesh-secret'))
+    say('warning: the old mesh secret works until you run "flowbus deploy rotate mesh"');
+  if (folder.findSecret('old-auth-secret'))
+    say('warning: old tokens work until you run "flowbus deploy rotate --finish"');
 }
 
 /** Does all that needs no restart. */
@@ -72,7 +88,7 @@ async function restartInTurn(
     };
     await restartSafely({ nodes, timeout, say, restart }, nodes[i]).catch((error) => {
       if (!(error instanceof Lack)) throw error;
-      return deployment.stop(error, hasRestarted ? host : undefined);
+      return deployment.failWithLog(error, hasRestarted ? host : undefined);
     });
   }
 }

@@ -8,6 +8,7 @@ import * as fs from 'node:fs';
 import { get } from 'node:https';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 export const CONFIG_DIR = '/etc/flowbus';
 export const CURRENT = '/opt/flowbus/current';
@@ -17,29 +18,30 @@ const UNIT = '/etc/systemd/system/flowbus.service';
 const SERVICE = 'flowbus';
 /** It is not in CONFIG_DIR, whose files a removal deletes. It stays with the data directory. */
 const RECORD = '/opt/flowbus/deployed.json';
-/** So many releases stay on a host, for a quick way back. */
+/** This many releases stay on a host, for a quick way back. */
 const KEPT_RELEASES = 3;
 
 /** What the last deploy has left on a host. */
 export interface Deployed {
   readonly cluster: string;
   readonly ports: readonly number[];
-  /** A digest of all that the node reads only at its start, and its release. Both are missing unless it was started. */
+  /** A digest of all that the node reads only at its start. It and the fields below are missing unless it was started. */
   readonly digest?: string;
   readonly release?: string;
+  readonly settings?: Readonly<Record<string, unknown>>;
 }
 
 export interface Facts {
   readonly nodeProgram: string;
   readonly platform: { readonly os: string; readonly cpu: string; readonly libc: string };
-  readonly lacks: readonly string[];
+  readonly missingPrograms: readonly string[];
   readonly deployed: Deployed | null;
   readonly hasData: boolean;
   readonly releases: readonly string[];
   /** The digests of the files in CONFIG_DIR, by name. */
   readonly files: Readonly<Record<string, string>>;
-  /** `running`: systemd has started the node, but it takes no agents. */
-  readonly service: 'stopped' | 'running' | 'ready';
+  /** `unready`: systemd has started the node, but it takes no agents. */
+  readonly service: 'stopped' | 'unready' | 'ready';
   readonly busyPorts: readonly number[];
   /** The other hosts whose names it cannot resolve. */
   readonly unknownHosts: readonly string[];
@@ -77,7 +79,7 @@ function isBusy(port: number): Promise<boolean> {
   });
 }
 
-/** The host asks its own node, so that a firewall before the operator cannot make a healthy node seem down. */
+/** The host asks its own node, so that a firewall on the way from the operator cannot make a healthy node seem down. */
 function isReady(port: number): Promise<boolean> {
   const options = {
     host: '127.0.0.1',
@@ -96,7 +98,12 @@ function isReady(port: number): Promise<boolean> {
 export const requests = {
   async facts({ ports, peers }: { ports: readonly number[]; peers: readonly string[] }): Promise<Facts> {
     const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } };
-    const lacks = ['systemctl', 'tar', 'useradd'].filter((program) => spawnSync(program, ['--help']).error);
+    const missingPrograms = ['systemctl', 'tar', 'useradd'].filter(
+      (program) => spawnSync(program, ['--help']).error,
+    );
+    // After an interrupted run, the node may still be stopping, and hold its ports. systemd limits that time.
+    while (`${spawnSync('systemctl', ['is-active', SERVICE]).stdout}`.trim() === 'deactivating')
+      await sleep(1000);
     const isRunning = succeeds('systemctl', 'is-active', '--quiet', SERVICE);
     const busyPorts: number[] = [];
     if (!isRunning) for (const port of ports) if (await isBusy(port)) busyPorts.push(port);
@@ -108,14 +115,14 @@ export const requests = {
         cpu: process.arch,
         libc: header.glibcVersionRuntime ? 'glibc' : 'musl',
       },
-      lacks,
+      missingPrograms,
       deployed: fs.existsSync(RECORD) ? JSON.parse(fs.readFileSync(RECORD, 'utf8')) : null,
       hasData: namesIn(DATA_DIR).length > 0,
       releases: namesIn(RELEASES),
       files: Object.fromEntries(
         files.map((name) => [name, digestOf(fs.readFileSync(join(CONFIG_DIR, name)))]),
       ),
-      service: !isRunning ? 'stopped' : (await isReady(ports[0])) ? 'ready' : 'running',
+      service: !isRunning ? 'stopped' : (await isReady(ports[0])) ? 'ready' : 'unready',
       busyPorts,
       unknownHosts: peers.filter((peer) => !/^[\d.]+$/.test(peer) && !succeeds('getent', 'hosts', peer)),
     };
@@ -168,6 +175,8 @@ export const requests = {
     fs.rmSync(`${CURRENT}.new`, { force: true });
     fs.symlinkSync(release, `${CURRENT}.new`);
     fs.renameSync(`${CURRENT}.new`, CURRENT);
+    // "flowbus backup" runs on the host. A command that the user has installed stays.
+    succeeds('ln', '-s', `${CURRENT}/ops/flowbus.js`, '/usr/local/bin/flowbus');
     run('systemctl', ['daemon-reload']);
     run('systemctl', ['enable', SERVICE]);
     run('systemctl', ['restart', SERVICE]);
