@@ -27,11 +27,13 @@ describe('flowbus deploy', function () {
   let machines: Machines;
   let env: NodeJS.ProcessEnv;
   let load: Run | undefined;
+  let printed = '';
 
   const start = (line: string): Run => machines.run('desk', `cd ${project.path}; ${line}`, env);
   async function desk(line: string, exit = 0): Promise<string> {
     const run = start(line);
     assert.equal(await run.ended, exit, `${line}\n${run.out}${run.err}`);
+    printed += run.out + run.err;
     return run.out + run.err;
   }
   const read = (file: string): string => readFileSync(join(project.path, file), 'utf8');
@@ -56,6 +58,8 @@ describe('flowbus deploy', function () {
       .split('\n')
       .at(-1)!;
     project.install('--ignore-scripts', archive);
+    const loggingSsh = `#!/bin/sh\necho "$@" >>${project.path}/ssh.log\nexec /usr/bin/ssh "$@"\n`;
+    writeFileSync(join(project.path, 'node_modules/.bin/ssh'), loggingSsh, { mode: 0o755 });
     // The desk has no route out, so npm must find all in the cache that this install has filled.
     const setting = (name: string): string => project.run('npm', 'config', 'get', name).trim();
     env = {
@@ -121,14 +125,17 @@ describe('flowbus deploy', function () {
     everywhere('umount');
   });
 
-  it('starts three nodes with TLS and tokens in two commands', async () => {
-    await desk('flowbus deploy init bus-1 bus-2 bus-3');
+  it('starts three nodes with TLS and tokens by the commands of the guide', async () => {
+    const guide = readFileSync(join(ROOT, 'docs/guides/cluster.md'), 'utf8');
+    const [init, apply, check] = /```sh\n(.*?)\n```/s.exec(guide)![1].split('\n');
+    await desk(init);
     editCluster('settings:', 'settings:\n  shards: 1\n  stopDelay: 3s');
     assert.match(await desk('flowbus deploy rotate', 1), /bus-1 runs no node/);
     assert.doesNotMatch(await desk('ls flowbus-cluster/secrets'), /old-/);
     assert.match(await desk('flowbus deploy apply --dry-run'), /^bus-1: install .*; start$/m);
     assert.equal(machines.shell('bus-1', 'ls /opt'), '');
-    assert.match(await desk('flowbus deploy apply'), /all 3 nodes run/);
+    assert.match(await desk(apply), /all 3 nodes run/);
+    await desk(check);
     assert.deepEqual(await nodes('node'), ['bus-1', 'bus-2', 'bus-3']);
     assert.match(await desk('. flowbus-cluster/agents.env; flowbus agents', 3), /UNAUTHORIZED/);
     await operate('flowbus cluster wait');
@@ -207,6 +214,14 @@ describe('flowbus deploy', function () {
     await desk('flowbus deploy rotate --finish');
     assert.doesNotMatch(machines.shell('bus-2', 'ls /etc/flowbus'), /old-/);
     assert.deepEqual(await nodes('incarnation'), incarnations);
+  });
+
+  it('has put no secret into a command line, its output or a log', () => {
+    const seen = read('ssh.log') + printed + machines.shell('bus-1', '/usr/local/bin/journalctl');
+    assert.doesNotMatch(seen, /PRIVATE KEY/);
+    for (const folder of ['stale', 'flowbus-cluster'])
+      for (const name of ['auth-secret', 'mesh-secret', 'operator.token'])
+        assert.ok(!seen.includes(read(`${folder}/secrets/${name}`).trim()), name);
   });
 
   it('upgrades into a folder of its own', async () => {
