@@ -13,6 +13,7 @@ import enum
 import hashlib
 import inspect
 import json
+import sys
 import uuid
 from collections import Counter
 from collections.abc import Callable
@@ -147,12 +148,21 @@ class ToolRun(StepRun):
 
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         try:
-            signature = inspect.signature(function)
+            signature = _signature_of(function)
             given = signature.bind_partial(*args).arguments
             needs_key = "key" not in given and signature.parameters["key"].default is inspect.Parameter.empty
         except (KeyError, TypeError, ValueError):  # Some built-in functions have no signature.
             needs_key = False
         return function(*args, key=self._key) if needs_key else function(*args)
+
+
+def _signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Python 3.14 would evaluate the type hints, whose names may exist only under TYPE_CHECKING."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, annotation_format=Format.STRING)
+    return inspect.signature(function)
 
 
 def _text_of(tool: str, input: object) -> str:

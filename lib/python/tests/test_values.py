@@ -204,6 +204,6 @@ def test_an_announced_address_is_taken_only_where_the_token_is_safe(own, announc
 )
 def test_help_shows_the_name_and_the_options_of_a_method(bus, method, option):
     text = pydoc.render_doc(getattr(bus, method), renderer=pydoc.plaintext)
-    signature, _, rest = text.partition(f"{method}(self")[2].partition("Args:")
+    signature, _, rest = text.partition(f"{method}(")[2].partition("Args:")
     assert f"{option}: " in signature
     assert f"{option}: " in rest
