@@ -18,9 +18,9 @@ import type { TaskHandler } from './tasks/typed-handler.js';
 type Attributes = Record<string, string | number | undefined>;
 
 const TRACEPARENT = /^(?!ff)[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})$/;
-/** The names that the SDK, the command line and the JSON protocol give to an agent without one. */
+/** The names that the SDKs, the command line and the JSON protocol give to an agent without one. */
 const GENERATED_NAME =
-  /^(?:agent-(?:[01][0-9a-z]{6}){2}|cli-[0-9a-f]{8}|guest-\d+-[0-9a-z]+-[0-9a-z]+)(?:~[0-9a-f]{16})?$/;
+  /^(?:agent-(?:[01][0-9a-z]{6}){2}|cli-[0-9a-f]{8}|py-[0-9a-f]{16}|guest-\d+-[0-9a-z]+-[0-9a-z]+)(?:~[0-9a-f]{16})?$/;
 /** A handler remembers its last attempt at this many unfinished messages. */
 const MAX_ATTEMPTS_KEPT = 1024;
 
