@@ -15,7 +15,7 @@ from ._line import Event
 from ._schemas import check_input, encode_input
 from ._task_calls import PATIENCE, TaskCalls
 from ._threads import R, on_line
-from ._trace import outgoing
+from ._trace import address_of, outgoing
 from ._usage import Budget, budget_field
 
 starting: dict[str, asyncio.Task[None]] = {}
@@ -134,7 +134,7 @@ async def task(
         key: Tasks with the same key run one at a time, in the order of their calls.
         priority: A subtask's default is the priority of its parent.
         delay: No worker gets the task for these seconds.
-        traceparent: The W3C trace context. Default: that of the running handler.
+        traceparent: The W3C trace context. Default: that of the call's span, or of the running handler.
     """
     scope, content = self._scope, encode_input(to, data, checks=False)
     line = scope.calls.line
@@ -156,18 +156,22 @@ async def task(
     handler = None if on_question is None else line.handler(on_question, "on_question")
     if id is None:
         op["id"] = scope.new_id(_mailbox(to), content)
-    if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
-        check_input(to, data, content)
-    answer = await submit(
-        to,
-        lambda: scope.submit(
-            "subtask", _mailbox(to), op["id"], lambda: scope.calls.ask(op, content, scope.waiting_for_room)
-        ),
-    )
-    # A broker of 0.3.0 does not check this.
-    if tenant is not None and answer["task"].get("tenant") != tenant:
-        problem = f"The task {op['id']} exists for another tenant."
-        raise FlowbusError("BAD_OPTION", f"{problem} Put the tenant into the id.")
+    with line.tracing.sending("task" if scope.parent is None else "subtask", address_of(to), op, traceparent):
+        if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
+            check_input(to, data, content)
+        answer = await submit(
+            to,
+            lambda: scope.submit(
+                "subtask",
+                _mailbox(to),
+                op["id"],
+                lambda: scope.calls.ask(op, content, scope.waiting_for_room),
+            ),
+        )
+        # A broker of 0.3.0 does not check this.
+        if tenant is not None and answer["task"].get("tenant") != tenant:
+            problem = f"The task {op['id']} exists for another tenant."
+            raise FlowbusError("BAD_OPTION", f"{problem} Put the tenant into the id.")
     return TaskHandle(scope, answer["task"], handler, schema=None if isinstance(to, str) else to._result)
 
 

@@ -28,6 +28,7 @@ from ._signals import at_first_signal
 from ._subscriptions import Subscriptions
 from ._task_calls import PATIENCE, TaskCalls
 from ._threads import Handler, caller_loop, log, on_line, wait
+from ._trace import installed_tracing
 from ._working import Workers
 
 _open: set[Line] = set()
@@ -224,6 +225,7 @@ def connect(
     wait_for_broker: float = 0.0,
     connect_timeout: float = 10.0,
     heartbeat_interval: float | None = None,
+    open_telemetry: bool = True,
 ) -> Connecting:
     """Connects an agent. Use the result in `async with`, or await it and call `close` later.
 
@@ -249,6 +251,7 @@ def connect(
         wait_for_broker: Seconds to keep trying at the start. With 0, each URL is tried once.
         connect_timeout: Seconds for one attempt to connect.
         heartbeat_interval: After three silent intervals, the bus connects anew. Default: the broker's.
+        open_telemetry: With False, the bus records no spans, even if the program has a tracer provider.
     """
     # A child process must not replace its parent. It gets a free name, because the parent may only launch it.
     yields_name = agent_id is None and _inherits_name()
@@ -282,6 +285,7 @@ def connect(
     )
     tls = tls_context(ca_file, ssl)
     keys = Keyring(encryption_key)
+    tracing = installed_tracing() if open_telemetry else None
     if owner is not None:
         check.name("owner", owner)
     check.seconds("connect_timeout", connect_timeout, 0.001)
@@ -300,6 +304,7 @@ def connect(
             keys,
             yields_name,
             owner,
+            tracing,
         )
 
     return Connecting(settings)

@@ -34,6 +34,7 @@ class Job:
         """Called when the job is delivered again, after the loss of a connection, a shard or a node."""
         self.is_lost = False
         self.is_settled = False
+        self.nack_reason: str | None = None
         self._mailbox = mailbox
         self.owes_release = False
         """The broker may still count a delivery as open, so even `forget` must release the job."""
@@ -65,6 +66,8 @@ class Job:
 
     def nack(self, reason: str, stack: str | None = None, retry: int | Literal[False] | None = None) -> None:
         """`retry` is the wait in milliseconds, or False for a dead letter."""
+        if not self.is_settled:
+            self.nack_reason = reason
         # The broker cuts a stack at its end, where Python has the innermost call.
         stack = stack and clipped(stack[-2000:], 2048)
         self._settle(given(op="nack", reason=clipped(reason, 1024), stack=stack, retry=retry))

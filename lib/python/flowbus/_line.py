@@ -41,6 +41,7 @@ from ._owner import for_instance, owner_for
 from ._repeating import backoff, is_outage, jittered, outage_pause
 from ._silence import LOOK_INTERVAL, Awaited, Silence
 from ._threads import Handler, R, caller_loop, line_loop, log
+from ._trace import Tracing
 
 __all__ = ["CALL_TIMEOUT", "Event", "Line", "Settings", "pause_after"]
 
@@ -89,6 +90,7 @@ class Settings:
     yields_name: bool
     """If the name in `hello` is taken, the line connects as if it had been given none."""
     owner: str | None = None
+    tracing: Callable[[Line], Tracing] | None = None
 
 
 class Line:
@@ -97,6 +99,7 @@ class Line:
         self.hello = settings.hello
         """The fields of the next hello. A part that changes the agent's record changes them too."""
         self.keys = settings.keys
+        self.tracing = settings.tracing(self) if settings.tracing else Tracing()
         self.wanted_name: str | None = settings.hello.get("agentId")
         """The name that the user gave. The broker may add the digest of the token's subject."""
         self.owner: str | None = None

@@ -33,6 +33,7 @@ from ._repeating import backoff
 from ._spending import Spending
 from ._stored_answer import BROKEN
 from ._threads import log
+from ._trace import EndCall
 
 # A larger answer (bytes) is not stored. No more than this waits for the caller either.
 _MOST_ANSWER = 32 * 1024 * 1024
@@ -74,6 +75,9 @@ class ModelCall:
         self._head: tuple[int, Any] | None = None
         self._unread = bytearray()
         self._error: Exception | None = None
+        self._parser: AnswerParser | None = None
+        self._usage: Event | None = None
+        self._end_span: EndCall | None = None
         self._news, self._was_read = asyncio.Event(), asyncio.Event()
         self.running = self._attempt.calls.line.spawn(self._run())
         self.running.add_done_callback(lambda _: self._news.set())
@@ -156,6 +160,18 @@ class ModelCall:
         finally:
             if self._answers and not self._is_answered:
                 self._answers.failed(self._name, self._outage)
+            if self._end_span:
+                self._end_span(self._usage, self._failure(), self._parser.model if self._parser else None)
+
+    def _failure(self) -> Exception | str | None:
+        if self._error is not None:
+            return self._error
+        if self._head is None:
+            return self._attempt.ended or "The call was cancelled before the model answered."
+        if self._head[0] >= 400:
+            return f"The model has answered with the status {self._head[0]}."
+        reported = self._parser.error if self._parser else None
+        return reported[:500].decode(errors="replace") if reported else None
 
     async def _replay(self) -> bool:
         durable, url, answers = self._attempt.durable, self._request.url, self._answers
@@ -219,6 +235,8 @@ class ModelCall:
                     await route.spending.check_budget()
                 if ticket:
                     ticket.used(tokens)
+                if model and self._end_span is None:
+                    self._end_span = self._attempt.calls.line.tracing.model_call(model.model, model.format)
                 began = time.monotonic()
                 response = await route.network.send(self._request, stream=True)
                 held.push_async_callback(response.aclose)
@@ -259,7 +277,7 @@ class ModelCall:
         if self._answers:
             self._answers.began()
         self._begin(response.status_code, _decoded(response.headers))
-        answer = AnswerParser(self._model, framing, holds_tools=bool(self._answers))
+        self._parser = answer = AnswerParser(self._model, framing, holds_tools=bool(self._answers))
         body, given, has_ended, fits = bytearray(), 0, False, True
         try:
             async for part in response.aiter_bytes():
@@ -272,7 +290,7 @@ class ModelCall:
             has_ended = True
         finally:
             if answer.is_known or not has_ended or not fits:
-                usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
+                self._usage = usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
                 if ticket:
                     ticket.used(usage["input"] + usage["output"] - answer.counts.cache_reads)
                 self._is_answered = has_ended and fits and answer.is_whole

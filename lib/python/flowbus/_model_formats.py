@@ -113,6 +113,8 @@ class AnswerParser:
         self._has_data = self._has_skipped = self.is_known = self.is_finished = False
         self.error: bytes | None = None
         """The event that reports an error."""
+        self.model: str | None = None
+        """The model that has answered, which may be a version of the requested model."""
         self.deliverable = 0
         """The bytes before the first tool call or last event. The rest must wait until it is stored."""
         self._request, self._holds_tools = request, holds_tools
@@ -167,6 +169,8 @@ class AnswerParser:
     def _read(self, event: Event) -> None:
         kind = str(event.get("type"))
         whole = _object(event.get("message") or event.get("response")) or event
+        if isinstance(model := event.get("model") or whole.get("model") or event.get("modelVersion"), str):
+            self.model = model
         is_ollama = "model" in event and (isinstance(event.get("done"), bool) or "prompt_eval_count" in event)
         usage = whole.get("usage") or whole.get("usageMetadata") or _object(event.get("x_groq")).get("usage")
         self.counts.read(event if is_ollama else usage)

@@ -23,7 +23,7 @@ from ._line import Event, Line
 from ._messages import Message
 from ._subscriptions import Subscriptions
 from ._threads import on_line
-from ._trace import outgoing
+from ._trace import address_of, outgoing
 
 # After a restart of the broker, the asked agent may come back this much later than the asker (s).
 _COMEBACK = 11.0
@@ -86,7 +86,8 @@ class Sending:
         """
         op = {"op": "publish", "topic": check.text("topic", topic), "retain": bool(retain)}
         op |= _fields(key, ttl, priority, headers, traceparent) | _storing(assured, id, delay)
-        return await self._post(op, encode(data), _limit(timeout))
+        with self._line.tracing.sending("publish", topic, op, traceparent):
+            return await self._post(op, encode(data), _limit(timeout))
 
     @on_line
     async def send(
@@ -107,11 +108,13 @@ class Sending:
         """Sends `data` to one agent, or to one with a capability. The options are those of `publish`."""
         to, content, limit = check.target(to), encode(data), _limit(timeout)
         op = {"op": "send"} | _fields(key, ttl, priority, headers, traceparent) | _storing(assured, id, delay)
-        if isinstance(to, str):
-            return await self._post({**op, "to": to}, content, limit)
-        if assured:
-            return await self._post({**op, "capability": to.name}, content, limit)
-        await self._send_to_one(to, op, content, limit)
+        operation = "send" if isinstance(to, str) else "sendTo"  # Both SDKs give a span the same name.
+        with self._line.tracing.sending(operation, address_of(to), op, traceparent):
+            if isinstance(to, str):
+                return await self._post({**op, "to": to}, content, limit)
+            if assured:
+                return await self._post({**op, "capability": to.name}, content, limit)
+            await self._send_to_one(to, op, content, limit)
         return None
 
     async def _post(self, op: Event, content: Content, timeout: float) -> Stored | None:
@@ -152,6 +155,11 @@ class Sending:
         line, to, content = self._line, check.target(to), encode(data)
         op = {"op": "request", **_fields(None, None, priority, headers, traceparent)}
         deadline = line.loop.time() + check.seconds("timeout", timeout, 0.001, 86_400)
+        with line.tracing.sending("request", address_of(to), op, traceparent):
+            return await self._request(to, op, content, deadline)
+
+    async def _request(self, to: check.Target, op: Event, content: Content, deadline: float) -> Reply:
+        line = self._line
         while True:
             try:
                 answer = await self._send_to_one(to, op, content, deadline - line.loop.time())

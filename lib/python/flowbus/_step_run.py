@@ -16,6 +16,7 @@ from ._line import Event
 from ._repeating import backoff, jittered
 from ._scopes import Scope
 from ._threads import on_line
+from ._trace import During
 
 if TYPE_CHECKING:
     from ._durable import Durable
@@ -106,6 +107,10 @@ class StepRun:
             self.scope.tools.clear()
             durable.unfinished.add(self.scope)
             durable.running.add(self.scope)
+
+    def span(self) -> During:
+        """Covers one try, so a replay records none."""
+        return self._durable.attempt.calls.line.tracing.step(self.name)
 
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         return function(*args)

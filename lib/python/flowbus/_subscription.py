@@ -22,7 +22,7 @@ from ._messages import BlockingMessage, Message, refuse_request
 from ._repeating import is_outage
 from ._replay import Seen
 from ._threads import Blocking, Handler, blocking, blocking_as, is_interactive, log, on_line, wait
-from ._trace import traceparent
+from ._trace import address_of, traceparent
 
 if TYPE_CHECKING:
     from ._subscriptions import Subscriptions
@@ -215,11 +215,19 @@ class Subscription:
             self._line.spawn(self._handle(handler, message))
             await self._until(lambda: self._running < self._plan.concurrency)
 
+    @functools.cached_property
+    def _pattern(self) -> str:
+        source = self._plan.source
+        if isinstance(source, str):
+            return source
+        return address_of(self._line.agent_id if isinstance(source, Inbox) else source)
+
     async def _handle(self, handler: Handler, message: Message) -> None:
         traceparent.set(message.traceparent)
         job = message._job
         try:
-            result = await handler(message if handler.is_async else BlockingMessage(message))
+            with self._line.tracing.handling(self._pattern, (self._plan.mailbox or {}).get("group"), message):
+                result = await handler(message if handler.is_async else BlockingMessage(message))
             # One of many subscribers may have nothing to say, but an agent that is asked must answer.
             has_answer = result is not None or self._plan.source is INBOX
             if message.is_request and has_answer and not message._has_replied:

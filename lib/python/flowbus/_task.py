@@ -210,6 +210,8 @@ class Task(Content[Data]):
             "output": check.whole("output", output, 0, MOST_TOKENS),
             "estimated": bool(estimated),
         }
+        if end_span := self._scope.calls.line.tracing.model_call(model):
+            end_span(usage, None, None)
         if not self.stopped:
             with self._spending.working():
                 await self._spending.report(self._spending.send_usage(usage))
@@ -459,7 +461,7 @@ async def _run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any,
         while stored is None:
             has_returned = False
             try:
-                with run.scope.entered():
+                with run.scope.entered(), run.span():
                     value = run.call(function, args)
                     if inspect.isawaitable(value):
                         value = await value
@@ -480,7 +482,7 @@ def _run_blocking_step(run: StepRun, function: Callable[..., Any], args: tuple[A
         while stored is None:
             has_returned = False
             try:
-                with run.scope.entered():
+                with run.scope.entered(), run.span():
                     value = run.call(function, args)
                 has_returned = True
                 stored = encode_value(run.name, value)

@@ -28,6 +28,7 @@ from ._line import Event
 from ._order import NEW
 from ._step_run import StepRun
 from ._threads import on_line
+from ._trace import During
 
 MOST_TOOL_NAME = 80
 """The rest of a step's name needs room too (bytes)."""
@@ -126,7 +127,7 @@ class ToolRun(StepRun):
     ) -> None:
         super().__init__(tools.durable, tool, tries, backoff)
         self._tools, self._input, self._id = tools, _text_of(tool, input), id
-        self._key = ""
+        self._tool, self._key = tool, ""
 
     @on_line
     async def begin(self) -> Content | None:
@@ -145,6 +146,9 @@ class ToolRun(StepRun):
         except Exception as error:
             self._durable.tool_errors.append((error, self.name))
             raise
+
+    def span(self) -> During:
+        return self._durable.attempt.calls.line.tracing.tool(self._tool)
 
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         try:

@@ -1,11 +1,26 @@
-"""Passes the W3C trace context on, from what is being handled to what its handler sends."""
+"""Passes the W3C trace context on to what a handler sends, and names the places that get a span."""
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import re
+from collections.abc import Callable
 from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
 
-from ._checks import refuse
+from ._checks import Target, refuse
+
+if TYPE_CHECKING:
+    from ._line import Event, Line
+    from ._messages import Message
+    from ._task import Task
+
+During = contextlib.AbstractContextManager[object]
+"""A span that lasts as long as its `with` block."""
+NO_SPAN: During = contextlib.nullcontext()
+EndCall = Callable[[dict[str, Any] | None, BaseException | str | None, str | None], None]
+"""Ends the span of a model call, with its usage, its failure and the model that has answered."""
 
 traceparent: ContextVar[str | None] = ContextVar("flowbus_traceparent", default=None)
 """The `traceparent` of the message or task that is being handled. Set it to begin a trace."""
@@ -20,3 +35,41 @@ def outgoing(given: str | None = None) -> str | None:
     ):
         refuse("traceparent", 'a W3C trace context such as "00-<32 hex digits>-<16 hex digits>-01"', given)
     return given
+
+
+def address_of(to: Target) -> str:
+    return f"_agent.{to}" if isinstance(to, str) else f"_capability.{to.name}"
+
+
+class Tracing:
+    """The places where a bus can record a span. This class records none, and `_spans.Spans` records all."""
+
+    def sending(self, operation: str, topic: str, op: Event, given: str | None) -> During:
+        """Puts the id of its span into `op`, unless the caller has `given` a traceparent."""
+        return NO_SPAN
+
+    def handling(self, pattern: str, group: str | None, message: Message) -> During:
+        return NO_SPAN
+
+    def working(self, topic: str, task: Task) -> During:
+        """Covers one run of a task's handler."""
+        return NO_SPAN
+
+    def step(self, name: str) -> During:
+        return NO_SPAN
+
+    def tool(self, name: str) -> During:
+        return NO_SPAN
+
+    def model_call(self, model: str, format: str = "") -> EndCall | None:
+        return None
+
+
+@functools.cache
+def installed_tracing() -> Callable[[Line], Tracing] | None:
+    """None without OpenTelemetry. Only `connect` looks for it, so `import flowbus` stays quick."""
+    try:
+        from ._spans import Spans
+    except ImportError:
+        return None
+    return Spans

@@ -236,8 +236,11 @@ class _Worker:
     def hang(self) -> tuple[float, str] | None:
         """Since when stopped handlers hold all slots, and the topic of their tasks."""
         since = self._place.slots.hung_since
-        topic = f"_capability.{self._name}" if self._name else f"_agent.{self._line.agent_id}"
-        return None if since is None else (since, topic)
+        return None if since is None else (since, self._topic)
+
+    @property
+    def _topic(self) -> str:
+        return f"_capability.{self._name}" if self._name else f"_agent.{self._line.agent_id}"
 
     def may_change_to(self, handler: Handler) -> bool:
         return not self._is_stopped and handler.redefines(self._handler)
@@ -341,7 +344,8 @@ class _Worker:
             attempt.durable.idleness.after_turn = self._handler.after_turn
         traceparent.set(task.traceparent)
         try:
-            result = await self._handler(task if self._handler.is_async else BlockingTask(task))
+            with self._line.tracing.working(self._topic, task):
+                result = await self._handler(task if self._handler.is_async else BlockingTask(task))
         except FlowbusError as error:
             if error.code == "ABORTED":
                 await asyncio.sleep(_LEAVING)
