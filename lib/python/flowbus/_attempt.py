@@ -33,7 +33,7 @@ from ._slots import Slots
 from ._steps import StepWriter
 from ._stops import STOP_PREFIX, is_stopped, stop_above
 from ._task_calls import LONGEST_READ, TaskCalls
-from ._threads import R, log
+from ._threads import R, log, shielded
 
 # A handler that was stopped has this long (s) to clean up. Then the worker no longer waits for it.
 _GRACE = 2.0
@@ -369,7 +369,7 @@ class Attempt(Scope):
 
         async def send() -> Event:
             # A step that is given up halfway would lose the text before it.
-            return await asyncio.shield(self.writer.step(step, content))
+            return await shielded(self.writer.step(step, content))
 
         return await self.work(send())
 

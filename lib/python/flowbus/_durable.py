@@ -25,7 +25,7 @@ from ._repeats import Repeats
 from ._replay_stops import ReplayStops
 from ._scopes import Scope, entered_scopes
 from ._step_run import StepRun
-from ._threads import R, caller_loop
+from ._threads import R, caller_loop, shielded
 
 if TYPE_CHECKING:
     from ._attempt import Attempt
@@ -285,4 +285,4 @@ class Durable:
     async def store(self, checkpoint: Event, value: Content, **fields: object) -> int:
         """Returns the step's number. Call this inside `Attempt.work`. See `Attempt.store` for the shield."""
         step = {"kind": "checkpoint", "checkpoint": checkpoint, **fields}
-        return int((await asyncio.shield(self.attempt.writer.step(step, value)))["n"])
+        return int((await shielded(self.attempt.writer.step(step, value)))["n"])

@@ -15,7 +15,7 @@ from ._idleness import Wait
 from ._line import Event
 from ._repeating import backoff, jittered
 from ._scopes import Scope
-from ._threads import on_line
+from ._threads import on_line, shielded
 from ._trace import During
 
 if TYPE_CHECKING:
@@ -170,7 +170,7 @@ class StepRun:
     async def _store(self, fields: Event, value: Content) -> None:
         """The function has had its effects, so this goes on even if the caller is cancelled."""
         checkpoint = {"name": self.name, "ms": round((time.monotonic() - self._began) * 1000), **fields}
-        n = await asyncio.shield(
+        n = await shielded(
             self._durable.attempt.work(self._durable.store_step(self.scope, checkpoint, value))
         )
         await self._durable.stored(n)

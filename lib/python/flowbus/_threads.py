@@ -157,6 +157,14 @@ def on_line(method: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Coroutin
     return hop
 
 
+async def shielded(work: Coroutine[Any, Any, R]) -> R:
+    """Like `asyncio.shield`, which since Python 3.14 logs the error that a cancelled caller has missed."""
+    running = asyncio.create_task(work)
+    running.add_done_callback(lambda _: running.cancelled() or running.exception())
+    await asyncio.wait([running])
+    return running.result()
+
+
 def wait(work: Coroutine[Any, Any, R]) -> R:
     """Runs `work` on the line's loop, and blocks until its end. Ctrl-C cancels it."""
     if _running_loop() is line_loop():  # A log handler or a finalizer can run there.

@@ -13,7 +13,7 @@ import zoneinfo
 
 import pydantic
 import pytest
-from support import until
+from support import sent_by, until
 
 import flowbus
 from flowbus import FlowbusError, capability
@@ -569,3 +569,23 @@ async def test_wrong_steps_raise_errors_that_say_what_to_do(url, name):
 
         for to in (name, f"{name}-plain"):
             await (await bus.task(capability(to))).result()
+
+
+async def test_a_cancel_logs_no_error_for_a_step_that_the_handler_has_given_up(url, proxy, name, caplog):
+    async with flowbus.connect(url) as asker, flowbus.connect(proxy.url) as bus:
+        sent, given_up = sent_by(bus), asyncio.Event()
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            step = asyncio.create_task(task.step("held", proxy.passes_to_broker.clear))
+            await until(lambda: any(op.get("kind") == "checkpoint" for op in sent))
+            step.cancel()
+            given_up.set()
+            await asyncio.Future()
+
+        handle = await asker.task(capability(name))
+        await given_up.wait()
+        await handle.cancel()
+        proxy.passes_to_broker.set()
+        await bus.drain()
+    assert [each.getMessage() for each in caplog.records if each.name == "asyncio"] == []
