@@ -1,4 +1,4 @@
-"""`Bus.task`, which is also `Task.subtask`, and `Bus.tasks`. Schedules use their parts too."""
+"""`Bus.task`, which is also `Task.subtask`, `Bus.tasks` and `Bus.find_task`. Schedules use their parts."""
 
 from __future__ import annotations
 
@@ -221,6 +221,19 @@ async def tasks(
     )
     records = await look_up(to, lambda target: read_pages(scope.calls, op | target, limit))
     return [TaskHandle(scope, record, is_listed=True) for record in records]
+
+
+@on_line
+async def find_task(
+    self: Asker, to: str | check.Capability[Any, Result], id: str
+) -> TaskHandle[Result] | None:
+    """The latest task with this target and id that this agent or its owner has submitted, or None.
+
+    It also looks in the archive. The handle's result has the type that the capability declares.
+    """
+    found = await tasks(self, to=check.target(to), id=check.text("id", id, 128), history=True, limit=1)
+    schema = None if isinstance(to, str) else to._result
+    return TaskHandle(self._scope, found[0]._record, is_listed=True, schema=schema) if found else None
 
 
 async def read_pages(

@@ -354,10 +354,29 @@ class TaskHandle(Generic[Data]):
             self._line.loop.call_soon_threadsafe(following.close)
 
     @on_line
+    async def question(self) -> Step | None:
+        """Reads the question that is open now, or returns None. `answer` then answers this question."""
+        return await self._scope.change(self._read_question())
+
+    async def _read_question(self) -> Step | None:
+        expected = self._record["question"] or self._record["steps"] + 1
+        while True:
+            page = await self._scope.calls.call(self._read_of(expected - 1, "question"))
+            self._see(page["task"])
+            n = page["task"]["question"]
+            if event := next((each for each in page["steps"] if each["n"] == n), None):
+                self._last_read, self._shown = n, None
+                return await step_of(self._line, self.address, event)
+            if n in (None, expected):
+                return None
+            expected = n  # Answered questions have filled the page.
+
+    @on_line
     async def answer(self, data: object, *, question: int | None = None) -> None:
         """Answers the event number `question`, or else the last question that this handle has read.
 
-        A loop, a list and `refresh` read questions. A handle that has read none answers the open one.
+        A loop, a list, `find_task`, `question` and `refresh` read questions.
+        A handle that has read none answers the open one.
         Raises NO_QUESTION if it is not open. But a loop may answer each question that it gets, because an
         asker that has restarted meets the old ones again. Such an answer has no effect.
         """
@@ -556,6 +575,7 @@ class BlockingTaskHandle(Blocking[TaskHandle[Data]]):
     record: TaskRecord
 
     input = blocking(TaskHandle.input)
+    question = blocking(TaskHandle.question)
     answer = blocking(TaskHandle.answer)
     send = blocking(TaskHandle.send)
     cancel = blocking(TaskHandle.cancel)

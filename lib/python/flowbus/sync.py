@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
+from typing import Any
 
 from . import _bus
-from ._checks import Priority
+from ._checks import Capability, Priority
+from ._generics import Result
 from ._handles import BlockingTaskHandle as TaskHandle
 from ._messages import BlockingMessage as Message
 from ._quotas import Quota, QuotaTicket
@@ -47,6 +49,11 @@ class Bus(Blocking[_bus.Bus]):
     work = _bus.Bus.work
     drain = blocking(_bus.Bus.drain)
     close = blocking(_bus.Bus.close)
+
+    def find_task(self, to: str | Capability[Any, Result], id: str) -> TaskHandle[Result] | None:
+        """See `flowbus.Bus.find_task`."""
+        found = wait(self._inner.find_task(to, id))
+        return None if found is None else TaskHandle(found)
 
     def quota(self, quota: Quota, *, tokens: float = 0, priority: Priority | None = None) -> QuotaTicket:
         """See `flowbus.Bus.quota`. Use it in `with`."""

@@ -34,6 +34,7 @@ async def with_async(bus: flowbus.Bus) -> None:
         return 0
 
     assert_type((await (await bus.task(risk, Order(1))).result()).data, float)
+    assert_type(await bus.find_task(risk, "id"), flowbus.TaskHandle[float] | None)
     await bus.task(risk, {"euros": 1})  # type: ignore[misc]
     await bus.task(either, "text")  # type: ignore[misc]
     await bus.schedule("daily", risk, "text", every=1)  # type: ignore[misc]
@@ -53,6 +54,7 @@ def without_async(bus: flowbus.sync.Bus) -> None:
         return ""
 
     assert_type(bus.task(risk, Order(1)).result().data, float)
+    assert_type(bus.find_task(risk, "id"), flowbus.sync.TaskHandle[float] | None)
     bus.task(risk, "text")  # type: ignore[misc]
     bus.schedule("daily", risk, "text", every=1)  # type: ignore[misc]
     assert_type(bus.task("agent", 1).result().data, Any)
