@@ -59,6 +59,9 @@ def test_pip_installs_a_typed_package_that_needs_only_websockets(source, tmp_pat
     assert {path.name for path in site.iterdir()} == {"flowbus", f"flowbus-{installed.version}.dist-info"}
     assert (site / "flowbus/py.typed").exists()
 
+    if source is wheel:  # pytest finds the fixture without any setting.
+        assert "flowbus_broker" in run(sys.executable, "-B", "-m", "pytest", "--fixtures", cwd=site)
+
     # Without the site folder of this environment, an import of any other library fails.
     (site / "websockets").symlink_to(Path(websockets.__file__).parent)
     script = f"import flowbus.sync\nwith flowbus.sync.connect({url!r}) as bus: bus.publish('installed', 1)"
