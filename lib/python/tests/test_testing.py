@@ -29,6 +29,7 @@ async def test_the_test_of_the_guide_passes_with_the_program_on_the_path(tmp_pat
     variables = {
         "PATH": f"{tmp_path}:{os.environ['PATH']}",
         "PYTHONPATH": str(CHECKOUT / "lib/python"),
+        "PYTEST_ADDOPTS": "",
         "TMPDIR": str(tmp_path),
         "FLOWBUS_URL": "The fixture replaces this.",
         "FLOWBUS_CONFIG": "The broker ignores this.",
