@@ -15,7 +15,8 @@ from ._idleness import Wait
 from ._line import Event
 from ._repeating import backoff, jittered
 from ._scopes import Scope
-from ._threads import on_line
+from ._threads import on_line, shielded
+from ._trace import During
 
 if TYPE_CHECKING:
     from ._durable import Durable
@@ -107,6 +108,10 @@ class StepRun:
             durable.unfinished.add(self.scope)
             durable.running.add(self.scope)
 
+    def span(self) -> During:
+        """Covers one try, so a replay records none."""
+        return self._durable.attempt.calls.line.tracing.step(self.name)
+
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         return function(*args)
 
@@ -165,7 +170,7 @@ class StepRun:
     async def _store(self, fields: Event, value: Content) -> None:
         """The function has had its effects, so this goes on even if the caller is cancelled."""
         checkpoint = {"name": self.name, "ms": round((time.monotonic() - self._began) * 1000), **fields}
-        n = await asyncio.shield(
+        n = await shielded(
             self._durable.attempt.work(self._durable.store_step(self.scope, checkpoint, value))
         )
         await self._durable.stored(n)

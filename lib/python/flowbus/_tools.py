@@ -13,6 +13,7 @@ import enum
 import hashlib
 import inspect
 import json
+import sys
 import uuid
 from collections import Counter
 from collections.abc import Callable
@@ -27,6 +28,7 @@ from ._line import Event
 from ._order import NEW
 from ._step_run import StepRun
 from ._threads import on_line
+from ._trace import During
 
 MOST_TOOL_NAME = 80
 """The rest of a step's name needs room too (bytes)."""
@@ -125,7 +127,7 @@ class ToolRun(StepRun):
     ) -> None:
         super().__init__(tools.durable, tool, tries, backoff)
         self._tools, self._input, self._id = tools, _text_of(tool, input), id
-        self._key = ""
+        self._tool, self._key = tool, ""
 
     @on_line
     async def begin(self) -> Content | None:
@@ -145,14 +147,26 @@ class ToolRun(StepRun):
             self._durable.tool_errors.append((error, self.name))
             raise
 
+    def span(self) -> During:
+        return self._durable.attempt.calls.line.tracing.tool(self._tool)
+
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         try:
-            signature = inspect.signature(function)
+            signature = _signature_of(function)
             given = signature.bind_partial(*args).arguments
             needs_key = "key" not in given and signature.parameters["key"].default is inspect.Parameter.empty
         except (KeyError, TypeError, ValueError):  # Some built-in functions have no signature.
             needs_key = False
         return function(*args, key=self._key) if needs_key else function(*args)
+
+
+def _signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Python 3.14 would evaluate the type hints, whose names may exist only under TYPE_CHECKING."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, annotation_format=Format.STRING)
+    return inspect.signature(function)
 
 
 def _text_of(tool: str, input: object) -> str:
