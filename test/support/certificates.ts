@@ -1,8 +1,8 @@
-/** A private authority for tests. It needs the program `openssl`. */
-import { execFileSync } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+/** A private authority for tests. */
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { tempDir } from './temp-dir.js';
+import { AS_AUTHORITY, certify, newHolder, pemOf, x509 } from './x509.js';
 
 export interface Issued {
   /** The settings of a broker. The certificate's file has the whole chain, without the root. */
@@ -11,47 +11,46 @@ export interface Issued {
   readonly key: string;
 }
 
-const NEW_KEY = '-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes';
-const AUTHORITY = 'basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign';
-
 /** A root and an intermediate authority, so that a broker must send its chain. */
 export class Authority {
   /** The root's certificate, and its file. */
   readonly ca: string;
   readonly caFile: string;
-  readonly #dir: string;
-  #serial = 0;
+  readonly #dir = tempDir('ca');
+  readonly #middle = newHolder('middle');
+  readonly #chain: string;
+  #issued = 0;
 
   constructor() {
-    this.#dir = tempDir('ca');
-    this.ca = this.#sign('root', '-signkey root.key', AUTHORITY, 2);
-    this.caFile = join(this.#dir, 'root.pem');
-    this.#sign('middle', '-CA root.pem -CAkey root.key', AUTHORITY, 2);
+    const root = newHolder('root');
+    this.ca = certify(root, root, 2, AS_AUTHORITY);
+    this.caFile = this.#write('root.pem', this.ca);
+    this.#chain = certify(this.#middle, root, 2, AS_AUTHORITY);
+    this.#write('middle.pem', this.#chain);
   }
 
   /** A certificate with negative `days` has expired. */
   issue(names = 'DNS:localhost,DNS:bus.test,IP:127.0.0.1', days = 2): Issued {
-    const name = `broker-${this.#serial}`;
-    const leaf = this.#sign(name, '-CA middle.pem -CAkey middle.key', `subjectAltName=${names}`, days);
-    const files = { tlsCertFile: join(this.#dir, `${name}.pem`), tlsKeyFile: join(this.#dir, `${name}.key`) };
-    const cert = leaf + this.#read('middle.pem');
-    writeFileSync(files.tlsCertFile, cert);
-    return { files, cert, key: this.#read(`${name}.key`) };
+    const broker = newHolder(`broker-${++this.#issued}`);
+    const hosts = names.split(',').map(
+      (name): x509.JsonGeneralName => ({
+        type: name.startsWith('IP:') ? 'ip' : 'dns',
+        value: name.replace(/^\w+:/, ''),
+      }),
+    );
+    const cert =
+      certify(broker, this.#middle, days, [new x509.SubjectAlternativeNameExtension(hosts)]) + this.#chain;
+    const key = pemOf(broker.key);
+    const files = {
+      tlsCertFile: this.#write(`${broker.name}.pem`, cert),
+      tlsKeyFile: this.#write(`${broker.name}.key`, key),
+    };
+    return { files, cert, key };
   }
 
-  #sign(name: string, signer: string, extensions: string, days: number): string {
-    writeFileSync(join(this.#dir, 'extensions'), extensions);
-    this.#openssl(`req -new ${NEW_KEY} -subj /CN=${name} -keyout ${name}.key -out request`);
-    const terms = `-days ${days} -set_serial ${++this.#serial} -extfile extensions`;
-    this.#openssl(`x509 -req -in request ${signer} ${terms} -out ${name}.pem`);
-    return this.#read(`${name}.pem`);
-  }
-
-  #openssl(words: string): void {
-    execFileSync('openssl', words.split(' '), { cwd: this.#dir, stdio: 'pipe' });
-  }
-
-  #read(name: string): string {
-    return readFileSync(join(this.#dir, name), 'utf8');
+  #write(name: string, text: string): string {
+    const path = join(this.#dir, name);
+    writeFileSync(path, text, { mode: name.endsWith('.key') ? 0o600 : 0o644 });
+    return path;
   }
 }

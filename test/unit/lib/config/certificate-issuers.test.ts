@@ -1,40 +1,37 @@
 /** Certificates in the files and folders that cert-manager and the clients of Let's Encrypt make. */
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
-import { X509Certificate } from 'node:crypto';
+import { createPrivateKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { connect, createServer } from 'node:tls';
 import { trustIn } from '../../../../lib/client/transport/trust.js';
 import { type Certificate, certificateWatcher } from '../../../../shards/security/certificate-files.js';
 import { tempDir } from '../../../support/temp-dir.js';
+import { AS_AUTHORITY, certify, newHolder, pemOf, x509 } from '../../../support/x509.js';
 
+/** `openssl ecparam -genkey` names the curve before the key. */
+const P256 = '-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n';
 const KEYS = {
-  pkcs1: 'genrsa -traditional 2048',
-  sec1: 'ecparam -name secp384r1 -genkey -noout',
-  withParameters: 'ecparam -name prime256v1 -genkey',
-  pkcs8: 'genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256',
-  ed25519: 'genpkey -algorithm ed25519',
+  pkcs1: () => pemOf(generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey, 'pkcs1'),
+  sec1: () => pemOf(newHolder('', 'P-384').key, 'sec1'),
+  withParameters: () => P256 + pemOf(newHolder('').key, 'sec1'),
+  pkcs8: () => pemOf(newHolder('').key),
+  ed25519: () => pemOf(generateKeyPairSync('ed25519').privateKey),
 };
 
 describe('the certificates of common issuers', function () {
   this.timeout(60_000);
   let dir: string;
-  let ca: string;
   let adopted: Certificate[];
   let problems: string[];
   const at = (name: string): string => join(dir, name);
-  const openssl = (words: string): string =>
-    execFileSync('openssl', words.split(' '), { cwd: dir, stdio: 'pipe', encoding: 'utf8' });
+  const [root, middle] = [newHolder('root'), newHolder('middle')];
+  const [ca, intermediate] = [root, middle].map((holder) => certify(holder, root, 30, AS_AUTHORITY));
 
   before(() => {
     dir = tempDir('issuers');
-    const authority = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30';
-    openssl(`${authority} -subj /CN=root -keyout root.key -out root.pem`);
-    openssl(`${authority} -subj /CN=middle -CA root.pem -CAkey root.key -keyout middle.key -out middle.pem`);
-    ca = readFileSync(at('root.pem'), 'utf8');
   });
   beforeEach(() => {
     [adopted, problems] = [[], []];
@@ -42,16 +39,14 @@ describe('the certificates of common issuers', function () {
 
   /** Like a short-lived certificate of Let's Encrypt: six days, an empty subject, and only an IP address. */
   function issue(form: keyof typeof KEYS): { key: string; leaf: string; chain: string } {
-    const key = openssl(KEYS[form]);
+    const key = KEYS[form]();
     writeFileSync(at('leaf.key'), key);
-    const extensions = [
-      'basicConstraints=CA:FALSE',
-      'subjectAltName=critical,IP:127.0.0.1',
-      'authorityInfoAccess=caIssuers;URI:http://ca.test/',
-    ].join(' -addext ');
-    const signer = '-CA middle.pem -CAkey middle.key';
-    const leaf = openssl(`req -x509 -key leaf.key -subj / -days 6 ${signer} -addext ${extensions}`);
-    return { key, leaf, chain: leaf + readFileSync(at('middle.pem')) };
+    const leaf = certify({ name: '', key: createPrivateKey(key) }, middle, 6, [
+      new x509.BasicConstraintsExtension(false),
+      new x509.SubjectAlternativeNameExtension([{ type: 'ip', value: '127.0.0.1' }], true),
+      new x509.AuthorityInfoAccessExtension({ caIssuers: 'http://ca.test/' }),
+    ]);
+    return { key, leaf, chain: leaf + intermediate };
   }
 
   /** Returns a function that lets the watcher see a change. */
