@@ -1,10 +1,23 @@
-/** The disk of a data directory, which the default limits of mailboxes follow. */
+/** The size and the free space of disks. The default limits of mailboxes follow the disk of the data directory. */
 import { existsSync, statfsSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { linuxCall } from '../libc.js';
 
 /** The files of tmpfs and ramfs take memory. */
 const IN_MEMORY = [0x0102_1994, 0x8584_58f6];
+
+/**
+ * The unit in which a file system counts its blocks. That is `frsize`, which only recent versions of Node.js report.
+ * `bsize` is usually the same, but 256 times larger on the bind mounts of Docker Desktop.
+ */
+export function blockSizeOf({ bsize, frsize }: { bsize: number; frsize?: number }): number {
+  return frsize || bsize;
+}
+
+export function freeBytesIn(dir: string): number {
+  const stats = statfsSync(dir);
+  return stats.bavail * blockSizeOf(stats);
+}
 
 /**
  * The size of the disk in bytes, if a journal in `dataDir` can leave its messages there. Null if they stay in memory.
@@ -15,8 +28,8 @@ export function pagingDiskOf(dataDir: string | undefined): number | null {
   let path = resolve(dataDir);
   while (!existsSync(path)) path = dirname(path);
   try {
-    const { type, blocks, bsize } = statfsSync(path);
-    return IN_MEMORY.includes(type) ? null : blocks * bsize;
+    const stats = statfsSync(path);
+    return IN_MEMORY.includes(stats.type) ? null : stats.blocks * blockSizeOf(stats);
   } catch {
     return null;
   }

@@ -7,7 +7,8 @@
  * 2. New messages and tasks are refused.
  * 3. Running tasks keep only their latest text, and their steps wait for compaction.
  */
-import { statfsSync } from 'node:fs';
+
+import { freeBytesIn } from '../../lib/config/disk.js';
 import type { Pool } from '../runtime/budget.js';
 import type { Segments } from './segments.js';
 
@@ -130,8 +131,7 @@ export class DiskRoom {
 
   measure(): void {
     try {
-      const { bavail, bsize } = statfsSync(this.#dir);
-      this.#measured = bavail * bsize;
+      this.#measured = freeBytesIn(this.#dir);
       this.#spent = 0;
     } catch {
       // The estimate stays. A disk that is broken refuses the next write.

@@ -2,6 +2,7 @@
 import type { StatsFs } from 'node:fs';
 import { readFile, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
+import { blockSizeOf } from '../../lib/config/disk.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import type { Finding } from '../../lib/telemetry/recovery.js';
@@ -31,11 +32,11 @@ export interface ForecastParts {
 
 /** The room that the archive may still take counts as used. Its growth stops at its limit, and so is no trend of the disk. */
 export function diskLevel(
-  { blocks, bavail, bsize }: Pick<StatsFs, 'blocks' | 'bavail' | 'bsize'>,
+  disk: Pick<StatsFs, 'blocks' | 'bavail' | 'bsize'>,
   archive: Usage['archive'],
 ): number {
   const reserved = archive ? Math.max(0, archive.limit - archive.bytes) : 0;
-  return blocks === 0 ? 0 : 1 - (bavail - reserved / bsize) / blocks;
+  return disk.blocks === 0 ? 0 : 1 - (disk.bavail - reserved / blockSizeOf(disk)) / disk.blocks;
 }
 
 export class Forecasts {
