@@ -3,17 +3,9 @@
  * Linux, a failed flush drops its bytes. The next flush reports success, but saves them only if they were
  * written again.
  */
-import {
-  closeSync,
-  openSync,
-  readdirSync,
-  readlinkSync,
-  rmSync,
-  statSync,
-  truncateSync,
-  writeSync,
-} from 'node:fs';
+import { closeSync, openSync, readdirSync, rmSync, statSync, truncateSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
+import { pathOf } from './open-files.js';
 import type { Random } from './random.js';
 
 export class SimulatedDisk {
@@ -70,10 +62,6 @@ export class SimulatedDisk {
     }
     this.#forgotten.clear();
   }
-}
-
-function pathOf(fd: number): string {
-  return readlinkSync(`/proc/self/fd/${fd}`);
 }
 
 function erase(path: string, from: number, to: number): void {

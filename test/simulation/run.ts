@@ -1,5 +1,5 @@
 /** Runs a plan in a fresh world, and compares the messages that agents hear with the model. */
-import { closeSync, existsSync, mkdtempSync, readdirSync, readlinkSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { makeConfig } from '../../lib/config/index.js';
@@ -11,6 +11,7 @@ import { SimulatedAgent, type Stage } from './member.js';
 import { SimulatedMesh } from './mesh.js';
 import { Model } from './model.js';
 import { SimulatedNode } from './node.js';
+import { closeFiles, DATA_PREFIX } from './open-files.js';
 import { Operator } from './operator.js';
 import { type Action, hasTasks, type NodeAction, type Plan } from './plan.js';
 import { describe } from './report.js';
@@ -28,8 +29,6 @@ const QUIET = 3000;
 const PATIENCE = 60_000;
 /** When no job gets done for this long (ms), the remaining ones count as lost. */
 const LONGEST_WORK = 1_200_000;
-/** On Linux, this folder has a link for each open file of the process. */
-const OPEN_FILES = '/proc/self/fd';
 /** The most scheduler tasks in one run. This many take a few seconds of real time. */
 const MAX_TASKS = 3_000_000;
 
@@ -333,7 +332,7 @@ export async function simulate(plan: Plan, isTraced = false): Promise<Result> {
   const network = new Network(world);
   const mesh = new SimulatedMesh(world, plan.config.replicas);
   const model = new Model(world, mesh, makeConfig({ ...plan.config, replicas: 1 }));
-  const dataDir = mkdtempSync(join(tmpdir(), 'flowbus-simulation-'));
+  const dataDir = mkdtempSync(join(tmpdir(), DATA_PREFIX));
   world.onCrash = (process, error) =>
     model.found('crash', `${process.name}: ${error instanceof Error ? error.stack : error}`);
   try {
@@ -357,17 +356,3 @@ export async function simulate(plan: Plan, isTraced = false): Promise<Result> {
 
 /** The previous run's data folder. Its disk operations have finished, so its files are safe to close. */
 let runBefore = '';
-
-/** Linux would close the files of a killed process. A simulated process leaves them open. */
-function closeFiles(dataDir: string): void {
-  if (!existsSync(OPEN_FILES)) return;
-  for (const file of readdirSync(OPEN_FILES)) {
-    try {
-      const path = readlinkSync(join(OPEN_FILES, file));
-      // SQLite closes its own when they are collected. By then another file could have their number.
-      if (path.startsWith(dataDir) && !path.includes('/archive/')) closeSync(Number(file));
-    } catch {
-      // The descriptor that listed the folder is already closed.
-    }
-  }
-}
