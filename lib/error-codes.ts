@@ -207,8 +207,8 @@ export const ERRORS = {
     501,
   ),
   HISTORY_UNAVAILABLE: wire.permanent(
-    'This broker keeps no history of the topics that match the pattern.',
-    'Start it with --history and a pattern that covers them, such as **. History also needs links in shared memory. Or subscribe without replay.',
+    'This broker keeps no history of these topics, or no last values.',
+    'Both need links in shared memory: if that is short, raise --shm-size in a container, or use fewer shards. A replay also needs --history with a pattern such as **.',
     501,
   ),
   RETAINED_FULL: wire.retriable(
@@ -503,6 +503,7 @@ export const ERRORS = {
     'There is not enough shared memory.',
     'Provide the size given in the error message (--shm-size for containers), or use fewer shards or smaller rings.',
   ),
+  UNSUPPORTED_SYSTEM: start.fatal('The broker does not run on Windows.', 'Start it in WSL 2 or Docker.'),
   UNSAFE_LISTEN: start.fatal(
     'The broker would accept connections from other machines without authentication.',
     'Set authSecret, jwksFile or jwksUrl, listen on 127.0.0.1, or set allowUnauthenticated.',

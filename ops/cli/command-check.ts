@@ -30,7 +30,15 @@ interface Problem {
 /** Expands `word` in the shell, and finds the command of that name. `place` is empty if there is none. */
 function lookUp(word: string): { name: string; place: string } {
   const script = `printf '%s\\0%s' ${word} "$(command -v ${word})"`;
-  const [name, place = ''] = spawnSync('/bin/sh', ['-c', script], { encoding: 'utf8' }).stdout.split('\0');
+  const { stdout, error } = spawnSync('/bin/sh', ['-c', script], { encoding: 'utf8' });
+  if (error !== undefined && 'code' in error && error.code === 'ENOENT')
+    throw new CommandError(
+      Exit.usage,
+      'BAD_OPTION',
+      `there is no /bin/sh to run ${word}`,
+      'On Windows, run this command in WSL 2 or Docker.',
+    );
+  const [name, place = ''] = stdout.split('\0');
   return { name, place };
 }
 

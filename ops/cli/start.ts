@@ -17,6 +17,7 @@ import {
   SecretFiles,
   secretFilesOf,
 } from '../../lib/config/index.js';
+import { checkSystem } from '../../lib/config/system.js';
 import { formatCount } from '../../lib/config/units.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
@@ -208,6 +209,8 @@ function settled(loaded: BrokerConfig, named: boolean): BrokerConfig {
 }
 
 async function start(options: StartOptions, output: Output): Promise<number> {
+  // `startNode` checks this too, but by then the data directory would exist.
+  checkSystem();
   const sources = sourcesOf(options, process.env);
   const loaded = loadConfig(sources);
   const { logFormat } = loaded;
