@@ -4,12 +4,16 @@ import type * as Koffi from 'koffi';
 
 type LibcFunction = ReturnType<Koffi.LibraryHandle['func']>;
 
+/** Like `posixCall`, but null outside Linux: for functions whose constants or behaviour differ between systems. */
+export function linuxCall(signature: string): LibcFunction | null {
+  return process.platform === 'linux' ? posixCall(signature) : null;
+}
+
 /**
- * Returns a function of this process by its C signature, or null outside Linux or when native code cannot be loaded. It
+ * Returns a function of this process by its C signature, or null if it is missing or native code cannot be loaded. It
  * loads synchronously, because a worker's next step may depend on the call.
  */
-export function linuxCall(signature: string): LibcFunction | null {
-  if (process.platform !== 'linux') return null;
+export function posixCall(signature: string): LibcFunction | null {
   try {
     const koffi = createRequire(import.meta.url)('koffi') as typeof Koffi;
     return koffi.load(null).func(signature);

@@ -59,11 +59,16 @@ function memoryLimitOf(readGroup: ReadGroup): number {
   return Number.isSafeInteger(limit) && limit > 0 ? limit : Number.POSITIVE_INFINITY;
 }
 
+/** macOS counts its caches as used, so a Mac with gigabytes to spare may report 100 MiB. */
+function freeMemory(): number {
+  return process.platform === 'darwin' ? totalmem() : freemem();
+}
+
 /**
  * Bytes that this process can still take. The page cache counts as free: the kernel drops it before it kills.
  * The primary calls this every second, so it reads the use only of groups that have a limit.
  */
-export function usableMemory(read: ReadFile = readOrEmpty, free: number = freemem()): number {
+export function usableMemory(read: ReadFile = readOrEmpty, free: number = freeMemory()): number {
   const rooms = groupsOf('memory', read).flatMap((readGroup) => {
     const limit = memoryLimitOf(readGroup);
     if (limit === Number.POSITIVE_INFINITY) return [];

@@ -12,7 +12,7 @@
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
 import { type ConnectOpts, Socket, type SocketConstructorOpts } from 'node:net';
 import { join } from 'node:path';
-import { linuxCall } from '../../lib/libc.js';
+import { posixCall } from '../../lib/libc.js';
 
 const BYTE = new Uint8Array([1]);
 /** Several writers may have rung before the reader got to run. */
@@ -21,7 +21,7 @@ const BYTES_READ = 64;
 export const AWAKE = 0;
 export const ASLEEP = 1;
 
-const mkfifo = linuxCall('int mkfifo(const char *path, uint32_t mode)');
+const mkfifo = posixCall('int mkfifo(const char *path, uint32_t mode)');
 
 /**
  * The first worker to need the FIFO creates it. It is never replaced, so open descriptors reach a successor
@@ -80,5 +80,32 @@ export class Ringer {
     if (this.#closed) return;
     this.#closed = true;
     closeSync(this.#fd);
+  }
+}
+
+/** Whether a doorbell in the empty folder `dir` wakes this process, and then does so again. Never rejects. */
+export async function probeDoorbell(dir: string, timeLimit = 10_000): Promise<boolean> {
+  let doorbell: Doorbell | undefined;
+  let ringer: Ringer | undefined;
+  let settle: (hasRung: boolean) => void;
+  const timer = setTimeout(() => settle(false), timeLimit);
+  const mark = new Int32Array(1);
+  const rings = (): Promise<boolean> =>
+    new Promise((resolve) => {
+      settle = resolve;
+      mark[0] = ASLEEP;
+      ringer!.ring();
+    });
+  try {
+    doorbell = new Doorbell(dir, 0, () => settle(true));
+    ringer = new Ringer(mark, 0, dir, 0);
+    // The first byte is there before the event loop watches the FIFO, so only the second proves a wake-up.
+    return (await rings()) && (await rings());
+  } catch {
+    return false;
+  } finally {
+    clearTimeout(timer);
+    ringer?.close();
+    doorbell?.close();
   }
 }

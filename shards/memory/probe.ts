@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process';
 import { closeSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { SHARED_MEMORY_DIR } from './segment.js';
+import { SHARED_MEMORY_DIR } from './folder.js';
 
 /** The values that the two processes write into the first word, in this order. */
 export const PROBE_START = 0x46420001;
@@ -17,7 +17,7 @@ const PROBE_PARENT = 0x46420003;
 export const PROBE_BYTES = 4096;
 
 export interface ProbeOptions {
-  /** Default: /dev/shm. */
+  /** Default: `SHARED_MEMORY_DIR`. */
   dir?: string;
   /**
    * Milliseconds for the child to start, map and swap. Default: 20,000. A starved machine can need over 5 s, and

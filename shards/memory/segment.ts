@@ -9,12 +9,13 @@ import {
   readdirSync,
   readSync,
   rmSync,
-  statfsSync,
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
 import { usableMemory } from '../../lib/config/cgroup.js';
+import { freeBytesIn } from '../../lib/config/disk.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { SHARED_MEMORY_DIR } from './folder.js';
 import { hasEnded, hold, letGo } from './hold.js';
 import {
   asleepOffset,
@@ -29,7 +30,6 @@ import {
 } from './layout.js';
 import { type Owner, thisProcess } from './owner.js';
 
-export const SHARED_MEMORY_DIR = '/dev/shm';
 const PREFIX = 'flowbus-';
 const INSTANCE = /^[A-Za-z0-9_-]{1,64}$/;
 export const ZEROS = new Uint8Array(1024 * 1024);
@@ -42,7 +42,7 @@ export interface SegmentOptions {
   sizes: SegmentSizes;
   /** Names the node instance: 1 to 64 of A-Z a-z 0-9 _ and -. */
   instance: string;
-  /** Default: /dev/shm. */
+  /** Default: `SHARED_MEMORY_DIR`. */
   dir?: string;
   /** Default: `fs.writeSync`. */
   write?: Write;
@@ -58,8 +58,7 @@ interface SegmentHeader {
  * memory. A container's limit includes shared memory, and exceeding it kills the process.
  */
 export function freeSharedMemory(dir = SHARED_MEMORY_DIR): number {
-  const { bavail, bsize } = statfsSync(dir);
-  return Math.min(bavail * bsize, usableMemory());
+  return Math.min(freeBytesIn(dir), usableMemory());
 }
 
 /**
@@ -74,8 +73,7 @@ export function createSegment(options: SegmentOptions): string {
   }
   const path = join(dir, PREFIX + instance);
   const total = segmentBytes(sizes);
-  const { bavail, bsize } = statfsSync(dir);
-  const free = bavail * bsize;
+  const free = freeBytesIn(dir);
   const fd = openSync(path, 'wx', 0o600);
   const isHeld = hold(path) === true;
   try {

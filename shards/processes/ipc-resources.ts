@@ -1,20 +1,15 @@
 /** Creates the resources that workers communicate through: shared memory and a directory for sockets. */
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { budgetsFor } from '../../lib/config/budgets.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
+import { probeDoorbell } from '../links/doorbell.js';
+import { prepareSharedMemoryDir } from '../memory/folder.js';
 import { type SegmentNeeds, sizeSegment } from '../memory/layout.js';
 import { SegmentPages } from '../memory/pages.js';
 import { probeSharedMemory } from '../memory/probe.js';
-import {
-  createSegment,
-  freeSharedMemory,
-  removeSegment,
-  removeStaleSegments,
-  SHARED_MEMORY_DIR,
-} from '../memory/segment.js';
+import { createSegment, freeSharedMemory, removeSegment, removeStaleSegments } from '../memory/segment.js';
 import { TELEMETRY_BYTES } from '../telemetry/block.js';
 import { createCounterFile } from '../telemetry/counter-file.js';
 import { createSocketsDir, removeSocketsDir, removeStaleSocketsDirs } from './sockets-dir.js';
@@ -40,13 +35,20 @@ export interface SharedMemory {
 /** Caches a successful probe. A failed probe is repeated, because memory or load may have changed. */
 let works = false;
 
+/** Outside Linux, the event loop may not notice a byte in a FIFO. Workers would then sleep through their messages. */
+async function doorbellsWork(): Promise<boolean> {
+  if (process.platform === 'linux') return true;
+  const dir = createSocketsDir();
+  return probeDoorbell(dir).finally(() => removeSocketsDir(dir));
+}
+
 const MACHINE: SharedMemory = {
   async probe() {
-    works ||= await probeSharedMemory();
+    if (!prepareSharedMemoryDir()) return false;
+    works ||= (await probeSharedMemory()) && (await doorbellsWork());
     return works;
   },
-  // Only Linux has this directory. Without it there are no segments.
-  removeStale: () => (existsSync(SHARED_MEMORY_DIR) ? removeStaleSegments() : []),
+  removeStale: () => (prepareSharedMemoryDir() ? removeStaleSegments() : []),
   create(instance, needs) {
     const free = freeSharedMemory();
     return createSegment({ sizes: sizeSegment({ ...needs, metricsBytes: TELEMETRY_BYTES, free }), instance });

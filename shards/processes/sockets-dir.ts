@@ -17,9 +17,9 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { FlowbusError } from '../../lib/errors.js';
+import { SHARED_MEMORY_DIR } from '../memory/folder.js';
 import { hasEnded, hold, letGo } from '../memory/hold.js';
 import { type Owner, thisProcess } from '../memory/owner.js';
-import { SHARED_MEMORY_DIR } from '../memory/segment.js';
 
 const PREFIX = 'flowbus-run-';
 const NAME = /^flowbus-run-[A-Za-z0-9]{6}$/;

@@ -5,6 +5,7 @@ import { get, type IncomingMessage, request } from 'node:http';
 import { availableParallelism } from 'node:os';
 import type { Message } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { needsLinux } from '../../support/linux.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';
 import {
@@ -225,14 +226,14 @@ describe('a running node', () => {
     const coresOfShards = (node: RunningNode) => node.processes().map(({ pid }) => coresOfProcess(pid!));
 
     it('keeps each shard on one core, round the cores that the node may use', async function () {
-      if (process.platform !== 'linux') this.skip();
+      needsLinux(this, 'pinning');
       const cores = coresOfShards(await start({ shards: 3, pinShards: true }));
       for (const core of cores) assert.match(core!, /^\d+$/);
       assert.equal(new Set(cores).size, Math.min(3, availableParallelism()));
     });
 
     it('is off by default', function () {
-      if (process.platform !== 'linux') this.skip();
+      needsLinux(this, 'pinning');
       const all = coresOfProcess('self');
       assert.deepEqual(coresOfShards(usual), [all, all]);
     });

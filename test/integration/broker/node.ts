@@ -89,6 +89,8 @@ export interface Leftovers {
 /** Lists the processes and shared memory that must be gone once the node has stopped. */
 export function leftoversOf(node: RunningNode): Leftovers {
   const pids = node.processes().flatMap(({ pid }) => (pid === undefined ? [] : [pid]));
+  // Only Linux lists what a process has mapped.
+  if (process.platform !== 'linux') return { pids, segments: [] };
   const segments = pids.flatMap((pid) => {
     const maps = readFileSync(`/proc/${pid}/maps`, 'utf8');
     return maps.match(/\/dev\/shm\/flowbus-[0-9a-f]+/g) ?? [];

@@ -8,6 +8,7 @@ import net, { type AddressInfo, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { mock } from 'node:test';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { needsLinux } from '../../support/linux.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';
@@ -174,7 +175,8 @@ describe('ways to a broker', () => {
     assert.ok(Number(/within (\d+) ms/.exec(command.err)?.[1]) <= 2000, command.err);
   });
 
-  it('says why each address of a name has failed', async () => {
+  it('says why each address of a name has failed', async function () {
+    needsLinux(this, '127.0.0.2');
     resolveTo('127.0.0.2', '127.0.0.3');
     const both = /ECONNREFUSED 127\.0\.0\.2.*ECONNREFUSED 127\.0\.0\.3/;
     await assert.rejects(join(`ws://bus.test:${port}`), both);

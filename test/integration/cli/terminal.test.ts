@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import type { RunningNode } from '../../../shards/processes/primary.js';
+import { needsLinux } from '../../support/linux.js';
 import { startBroker } from '../broker/node.js';
 import { endAll, type Run, SCRIPT, TerminalRun } from './run.js';
 
@@ -11,6 +12,7 @@ describe('flowbus on a terminal', function () {
   let node: RunningNode;
 
   before(async function () {
+    needsLinux(this, 'script -c');
     if (!existsSync(SCRIPT)) this.skip();
     node = await startBroker({ shards: 1 });
   });

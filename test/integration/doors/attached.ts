@@ -1,4 +1,6 @@
 /** Runs `flowbus attach` with the program of acp-agent.ts. */
+
+import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -53,6 +55,10 @@ export async function speaking(asked: Promise<Task>): Promise<Task> {
 
 /** An orphan stays a zombie in a container whose first process reaps none. */
 export function hasEnded(pid: number): boolean {
+  if (process.platform !== 'linux')
+    return /^\s*(Z|$)/.test(
+      spawnSync('/bin/ps', ['-o', 'state=', '-p', String(pid)], { encoding: 'utf8' }).stdout,
+    );
   try {
     return readFileSync(`/proc/${pid}/stat`, 'latin1').includes(') Z ');
   } catch {

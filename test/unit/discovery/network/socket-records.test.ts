@@ -23,6 +23,7 @@ import {
   startMember,
   stopMembers,
 } from '../../../integration/discovery/member.js';
+import { needsLinux } from '../../../support/linux.js';
 import { until } from '../../../support/until.js';
 import { TAMPERINGS, tamper } from './tampering.js';
 
@@ -217,7 +218,7 @@ describe('the handshake between nodes', () => {
   afterEach(stopAll);
 
   it('finds both shortcuts on Linux', function () {
-    if (process.platform !== 'linux') this.skip();
+    needsLinux(this, 'direct calls of OpenSSL');
     assert.notEqual(SHORTCUTS.aes, nodeAesGcm);
     assert.notEqual(SHORTCUTS.io, publicSocketIo);
   });

@@ -4,6 +4,7 @@ import { budgetsFor, memoryNeeded } from '../../../../lib/config/budgets.js';
 import { memoryLimit } from '../../../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../../../lib/config/disk.js';
 import { makeConfig } from '../../../../lib/config/index.js';
+import { needsLinux } from '../../../support/linux.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
 const MIB = 1024 * 1024;
@@ -59,7 +60,7 @@ describe('the budgets of memory', () => {
   });
 
   it('follow the memory if the data directory lies in memory', function () {
-    if (process.platform !== 'linux') this.skip();
+    needsLinux(this, 'tmpfs');
     const { journalSize, mailboxSize } = makeConfig({ memory: 192 * MIB, dataDir: '/dev/shm/flowbus' });
     assert.deepEqual([journalSize, mailboxSize], [40 * MIB, 256 * MIB]);
   });

@@ -26,6 +26,7 @@ import {
   removeSegment,
   removeStaleSegments,
 } from '../../../../shards/memory/segment.js';
+import { needsLinux } from '../../../support/linux.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
 const SIZES = {
@@ -226,7 +227,7 @@ describe('owner', () => {
   });
 
   it('is dead when its process has ended and the parent has not noticed', async function () {
-    if (process.platform !== 'linux') this.skip();
+    needsLinux(this, '/proc');
     const parent = spawn('sh', ['-c', 'sleep 60 & echo $!; exec sleep 60']);
     try {
       const [line] = (await once(parent.stdout, 'data')) as [Buffer];

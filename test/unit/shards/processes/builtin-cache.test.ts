@@ -16,10 +16,12 @@ for (let i = 0; i < 500_000; i++) {
 largest`;
 
 describe('a worker that resets the flag for its young generation', () => {
-  /** V8 reports both halves of the young generation. */
+  /** V8 reports both halves of the young generation. On Node.js 26 they exceed the limit by some pages. */
   function mebibytesOf(memory: number, isShard: boolean): number {
     const options = nodeOptions(memory * MIB, isShard);
-    return Number(execFileSync(process.execPath, [...options, '--print', PROGRAM])) / MIB / 2;
+    const size = Number(execFileSync(process.execPath, [...options, '--print', PROGRAM])) / MIB / 2;
+    // The generation grows by doubling.
+    return 2 ** Math.round(Math.log2(size));
   }
 
   it('keeps the limit that it started with, which is higher for a shard with much memory', () => {

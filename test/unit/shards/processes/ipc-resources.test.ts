@@ -7,13 +7,14 @@ import { basename } from 'node:path';
 import { mock } from 'node:test';
 import { type BrokerConfig, makeConfig } from '../../../../lib/config/index.js';
 import { FlowbusError } from '../../../../lib/errors.js';
+import { SHARED_MEMORY_DIR } from '../../../../shards/memory/folder.js';
 import { sizeSegment } from '../../../../shards/memory/layout.js';
-import { SHARED_MEMORY_DIR } from '../../../../shards/memory/segment.js';
 import {
   type IpcResources,
   prepareIpcResources,
   type SharedMemory,
 } from '../../../../shards/processes/ipc-resources.js';
+import { needsLinux } from '../../../support/linux.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
 describe('IPC resources', () => {
@@ -149,7 +150,7 @@ describe('IPC resources', () => {
   });
 
   it('are sized against the free shared memory of this machine', async function () {
-    if (!existsSync('/dev/shm')) this.skip();
+    needsLinux(this, 'os.freemem');
     mock.method(os, 'freemem', () => 1_000_000);
     syncBuiltinESMExports();
     try {

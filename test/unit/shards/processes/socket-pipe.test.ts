@@ -4,6 +4,7 @@ import { closeSync, fstatSync, openSync } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { MAX_SOCKETS, receiveSockets, sendSockets } from '../../../../shards/processes/socket-pipe.js';
 import { handleOf } from '../../../../shards/runtime/socket-handle.js';
+import { needsLinux } from '../../../support/linux.js';
 
 describe('the socket pipe', () => {
   let ends: Socket[] = [];
@@ -11,8 +12,10 @@ describe('the socket pipe', () => {
   let far: number;
   let opened: number[] = [];
 
-  beforeEach(async function () {
-    if (process.platform !== 'linux') this.skip();
+  before(function () {
+    needsLinux(this, 'sendmsg');
+  });
+  beforeEach(async () => {
     const path = `\0flowbus-test-pipe-${process.pid}`;
     const server = createServer({ pauseOnConnect: true }).listen(path);
     const client = connect(path);

@@ -4,6 +4,7 @@ import { Chores } from '../../../../shards/queues/chores.js';
 import { ChunkPool } from '../../../../shards/queues/chunks.js';
 import { Backlogs } from '../../../../shards/routing/backlogs.js';
 import { type Budget, budgetInMemory, Pool } from '../../../../shards/runtime/budget.js';
+import { needsLinux } from '../../../support/linux.js';
 import {
   assured,
   cluster,
@@ -56,7 +57,7 @@ describe('a pool of the node', () => {
 
 describe('free chunks', () => {
   it('return to the system when nobody has needed them between two checks', function () {
-    if (process.platform !== 'linux') this.skip();
+    needsLinux(this, 'madvise');
     const pool = new ChunkPool(65_536);
     const backlogs = new Backlogs(64 * MIB, budgetInMemory(), pool);
     const chunks = Array.from({ length: 300 }, () => pool.take(65_536, 0));
