@@ -83,14 +83,17 @@ function bad(message: string): FlowbusError {
   return new FlowbusError('BAD_CONFIG', message.replace(/[\p{Cc}\u2028\u2029]+/gu, ' '));
 }
 
-/** Formats a value for an error: quoted, on one line, and at most 80 characters. */
+/** Enough characters for a whole path. On macOS the temporary folder alone takes 48. */
+const MAX_SHOWN = 200;
+
+/** Formats a value for an error: quoted, on one line, and cut if it is long. */
 function show(value: unknown): string {
   let shown: string;
   if (value === null) shown = 'nothing';
   else if (value instanceof Map) shown = 'a mapping';
   else if (Array.isArray(value)) shown = 'a list';
   else shown = typeof value === 'string' ? JSON.stringify(value) : String(value);
-  return shown.length > 80 ? `${shown.slice(0, 77)}...` : shown;
+  return shown.length > MAX_SHOWN ? `${shown.slice(0, MAX_SHOWN)}...` : shown;
 }
 
 function parseValue({ key, value, spelled }: Found): unknown {
