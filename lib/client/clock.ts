@@ -84,6 +84,8 @@ export class TimeLimit {
   /** `onOver` gets the moment at which the timer first fired (monotonic ms). */
   constructor(limit: number, onOver: (firedAt: number) => void) {
     const due = performance.now() + limit;
+    // The limit may be over already, and recent versions of Node.js print a warning for a negative delay.
+    const delay = Math.max(0, limit);
     this.timer = setTimeout(() => {
       const firedAt = performance.now();
       const grace = Math.min(Math.max(0, firedAt - due), MAX_GRACE);
@@ -91,7 +93,7 @@ export class TimeLimit {
         this.timer = setTimeout(() => this.afterTurn(() => onOver(firedAt)), grace);
         if (!this.holdsProcess) this.unref();
       });
-    }, limit);
+    }, delay);
   }
 
   cancel(): void {
