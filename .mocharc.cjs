@@ -1,4 +1,6 @@
 // The suites of tests. SUITE names one, and `npm test` runs `quick`. test/README.md says what each holds.
+if (process.env.LIKE) require('./test/support/other-system.cjs');
+
 const CLEAN = ['leftovers', 'no-extra-certificates'];
 const PRECOMPILED = [...CLEAN, 'support/precompiled'];
 const FOR_CHAOS = [...PRECOMPILED, 'chaos/precompiled-helpers'];
@@ -37,11 +39,24 @@ const WIRE = 'unit/discovery/network/*.test';
 // The files whose long tests every change must pass: copies, votes, majorities, retiring, and the wire between nodes.
 const CLUSTER = ['simulation/*.test', 'unit/shards/cluster/**/*.test', 'integration/tasks/cost.test', WIRE];
 
+// What depends most on the system and on the version of Node.js. A release runs all of `quick` in place of this sample.
+const SYSTEMS = [
+  'integration/broker/history.test',
+  'integration/broker/retained.test',
+  'integration/broker/lifecycle.test',
+  'integration/tasks/work.test',
+  'unit/shards/links/ring-links.test',
+  'unit/shards/processes/builtin-cache.test',
+  'unit/lib/config/*.test',
+];
+
+const NOT_LONG = { grep: '^(?!.*\\(long\\))', jobs: 3, hooks: [...PRECOMPILED, 'properties'] };
 const ONLY_LONG = { fgrep: '(long)', jobs: 2, timeout: 300_000, hooks: [...PRECOMPILED, 'properties'] };
 
 // A suite runs its `files` without those in `except`. `hooks` are modules of test/.
 const SUITES = {
-  quick: { files: QUICK, grep: '^(?!.*\\(long\\))', jobs: 3, hooks: [...PRECOMPILED, 'properties'] },
+  quick: { files: QUICK, ...NOT_LONG },
+  systems: { files: SYSTEMS, ...NOT_LONG },
   cluster: { files: CLUSTER, ...ONLY_LONG },
   long: {
     files: ['chaos/simulator.test', 'chaos/**/!(simulator).test', ...QUICK],

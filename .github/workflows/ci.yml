@@ -45,3 +45,18 @@ jobs:
 
       - if: env.IS_RELEASE == 'true'
         run: .ci/run --release
+
+  # .ci/run needs Debian, so this job runs the README's command.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
+
+      - run: npm ci && npm test

@@ -73,7 +73,7 @@ describe('the project', () => {
   });
 
   it('removes files from dist/ when their source is deleted', () => {
-    assert.match(manifest.scripts.build, / && node ops\/after-build\.js$/);
+    assert.match(manifest.scripts.build, / && node ops\/after-build\.js /);
     const dir = tempDir('build');
     for (const folder of ['ops/cli', 'dist/ops/cli']) mkdirSync(join(dir, folder), { recursive: true });
     for (const file of ['ops/cli/main.ts', 'dist/.tsbuildinfo']) writeFileSync(join(dir, file), '');
@@ -95,6 +95,11 @@ describe('the project', () => {
       const [, script] = /^npm (?:run )?(\w+)$/.exec(step) ?? [];
       if (script !== undefined) assert.ok(script in manifest.scripts, script);
     }
+  });
+
+  it('runs npm test on macOS in its workflow', () => {
+    const { macos } = parse(text('.github/workflows/ci.yml')).jobs;
+    assert.deepEqual([macos['runs-on'], macos.steps.at(-1).run], ['macos-latest', 'npm ci && npm test']);
   });
 
   it('runs .ci/run in its workflow, and --release for a tag or a start by hand', () => {

@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { needsLinux } from '../support/linux.js';
 
 /** dist/test/unit/ → the checkout. */
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
@@ -74,6 +76,25 @@ describe('.ci/run', () => {
       assert.ok(forEveryChange.includes(`\nsuite env SUITE=wire "$NODE_${version}" `), `Node.js ${version}`);
     const files = suites.quick.files.filter((file) => file.includes('/unit/discovery/network/'));
     assert.deepEqual([suites.wire.files.sort(), suites.wire.filter], [files.sort(), undefined]);
+  });
+
+  it('runs a sample on Node.js 26 and an imitated Mac for every change, and all of npm test for a release', () => {
+    assert.match(forEveryChange, /^ *on_node 26 SUITE=systems$/m);
+    assert.match(forEveryChange, /^ *suite env SUITE=systems LIKE=darwin /m);
+    assert.ok(suites.systems.files.includes('dist/test/integration/broker/history.test.js'));
+    for (const version of [22, 24, 26])
+      assert.ok(read('.ci/run').includes(`  on_node ${version} SUITE=quick\n`), `Node.js ${version}`);
+    assert.match(read('.ci/run'), /^ *suite env SUITE=quick LIKE=darwin /m);
+  });
+
+  it('gets the imitation through LIKE, also in the processes that tests start', function () {
+    needsLinux(this, 'the imitation');
+    const code = `require('./.mocharc.cjs'); child_process.execFileSync(process.execPath, ['-p', 'process.platform']) + process.platform`;
+    const env = { ...process.env, LIKE: 'darwin', LIKE_TMP: tmpdir() };
+    assert.equal(
+      execFileSync(process.execPath, ['-p', code], { cwd: ROOT, env, encoding: 'utf8' }),
+      'darwin\ndarwin\n',
+    );
   });
 
   it('runs ten to fifteen files of faults for every change, and a release runs these too', () => {

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpuOf, memoryOf } from '../../../bench/accounting.js';
+import { needsLinux } from '../../support/linux.js';
 
 const MIB = 1024 * 1024;
 
@@ -34,7 +35,11 @@ const SHARER = `
 /** Starts the worker at the first line of input, and reports its end. */
 const PARENT = 'read line; "$0" -e "$1"; echo ended; read line';
 
-(process.platform === 'linux' ? describe : describe.skip)('the accounting of a broker', () => {
+describe('the accounting of a broker', () => {
+  before(function () {
+    needsLinux(this, '/proc');
+  });
+
   it('counts a process that starts later, and keeps its CPU time after it ends', async function () {
     this.timeout(30_000);
     const parent = spawn('sh', ['-c', PARENT, process.execPath, WORKER]);

@@ -48,6 +48,7 @@ describe('the budgets of memory', () => {
   });
 
   it('give mailboxes a quarter of the disk, and keep the limits that the user has set', function () {
+    needsLinux(this, 'paging');
     const dataDir = join(tempDir('budgets'), 'not', 'yet');
     const disk = pagingDiskOf(dataDir);
     if (disk === null || disk < 4 * GIB) this.skip();
