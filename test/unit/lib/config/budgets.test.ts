@@ -4,6 +4,7 @@ import { budgetsFor, memoryNeeded } from '../../../../lib/config/budgets.js';
 import { memoryLimit } from '../../../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../../../lib/config/disk.js';
 import { makeConfig } from '../../../../lib/config/index.js';
+import { needsLinux } from '../../../support/linux.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
 const MIB = 1024 * 1024;
@@ -47,6 +48,7 @@ describe('the budgets of memory', () => {
   });
 
   it('give mailboxes a quarter of the disk, and keep the limits that the user has set', function () {
+    needsLinux(this, 'paging');
     const dataDir = join(tempDir('budgets'), 'not', 'yet');
     const disk = pagingDiskOf(dataDir);
     if (disk === null || disk < 4 * GIB) this.skip();
@@ -59,7 +61,7 @@ describe('the budgets of memory', () => {
   });
 
   it('follow the memory if the data directory lies in memory', function () {
-    if (process.platform !== 'linux') this.skip();
+    needsLinux(this, 'tmpfs');
     const { journalSize, mailboxSize } = makeConfig({ memory: 192 * MIB, dataDir: '/dev/shm/flowbus' });
     assert.deepEqual([journalSize, mailboxSize], [40 * MIB, 256 * MIB]);
   });
