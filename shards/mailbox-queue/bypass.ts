@@ -15,6 +15,8 @@ export interface Gate {
   verdictOn(offset: number): 'pass' | 'wait' | 'later';
   /** During a shortage: the job at `offset` goes out next. */
   onPass(offset: number): void;
+  /** Called periodically. */
+  review(): void;
 }
 
 export class Bypass {

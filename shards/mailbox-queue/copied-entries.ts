@@ -15,9 +15,8 @@ export class CopiedEntries {
   #packedBelow = 0;
   /** The number of messages from `#packedBelow` on. */
   #unpacked = 0;
-  /** The sizes of all frames, and of their records in the journal. */
+  /** The size of all frames. */
   bytes = 0;
-  stored = 0;
 
   get size(): number {
     return this.#index.size;
@@ -67,7 +66,6 @@ export class CopiedEntries {
   add(entry: MailboxEntry): void {
     this.#index.set(entry.offset, entry);
     this.bytes += entry.size;
-    this.stored += entry.stored;
     if (entry.offset >= this.#packedBelow) this.#unpacked++;
   }
 
@@ -79,7 +77,6 @@ export class CopiedEntries {
     if (offset >= this.#packedBelow) this.#unpacked--;
     const entry = found instanceof EntryBlock ? this.#takeRow(found, found.rowOf(offset)) : found;
     this.bytes -= entry.size;
-    this.stored -= entry.stored;
     return entry;
   }
 

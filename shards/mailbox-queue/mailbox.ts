@@ -812,6 +812,7 @@ export class Mailbox {
 
   /** Called periodically. Gives blocked consumers and skipped jobs another try. */
   retry(): void {
+    this.gate?.review();
     if (this.#isBarring) this.#lanes.bypass?.retry();
     else this.#lanes.bypass = null;
     for (const consumer of this.consumers) {

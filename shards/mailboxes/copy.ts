@@ -55,6 +55,8 @@ export class Copy implements MailboxKeeper, Destination {
   outcome: Promise<boolean> | null = null;
   /** It has had a message of the bus itself, such as a step of a task. Only those can exceed the mailbox's limit. */
   #hasSteps = false;
+  /** The mean size of a message's record without its frame, in bytes. */
+  #overhead = 0;
   /** Offsets that still have to be removed. */
   readonly #unwanted = new Fifo<OffsetRange>();
   /** One more than the newest offset that its home had at the last request, or 0 if that message has left. */
@@ -106,13 +108,16 @@ export class Copy implements MailboxKeeper, Destination {
 
   /** See `Home.excessOver`. */
   excessOver(maxBytes: number): number {
-    const { bytes, stored } = this.byOffset;
-    return this.#hasSteps && bytes > maxBytes ? stored * (1 - maxBytes / bytes) : 0;
+    const { bytes, size } = this.byOffset;
+    return this.#hasSteps && bytes > maxBytes
+      ? (bytes - maxBytes) * (1 + (size * this.#overhead) / bytes)
+      : 0;
   }
 
   add(entry: MailboxEntry): void {
     this.#hasSteps ||= entry.from === BUS_NAME;
     this.byOffset.add(entry);
+    this.#overhead += (entry.stored - entry.size - this.#overhead) / this.byOffset.size;
   }
 
   *entries(segment: number): Generator<MailboxEntry | null> {

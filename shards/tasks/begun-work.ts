@@ -28,6 +28,8 @@ const STEP_BYTES = 170;
 /** When begun tasks take these multiples of the mailbox's memory, only front-runners get a worker, or store more. */
 const OVERGROWN = 1.125;
 const FAR_OVERGROWN = 1.25;
+/** By the node's `MemoryLevel`: the share of that memory that a mailbox keeps. Several can fill a node together. */
+const SHARE_BY_LEVEL = [1, 1 / 8, 1 / 64];
 /** Workers repeat a refused call within this time (ms). */
 const REPEAT_TIME = 3000;
 
@@ -41,7 +43,8 @@ export class BegunWork implements Gate {
   readonly #home: Home;
   readonly #byJob: CountedMap<number, Task>;
   readonly #parts: Parts;
-  readonly #frontRunners: FrontRunners;
+  /** Null until begun tasks outgrow the memory. */
+  #frontRunners: FrontRunners | null = null;
   /** The number of footprints, and their sums. */
   #tasks = 0;
   #bytes = 0;
@@ -55,7 +58,6 @@ export class BegunWork implements Gate {
     this.#home = home;
     this.#byJob = byJob;
     this.#parts = parts;
-    this.#frontRunners = new FrontRunners(this.#maxMessages);
   }
 
   /** The messages of all open tasks and of their subtasks. Each takes memory for its index, wherever its bytes are. */
@@ -100,11 +102,20 @@ export class BegunWork implements Gate {
     return needed > mailbox.policy.maxBytes ? 'mailboxSize' : 'journalSize';
   }
 
-  /** Whether begun tasks take this multiple of the mailbox's memory. When the node is short of memory, less is too much. */
-  #exceeds(multiple: number): boolean {
-    const { level, isShort } = this.#parts.exchange.memory;
-    if (level === MemoryLevel.holding) return this.shortage === 'memory';
-    return this.#messages + this.#subtasks >= (isShort ? BEGUN_SHARE : multiple) * this.#maxMessages;
+  /** Null unless begun tasks take this multiple of the memory that the mailbox may have now. */
+  #frontRunnersBeyond(multiple: number): FrontRunners | null {
+    const { level } = this.#parts.exchange.memory;
+    const exceeds =
+      this.#messages + this.#subtasks >= multiple * SHARE_BY_LEVEL[level] * this.#maxMessages ||
+      (level === MemoryLevel.holding && !this.#home.pager.isActive);
+    if (!exceeds || this.shortage !== 'memory') return null;
+    this.#frontRunners ??= new FrontRunners(this.#maxMessages);
+    return this.#frontRunners;
+  }
+
+  /** A task that waits for weeks must not keep its place until the next shortage. */
+  review(): void {
+    if (this.#frontRunners !== null && this.shortage !== 'memory') this.#frontRunners = null;
   }
 
   verdictOn(offset: number): ReturnType<Gate['verdictOn']> {
@@ -113,13 +124,14 @@ export class BegunWork implements Gate {
     const { record, footprint } = task;
     const isRoot = record.parent === null;
     if (isRoot && footprint === null && record.startedAt === null) return 'wait';
-    if (this.#exceeds(OVERGROWN)) return this.#frontRunners.hasPlaceFor(task) ? 'pass' : 'later';
+    const frontRunners = this.#frontRunnersBeyond(OVERGROWN);
+    if (frontRunners !== null) return frontRunners.hasPlaceFor(task) ? 'pass' : 'later';
     return isRoot && footprint !== null && this.#yieldsDisk(footprint) ? 'later' : 'pass';
   }
 
   onPass(offset: number): void {
     const task = this.#byJob.get(offset);
-    if (task !== undefined && this.#exceeds(OVERGROWN)) this.#frontRunners.add(task);
+    if (task !== undefined) this.#frontRunnersBeyond(OVERGROWN)?.add(task);
   }
 
   /** On a full disk, tasks below half the mean size yield to the larger ones, which are nearer to their end. */
@@ -132,12 +144,13 @@ export class BegunWork implements Gate {
    * question or subtask. That is the last resort, because a crash would repeat a step whose checkpoint waits.
    */
   checkGrowth(task: Task): void {
-    if (!this.#exceeds(FAR_OVERGROWN)) return;
-    if (!this.#frontRunners.hasPlaceFor(task)) {
+    const frontRunners = this.#frontRunnersBeyond(FAR_OVERGROWN);
+    if (frontRunners === null) return;
+    if (!frontRunners.hasPlaceFor(task)) {
       const text = `The begun tasks of ${this.#home.notice.name} fill the node's memory. Try again when some have ended.`;
       this.refuse(task, new FlowbusError('JOURNAL_FULL', text));
     }
-    this.#frontRunners.add(task);
+    frontRunners.add(task);
   }
 
   /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
@@ -200,11 +213,7 @@ export class BegunWork implements Gate {
   /** The task has ended, or has left the index. */
   forget(task: Task): void {
     this.overdrafts.delete(task);
-    if (this.#frontRunners.size > 0) {
-      // A task that waits for weeks must not keep its place until the next shortage.
-      if (this.shortage === null) this.#frontRunners.clear();
-      else this.#frontRunners.delete(task);
-    }
+    this.#frontRunners?.delete(task);
     const { footprint } = task;
     if (footprint === null) return;
     for (const address of footprint.subtasks?.keys() ?? []) this.deleteSubtask(task, address);

@@ -14,39 +14,35 @@ const LEAST_PLACES = 4;
 
 export class FrontRunners {
   readonly #places: number;
-  /** The cohort in which each task took its place. */
-  readonly #cohorts = new Map<Task, number>();
-  readonly #taken = new Map<number, number>();
+  /** The serial numbers of the front-runners of each cohort, oldest first. */
+  readonly #byCohort = new Map<number, number[]>();
+  /** The list that has the serial number of each front-runner. */
+  readonly #byTask = new Map<Task, number[]>();
 
   constructor(maxMessages: number) {
     this.#places = Math.max(LEAST_PLACES, maxMessages / MESSAGES_PER_PLACE);
   }
 
-  get size(): number {
-    return this.#cohorts.size;
-  }
-
   hasPlaceFor(task: Task): boolean {
-    return this.#cohorts.has(task) || (this.#taken.get(cohortOf(task)) ?? 0) < this.#places;
+    const serials = this.#byCohort.get(cohortOf(task));
+    if (serials === undefined || serials.length < this.#places || this.#byTask.has(task)) return true;
+    // A parent that answers its subtasks in order comes to the later ones only when this one has ended.
+    return task.record.depth > 0 && task.serial < serials[0];
   }
 
   add(task: Task): void {
-    if (this.#cohorts.has(task)) return;
-    const cohort = cohortOf(task);
-    this.#cohorts.set(task, cohort);
-    this.#taken.set(cohort, (this.#taken.get(cohort) ?? 0) + 1);
+    if (this.#byTask.has(task)) return;
+    const serials = this.#byCohort.get(cohortOf(task)) ?? [];
+    serials.push(task.serial);
+    serials.sort((a, b) => a - b);
+    this.#byCohort.set(cohortOf(task), serials);
+    this.#byTask.set(task, serials);
   }
 
   delete(task: Task): void {
-    const cohort = this.#cohorts.get(task);
-    if (cohort === undefined) return;
-    this.#cohorts.delete(task);
-    this.#taken.set(cohort, this.#taken.get(cohort)! - 1);
-  }
-
-  clear(): void {
-    this.#cohorts.clear();
-    this.#taken.clear();
+    const serials = this.#byTask.get(task);
+    serials?.splice(serials.indexOf(task.serial), 1);
+    this.#byTask.delete(task);
   }
 }
 

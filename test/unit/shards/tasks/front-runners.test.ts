@@ -2,7 +2,9 @@ import assert from 'node:assert/strict';
 import { FrontRunners } from '../../../../shards/tasks/front-runners.js';
 import type { Task } from '../../../../shards/tasks/task.js';
 
-const taskOf = (messages: number, depth = 0) => ({ record: { depth }, footprint: { messages } }) as Task;
+let serial = 0;
+const taskOf = (messages: number, depth = 0) =>
+  ({ serial: ++serial, record: { depth }, footprint: { messages } }) as Task;
 
 describe('The front-runners of a mailbox', () => {
   let runners: FrontRunners;
@@ -20,6 +22,13 @@ describe('The front-runners of a mailbox', () => {
     assert.equal(runners.hasPlaceFor(taskOf(5)), false);
     runners.delete(first);
     assert.equal(runners.hasPlaceFor(taskOf(5)), true);
+  });
+
+  it('hold up no subtask that is older than all of them', () => {
+    const [oldest, ...later] = Array.from({ length: 5 }, () => taskOf(5, 1));
+    for (const task of later) runners.add(task);
+    assert.equal(runners.hasPlaceFor(taskOf(5, 1)), false);
+    assert.equal(runners.hasPlaceFor(oldest), true);
   });
 
   it('hold up neither larger tasks nor subtasks', () => {
