@@ -1,5 +1,6 @@
 /** How long the latest attempt of a task has worked. Its record lacks the waits, so they are read from its steps. */
 import { useState } from 'preact/hooks';
+import { Semaphore } from '../../../../lib/queues/semaphore.js';
 import { showDuration } from '../../../../lib/telemetry/format.js';
 import type { Step, TaskRecord } from '../../../../lib/wire/task.js';
 import { workTimeOf } from '../../../../shards/tasks/work-clock.js';
@@ -12,6 +13,9 @@ const RETRY = 3000;
 /** `workTimeOf` knows only attempts that end with `done`. */
 const OTHER_ENDS = ['interrupted', 'later', 'failed', 'cancelled'];
 const KINDS = 'begin,suspended,resumed,question,answer,interrupted,later';
+
+/** A browser has six connections to a host, and a page of tasks must leave some for the user's clicks. */
+const reads = new Semaphore(2);
 
 interface Read {
   readonly steps: readonly Pick<Step, 'kind' | 'at'>[];
@@ -27,7 +31,9 @@ export function WorkTime({ task }: { task: TaskRecord }) {
   useRepeat(
     async (signal) => {
       const query = { createdAt, after, only: KINDS };
-      const page = await ask<Read>(pathOf(address, '/steps'), query, { signal }).catch(() => null);
+      const page = await reads
+        .run(() => ask<Read>(pathOf(address, '/steps'), query, { signal }))
+        .catch(() => null);
       if (signal.aborted) return 0;
       setFailed(page === null);
       const added = page?.steps.map(({ kind, at }) => ({
