@@ -101,6 +101,8 @@ describe('a handler that is behind', () => {
     await start();
     await fallBehind();
     agent.subscribe('*.a', () => {}, { replay: 1 }).catch(() => {});
+    // The SDK reviews the list only when messages move.
+    await finishOne();
     await until('an empty list', () => said()?.patterns.length === 0);
   });
 
