@@ -208,7 +208,7 @@ export const ERRORS = {
   ),
   HISTORY_UNAVAILABLE: wire.permanent(
     'This broker keeps no history of these topics, or no last values.',
-    'Both need links in shared memory: if that is short, raise --shm-size in a container, or use fewer shards. A replay also needs --history with a pattern such as **.',
+    'History and last values need shared memory. If there is too little, raise --shm-size in a container, or use fewer shards. A replay also needs --history with a pattern such as **.',
     501,
   ),
   RETAINED_FULL: wire.retriable(
