@@ -2,7 +2,7 @@
 
 With a running broker and OPENAI_API_KEY, in this folder:
 
-    pip install fastapi uvicorn openai-agents
+    pip install ../../../../lib/python fastapi uvicorn openai-agents pytest
     python worker.py &
     uvicorn server:app
 

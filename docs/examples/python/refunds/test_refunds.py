@@ -1,4 +1,9 @@
-"""Run `pytest` in this folder. The broker is real and the model is a mock, so it needs no API key."""
+"""The broker is real and the model is a mock, so these tests need no API key.
+
+In this folder of a built checkout:
+
+    pytest -o flowbus_program=../../../../ops/flowbus.js
+"""
 
 import json
 import threading
