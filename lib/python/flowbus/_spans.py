@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Iterator
+import time
+import traceback
+from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
@@ -19,6 +21,8 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from ._checks import given as without_none
 from ._errors import FlowbusError, describe
+from ._secrets import masked
+from ._threads import log
 from ._trace import NO_SPAN, During, EndCall, Tracing, traceparent
 
 if TYPE_CHECKING:
@@ -36,6 +40,8 @@ _GENERATED_NAME = re.compile(
 # The operations besides `chat`, by `ModelRequest.format`.
 _OPERATIONS = {"^embed": "embeddings", "(?i)generateContent": "generate_content"}
 _MOST_UNFINISHED = 1024
+# An export that blocks for longer (s) gets a warning.
+_SLOW_EXPORT = 1.0
 # The traceparent of the message whose consumer span encloses the running code.
 _handled: ContextVar[str | None] = ContextVar("flowbus_handled", default=None)
 
@@ -45,6 +51,7 @@ class Spans(Tracing):
         self._line, self._tracer = line, trace.get_tracer("flowbus")
         # The last span of each unfinished job, to which the next attempt links.
         self._unfinished: dict[object, SpanContext] = {}
+        self._warnings: set[str] = set()
 
     def sending(self, operation: str, topic: str, op: Event, given: str | None) -> During:
         return self._produce(operation, topic, op) if given is None and _has_provider() else NO_SPAN
@@ -67,7 +74,7 @@ class Spans(Tracing):
     def model_call(self, model: str, format: str = "") -> EndCall:
         operation = next((name for form, name in _OPERATIONS.items() if re.search(form, format)), "chat")
         attributes = {"gen_ai.operation.name": operation, "gen_ai.request.model": model}
-        span = self._tracer.start_span(f"{operation} {model}", None, SpanKind.CLIENT, attributes)
+        span = self._start(f"{operation} {model}", None, SpanKind.CLIENT, attributes)
 
         def end(usage: Event | None, error: BaseException | str | None, answered_by: str | None) -> None:
             if answered_by is not None:
@@ -76,13 +83,15 @@ class Spans(Tracing):
                 span.set_attribute("gen_ai.usage.input_tokens", usage["input"])
                 span.set_attribute("gen_ai.usage.output_tokens", usage["output"])
             if error is not None:
-                _record(span, error)
-            span.end()
+                self._record(span, error)
+            self._end(span)
 
         return end
 
     def _inner(self, name: str, attributes: Event) -> During:
-        return _during(self._tracer.start_span(name, attributes=attributes)) if _has_provider() else NO_SPAN
+        if not _has_provider():
+            return NO_SPAN
+        return self._during(self._start(name, None, SpanKind.INTERNAL, attributes))
 
     def _messaging(self, type: str, operation: str, topic: str) -> Event:
         return {
@@ -95,10 +104,10 @@ class Spans(Tracing):
 
     def _produce(self, operation: str, topic: str, op: Event) -> During:
         name, attributes = f"{operation} {_template_of(topic)}", self._messaging("send", operation, topic)
-        span = self._tracer.start_span(name, _parent_of_call(), SpanKind.PRODUCER, attributes)
+        span = self._start(name, _parent_of_call(), SpanKind.PRODUCER, attributes)
         if (own := span.get_span_context()).is_valid:
             op["traceparent"] = f"00-{own.trace_id:032x}-{own.span_id:016x}-{own.trace_flags:02x}"
-        return _during(span)
+        return self._during(span)
 
     @contextlib.contextmanager
     def _consume(
@@ -118,22 +127,22 @@ class Spans(Tracing):
         key = job and (pattern, group, event["from"], event.get("id") or event["offset"])
         earlier = _span_in(sent_in), self._unfinished.pop(key, trace.INVALID_SPAN_CONTEXT)
         links = [trace.Link(each) for each in earlier if each.is_valid]
-        # A past message would stretch a finished trace.
+        # A replayed message starts a new trace, because its sender's trace may have ended long ago.
         parent = context.Context() if event.get("replayed") or event.get("retained") else sent_in
-        span = self._tracer.start_span(
+        span = self._start(
             f"process {template}", parent, SpanKind.CONSUMER, without_none(**attributes), links
         )
-        if span.is_recording() and content._failure is None:  # Measuring writes the JSON again.
+        if span.is_recording() and content._failure is None:  # `payload` encodes the JSON again.
             span.set_attribute("messaging.message.body.size", len(content.payload))
         if job is not None:
             self._unfinished[key] = span.get_span_context()
             if len(self._unfinished) > _MOST_UNFINISHED:
                 del self._unfinished[next(iter(self._unfinished))]
         _handled.set(event.get("traceparent"))
-        with _during(span, parent):
+        with self._during(span, parent):
             yield span
             if job is not None and job.nack_reason is not None:
-                _fail(span, "nack", job.nack_reason)
+                self._fail(span, "nack", job.nack_reason)
             else:
                 self._unfinished.pop(key, None)
 
@@ -150,12 +159,81 @@ class Spans(Tracing):
                 if task.suspended:
                     span.set_attribute("flowbus.task.suspended", True)
                 elif attempt.ended is not None:
-                    _record(span, attempt.ended)
+                    self._record(span, attempt.ended)
                 raise
+
+    @contextlib.contextmanager
+    def _during(self, span: Span, parent: context.Context | None = None) -> Iterator[None]:
+        """Makes the span active, and ends it afterwards. A suspension is no failure."""
+        token = context.attach(trace.set_span_in_context(span, parent))
+        try:
+            yield
+        except Exception as error:
+            if not isinstance(error, FlowbusError) or error.code != "TASK_SUSPENDED":
+                self._record(span, error)
+            raise
+        finally:
+            context.detach(token)
+            self._end(span)
+
+    def _start(
+        self,
+        name: str,
+        parent: context.Context | None,
+        kind: SpanKind,
+        attributes: Event,
+        links: Sequence[trace.Link] = (),
+    ) -> Span:
+        """This and `_end` run the program's sampler and processors, whose errors must not fail the work."""
+        try:
+            return self._tracer.start_span(name, parent, kind, attributes, links)
+        except Exception as error:
+            self._warn_once("OpenTelemetry failed to start a span. The work goes on without it.", error)
+            return trace.NonRecordingSpan(_span_in(parent))
+
+    def _end(self, span: Span) -> None:
+        began = time.monotonic()
+        try:
+            span.end()
+        except Exception as error:
+            self._warn_once("OpenTelemetry failed to end a span. The work goes on without it.", error)
+        if time.monotonic() - began > _SLOW_EXPORT:
+            self._warn_once(
+                f"The export of a span has held up the bus for more than {_SLOW_EXPORT:g} s. "
+                "Use a BatchSpanProcessor, or pass open_telemetry=False to connect()."
+            )
+
+    def _warn_once(self, warning: str, error: Exception | None = None) -> None:
+        if warning not in self._warnings:
+            self._warnings.add(warning)
+            log.warning(warning, exc_info=error)
+
+    def _record(self, span: Span, error: BaseException | str) -> None:
+        if isinstance(error, str):
+            span.add_event("exception", {"exception.message": self._redacted(error)})
+            self._fail(span, "_OTHER", error)
+            return
+        # `record_exception` would export the texts unchanged.
+        kind, message = type(error).__name__, describe(error)
+        attributes = {
+            "exception.type": kind,
+            "exception.message": self._redacted(message.removeprefix(f"{kind}: ")),
+            "exception.stacktrace": self._redacted("".join(traceback.format_exception(error))),
+        }
+        span.add_event("exception", attributes)
+        self._fail(span, error.code if isinstance(error, FlowbusError) else kind, message)
+
+    def _fail(self, span: Span, type: str, message: str) -> None:
+        span.set_attribute("error.type", type)
+        span.set_status(trace.Status(trace.StatusCode.ERROR, self._redacted(message)))
+
+    def _redacted(self, text: str) -> str:
+        """The text of an error may quote an API key, or a payload that the bus encrypts."""
+        return "(hidden, because the bus encrypts)" if self._line.keys.encrypts else masked(text)
 
 
 def _has_provider() -> bool:
-    """Many packages bring the API along unused. And a program may set its provider after `connect`."""
+    """Other packages often install the API without a provider. A program may set one after `connect`."""
     return not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider)
 
 
@@ -174,35 +252,6 @@ def _parent_of_call() -> context.Context | None:
         return None
     named = _context_of(traceparent.get())
     return named if _span_in(named).is_valid and _span_in(named).trace_id != _span_in(None).trace_id else None
-
-
-@contextlib.contextmanager
-def _during(span: Span, parent: context.Context | None = None) -> Iterator[None]:
-    """Makes the span active, and ends it afterwards. A suspension is no failure."""
-    token = context.attach(trace.set_span_in_context(span, parent))
-    try:
-        yield
-    except Exception as error:
-        if not isinstance(error, FlowbusError) or error.code != "TASK_SUSPENDED":
-            _record(span, error)
-        raise
-    finally:
-        context.detach(token)
-        span.end()
-
-
-def _record(span: Span, error: BaseException | str) -> None:
-    if isinstance(error, str):
-        span.add_event("exception", {"exception.message": error})
-        _fail(span, "_OTHER", error)
-    else:
-        span.record_exception(error)
-        _fail(span, error.code if isinstance(error, FlowbusError) else type(error).__name__, describe(error))
-
-
-def _fail(span: Span, type: str, message: str) -> None:
-    span.set_attribute("error.type", type)
-    span.set_status(trace.Status(trace.StatusCode.ERROR, message))
 
 
 def _template_of(topic: str) -> str:

@@ -331,3 +331,50 @@ async def test_a_missing_opentelemetry_is_looked_for_once_and_not_at_the_import(
     """
     script = run_python(source, url)
     assert (await script.exit_code(), script.lines) == (0, ["imported", "looked"])
+
+
+async def test_a_span_processor_that_raises_neither_fails_nor_repeats_a_step(url, name, run_python):
+    body = """
+        def fail(*_, **__):
+            raise KeyError("http.route")
+
+        paid = []
+        bus.work(name, durable=True)(lambda task: task.step("pay", paid.append, task.data, retry=2))
+        for hook in ("on_end", "on_start"):
+            setattr(Printer, hook, fail)
+            bus.task(capability(name), hook).result()
+        assert paid == ["on_end", "on_start"]
+    """
+    await run(run_python, url, name, body)
+
+
+async def test_an_exporter_that_holds_up_the_bus_is_reported_once(url, name, run_python):
+    body = """
+        import logging, time
+        logged = []
+        logging.getLogger("flowbus").addFilter(logged.append)
+        Printer.on_end = lambda *_: time.sleep(1.1)
+        bus.publish(name, 1)
+        bus.publish(name, 2)
+        assert sum("BatchSpanProcessor" in each.getMessage() for each in logged) == 1
+    """
+    await run(run_python, url, name, body)
+
+
+async def test_a_span_has_no_key_from_an_error_and_with_encryption_none_of_its_text(url, name, run_python):
+    body = """
+        def fail(task):
+            raise RuntimeError("Failed.") from ValueError(task.data)
+
+        Printer.on_end = lambda _, span: sys.stdout.write(span.to_json(None) + "\\n")
+        encrypting = flowbus.sync.connect(encryption_key=bytes(range(32)))
+        for each, data in [(bus, "/orders?api_key=SECRET"), (encrypting, "SECRET")]:
+            each.work(each.agent_id)(lambda task: int(task.data) if task.id == "direct" else fail(task))
+            for id in ("direct", "cause"):
+                with contextlib.suppress(flowbus.FlowbusError):
+                    each.task(capability(each.agent_id), data, id=id).result()
+    """
+    spans = [span for span in await run(run_python, url, name, body) if span["events"]]
+    assert [span["attributes"]["error.type"] for span in spans] == ["ValueError", "RuntimeError"] * 2
+    assert "/orders?api_key=***" in spans[0]["status"]["description"]
+    assert "SECRET" not in json.dumps(spans)
