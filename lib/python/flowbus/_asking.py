@@ -229,6 +229,7 @@ async def find_task(
 ) -> TaskHandle[Result] | None:
     """The latest task with this target and id that this agent or its owner has submitted, or None.
 
+    As in `task`, `to` is `flowbus.capability(name)`, or a string with the id of an agent.
     It also looks in the archive. The handle's result has the type that the capability declares.
     """
     found = await tasks(self, to=check.target(to), id=check.text("id", id, 128), history=True, limit=1)

@@ -373,9 +373,9 @@ class TaskHandle(Generic[Data]):
 
     @on_line
     async def answer(self, data: object, *, question: int | None = None) -> None:
-        """Answers the event number `question`, or else the last question that this handle has read.
+        """Answers the event whose `n` is `question`, or else the last question that this handle has read.
 
-        A loop, a list, `find_task`, `question` and `refresh` read questions.
+        `async for`, `Bus.tasks`, `Bus.find_task`, `question` and `refresh` read questions.
         A handle that has read none answers the open one.
         Raises NO_QUESTION if it is not open. But a loop may answer each question that it gets, because an
         asker that has restarted meets the old ones again. Such an answer has no effect.
@@ -493,11 +493,16 @@ class TaskHandle(Generic[Data]):
         return page
 
     async def _step(self, kind: str, content: Content | None = None, **fields: object) -> None:
-        if self._is_superseded:
-            raise FlowbusError("UNKNOWN_TASK", "The id of this task was used again, so it can only be read.")
         token, parent = secrets.token_hex(8), self._scope.parent
         op = check.given(op="step", task=self.address, kind=kind, token=token, parent=parent, **fields)
         async with self._turn:
+            # A step goes to the newest task at the address, whose question may have the same number.
+            if kind == "answer" and self._pin:
+                newest = await self._scope.calls.call({"op": "read", "task": self.address, "only": ["done"]})
+                self._is_superseded |= newest["task"]["createdAt"] != self._pin["createdAt"]
+            if self._is_superseded:
+                problem = "The id of this task was used again, so it can only be read."
+                raise FlowbusError("UNKNOWN_TASK", problem)
             self._see((await self._scope.change(self._scope.calls.call(op, content)))["task"])
 
     def _see(self, record: Event) -> None:

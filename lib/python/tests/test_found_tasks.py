@@ -68,3 +68,20 @@ async def test_a_stale_handle_gets_the_open_question_and_answers_no_later_one(ur
         with pytest.raises(flowbus.FlowbusError, match="NO_QUESTION"):
             await stale.answer("late")
         await fresh.cancel()
+
+
+async def test_a_found_handle_does_not_answer_a_later_task_with_its_id(start_broker):
+    async with flowbus.connect(start_broker("--task-age", "1s", "--archive-age", "1h").url) as bus:
+        bus.work("pay")(lambda task: task.ask(task.data))
+        first = await bus.task(capability("pay"), 5, id="one")
+        await until(first.question)
+        stale = await bus.find_task(capability("pay"), "one")
+        await first.answer("yes")
+
+        async def asks_again():
+            return await (await bus.task(capability("pay"), 5000, id="one")).question()
+
+        await until(asks_again)
+        with pytest.raises(flowbus.FlowbusError, match="UNKNOWN_TASK"):
+            await stale.answer("yes")
+        assert await asks_again()
