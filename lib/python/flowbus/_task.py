@@ -118,7 +118,7 @@ class Task(Content[Data]):
         await self._scope.change(self._scope.writer.write(""))
 
     @on_line
-    async def ask(self, question: object, *, timeout: float | None = None) -> Any:
+    async def ask(self, question: object, *, timeout: float | datetime.timedelta | None = None) -> Any:
         """Asks the asker, and returns the answer's `data`. Raises TIMEOUT after `timeout` seconds.
 
         In a durable handler, a question that an earlier run has asked gets its stored answer.
@@ -126,6 +126,8 @@ class Task(Content[Data]):
         content = encode(question)
         if self.address is None:
             raise _no_task("asker to answer")
+        if isinstance(timeout, datetime.timedelta):
+            timeout = timeout.total_seconds()
         if timeout is not None:
             check.seconds("timeout", timeout, 0.001, _YEAR)
         return await self._questions.ask(content, math.inf if timeout is None else timeout)
