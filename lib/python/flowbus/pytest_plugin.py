@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+from ._errors import FlowbusError
 from .testing import Broker, start_broker
+
+# The developer's shell has set these for another broker.
+_INHERITED = {name: os.environ.get(name) for name in ("FLOWBUS_TOKEN", "FLOWBUS_CA_FILE", "FLOWBUS_AGENT_ID")}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -25,8 +30,15 @@ def flowbus_broker(
     flowbus_settings: dict[str, Any], pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Broker]:
     """A real broker for this test alone. FLOWBUS_URL names it, so `flowbus.connect()` needs no URL."""
+    for name, value in _INHERITED.items():
+        if os.environ.get(name) == value:  # What another fixture has set stays.
+            monkeypatch.delenv(name, raising=False)
     program = pytestconfig.getini("flowbus_program")
     options = {"program": pytestconfig.rootpath / program if program else None, **flowbus_settings}
-    with start_broker(**options) as broker:
+    try:
+        broker = start_broker(**options)
+    except FlowbusError as error:  # A traceback would bury the remedy.
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+    with broker:
         monkeypatch.setenv("FLOWBUS_URL", broker.url)
         yield broker

@@ -16,6 +16,7 @@ import sys
 import threading
 import time
 import uuid
+from collections import deque
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
@@ -24,20 +25,22 @@ from . import _checks as check
 from ._content import dumps
 from ._errors import FlowbusError
 from ._handles import BlockingTaskHandle, TaskHandle
-from ._threads import wait
+from ._threads import caller_loop, wait
 
 __all__ = ["Broker", "start_broker"]
 
 _DEFAULTS = {"port": 0, "shards": 1, "logLevel": "silent", "stopDelay": 0}
 # The broker has this long (s) to start, or to answer a request.
 _TIME_LIMIT = 60.0
-# This (s) outlasts the default `suspend_after`.
+# `wake` waits this long (s) for a suspension, which is longer than the default `suspend_after`.
 _WAKE_PATIENCE = 15.0
 _WAKE_PAUSE = 0.025
+# These hold a stack trace of Node.js with its message.
+_QUOTED_LINES = 40
 _HOW_TO_GET = (
     'It needs Node.js 20.19 or later. In a checkout of flowbus, run "npm ci && npm run build && npm pack", '
     'and then "npm i -g ./flowbus-*.tgz". Or name the ops/flowbus.js of a built checkout: '
-    "as program in start_broker(), or as flowbus_program in the configuration of pytest."
+    'as program in start_broker(), or with "pytest -o flowbus_program=<checkout>/ops/flowbus.js".'
 )
 
 
@@ -70,7 +73,13 @@ class Broker:
 
     def wake_sync(self, task: str | TaskHandle | BlockingTaskHandle, *, token: str | None = None) -> None:
         """The blocking form of `wake`. In an async test it would block the handlers too."""
-        wait(self.wake(task, token=token))
+        try:
+            wait(self.wake(task, token=token))
+        except FlowbusError as error:
+            if error.code != "NO_TIMED_WAIT" or caller_loop() is None:
+                raise
+            remedy = 'wake_sync() has blocked the handlers on this event loop, so use "await wake()".'
+            raise FlowbusError(error.code, f"{error.message} {remedy}") from None
 
     def _post(self, path: str, token: str | None) -> Any:
         """Unlike urllib, http.client ignores the proxies of the environment."""
@@ -127,7 +136,7 @@ def _find(program: str | os.PathLike[str] | None) -> str:
     for place in [os.fspath(program)] if program else [*nearby, "flowbus"]:
         if found := shutil.which(place):
             return found
-    problem = f"A test broker is run by the program {program or 'flowbus'}, which was not found."
+    problem = f"The program {program or 'flowbus'}, which runs the broker, was not found or cannot be run."
     raise FlowbusError("BAD_CONFIG", f"{problem} {_HOW_TO_GET}")
 
 
@@ -147,7 +156,7 @@ def _url_of(keeper: subprocess.Popen[bytes]) -> str:
 def _read_output(keeper: subprocess.Popen[bytes], outcomes: queue.SimpleQueue[str | FlowbusError]) -> None:
     """Reports how the start has ended, and passes the log on to standard error, where pytest captures it."""
     assert keeper.stdout is not None
-    line = ""
+    last_lines: deque[str] = deque(maxlen=_QUOTED_LINES)
     with io.TextIOWrapper(keeper.stdout, "utf-8", "replace") as lines:
         for line in lines:
             if line.startswith('{"event":"ready"'):
@@ -155,15 +164,18 @@ def _read_output(keeper: subprocess.Popen[bytes], outcomes: queue.SimpleQueue[st
             elif line.startswith('{"event":"error"'):
                 outcomes.put(_error_of(json.loads(line)))
             else:
-                sys.stderr.write(line)
-    problem = f"The program flowbus ended during its start, and its last line was {line.strip()!r}."
-    outcomes.put(FlowbusError("BAD_CONFIG", f"{problem} {_HOW_TO_GET}"))
+                last_lines.append(line)
+                with contextlib.suppress(OSError, ValueError):  # pytest closes the streams of `capsys`.
+                    sys.stderr.write(line)
+    problem = f"The program flowbus ended during its start: {''.join(last_lines).strip() or 'no output'}"
+    outcomes.put(FlowbusError("BAD_CONFIG", f"{problem}\n{_HOW_TO_GET}"))
 
 
 def _error_of(answer: dict[str, str]) -> FlowbusError:
-    return FlowbusError(
-        answer["code"], f"{answer['message'].rstrip('.')}. {answer.get('remedy', '')}".strip()
-    )
+    # The user has passed options, and does not know the file that holds them.
+    message = re.sub(r"^.*flowbus-test-\w+.flowbus\.yaml: ", "", answer["message"])
+    end = "" if message.endswith((".", "?")) else "."
+    return FlowbusError(answer["code"], f"{message}{end} {answer.get('remedy', '')}".strip())
 
 
 def _stop(keeper: subprocess.Popen[bytes]) -> None:

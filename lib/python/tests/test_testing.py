@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+from datetime import timedelta
 
 import pytest
 from support import CHECKOUT, Child, until
@@ -33,10 +34,16 @@ async def test_the_test_of_the_guide_passes_with_the_program_on_the_path(tmp_pat
         "TMPDIR": str(tmp_path),
         "FLOWBUS_URL": "The fixture replaces this.",
         "FLOWBUS_CONFIG": "The broker ignores this.",
+        "FLOWBUS_TOKEN": "The fixture removes this.",
+        "FLOWBUS_CA_FILE": "The fixture removes this.",
     }
     with Child([sys.executable, "-m", "pytest", "-p", "flowbus.pytest_plugin"], variables, tmp_path) as run:
         assert await run.exit_code(55) == 0
     assert list(tmp_path.glob("flowbus-test-*")) == []
+
+    with Child([*run.process.args, "-o", "flowbus_program=lost"], variables, tmp_path) as failed:
+        assert await failed.exit_code() == 1
+    assert failed.find("BAD_CONFIG") and "def start_broker" not in "".join(failed.lines)
 
 
 async def test_an_admin_skips_a_sleep_and_a_question_until_the_broker_is_stopped(tmp_path, monkeypatch):
@@ -50,7 +57,7 @@ async def test_an_admin_skips_a_sleep_and_a_question_until_the_broker_is_stopped
             @bus.work("remind", durable=True, suspend_after=0)
             async def remind(task):
                 await task.sleep("a day", DAY)
-                return await code_of(task.ask("Anybody?", timeout=DAY))
+                return await code_of(task.ask("Anybody?", timeout=timedelta(days=1)))
 
             early = asyncio.create_task(broker.wake("ann/1?", token=token))
             assert await code_of(broker.wake("ann/1?")) == "UNAUTHORIZED"
@@ -62,6 +69,9 @@ async def test_an_admin_skips_a_sleep_and_a_question_until_the_broker_is_stopped
             assert await code_of(broker.wake(None)) == "BAD_OPTION"
             monkeypatch.setattr(testing, "_WAKE_PATIENCE", 0)
             assert await code_of(broker.wake("nobody", token=token)) == "UNKNOWN_TASK"
+            blocked = await bus.task(capability("remind"), delay=DAY)
+            with pytest.raises(flowbus.FlowbusError, match="await wake"):
+                broker.wake_sync(blocked, token=token)
         broker.stop()
         assert await code_of(broker.wake(task)) == "CONNECT_FAILED"
 
@@ -78,7 +88,7 @@ async def test_the_broker_and_its_directory_go_when_the_tests_are_killed(tmp_pat
 
 
 def test_a_wrong_setting_is_named():
-    with pytest.raises(flowbus.FlowbusError, match=r"^BAD_CONFIG: .*taskAge.*soon"):
+    with pytest.raises(flowbus.FlowbusError, match=r"^BAD_CONFIG: [^/]*taskAge.*soon"):
         testing.start_broker(program=PROGRAM, task_age="soon")
 
 
@@ -90,5 +100,14 @@ def test_without_the_program_or_without_node_it_says_how_to_get_them(tmp_path, m
 
     (tmp_path / "node_modules/.bin").mkdir(parents=True)
     (tmp_path / "node_modules/.bin/flowbus").symlink_to(PROGRAM)
-    with pytest.raises(flowbus.FlowbusError, match=r"^BAD_CONFIG: .*env: .*node.*Node\.js"):
+    with pytest.raises(flowbus.FlowbusError, match=r"^BAD_CONFIG: .*env: .*node.*\n.*Node\.js"):
         testing.start_broker()
+
+
+def test_a_crash_at_the_start_is_quoted_even_if_standard_error_is_closed(tmp_path, monkeypatch):
+    (program := tmp_path / "flowbus").write_text("#!/usr/bin/env node\nrequire('./lost');")
+    program.chmod(0o755)
+    with (tmp_path / "log").open("w") as closed:
+        monkeypatch.setattr(sys, "stderr", closed)
+    with pytest.raises(flowbus.FlowbusError, match="Cannot find module"):
+        testing.start_broker(program=program)
