@@ -61,9 +61,9 @@ ClaimTask = Annotated[flowbus.TaskHandle[Outcome], Depends(find_claim)]
 
 @app.put("/claims/{id}", status_code=202)
 async def submit(id: str, claim: Claim, request: Request) -> Status:
-    """Submits a claim. A repeated request finds the same task."""
+    """Submits a claim. A repeated request finds the same task, as long as the archive keeps it."""
     bus: flowbus.Bus = request.state.bus
-    task = await bus.task(settle, claim, id=id, wait_for_worker=True)
+    task = await bus.find_task(settle, id) or await bus.task(settle, claim, id=id, wait_for_worker=True)
     return Status(state=task.state)
 
 

@@ -109,3 +109,14 @@ def test_nothing_is_paid_for_a_declined_order_or_for_one_outside_the_claim(
         "/claims/c1/decisions", json={"question": wait_until(web, "asking")["question"], "approved": False}
     )
     assert wait_until(web, "done")["outcome"]["refunded"] == paid == []
+
+
+@pytest.mark.parametrize("flowbus_settings", [{"task_age": "1s", "archive_age": "1h"}])
+def test_a_claim_that_is_sent_again_much_later_is_not_settled_again(web: TestClient) -> None:
+    claim = {"complaint": "It never came.", "orders": [99]}
+    web.put("/claims/c1", json=claim)
+    wait_until(web, "done")
+    with flowbus.sync.connect(owner="refund-desk") as bus:
+        while bus.tasks(id="c1"):  # After task_age, the id alone would start a new task.
+            time.sleep(0.1)
+    assert web.put("/claims/c1", json=claim).json()["state"] == "done"
