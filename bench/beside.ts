@@ -161,6 +161,7 @@ export async function runBeside(
     const conditions = {
       version,
       ...(checkout !== null && { checkout }),
+      ...(setup.tlsFile && { transport: 'TLS' }),
       ...(nodes > 1 && { nodes }),
       ...task.conditions,
       ...(bus === 'flowbus' ? shardConditions(setup) : {}),

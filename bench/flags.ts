@@ -112,9 +112,15 @@ export function natsServersFlag(): Option {
   );
 }
 
-export function payloadFlag(): Option {
+export function idleAgentsFlag(): Option {
+  return new Option('--idle-agents <n>', 'further agents that are connected meanwhile')
+    .argParser(integer(0, 1_000_000))
+    .default(0);
+}
+
+export function payloadFlag(most = MAX_PAYLOAD): Option {
   return new Option('--payload <bytes>', 'size of the messages')
-    .argParser(integer(MIN_PAYLOAD, MAX_PAYLOAD))
+    .argParser(integer(MIN_PAYLOAD, most))
     .default(64);
 }
 

@@ -103,6 +103,8 @@ export interface ServerOptions extends StartOptions {
   cluster: Membership | null;
   /** Only for flowbus: it requires the tokens of `tokenOf`, and has these settings. */
   secured?: { rightsFile?: string; connectRate?: number };
+  /** Only for flowbus: it speaks TLS, with the certificate and the key in this file. */
+  tlsFile?: string;
 }
 
 /** How a server joins a cluster. Only flowbus and NATS use it. */

@@ -43,6 +43,7 @@ export async function start({
   data,
   cluster,
   secured,
+  tlsFile,
 }: ServerOptions): Promise<BusServer> {
   const config = makeConfig({
     port: 0,
@@ -58,6 +59,7 @@ export async function start({
       ? {}
       : { node: cluster.node, meshPort: 0, join: cluster.join, meshSecret: cluster.secret }),
     ...(secured && { authSecret: SECRET, ...secured }),
+    ...(tlsFile && { tlsCertFile: tlsFile, tlsKeyFile: tlsFile }),
     replicas: cluster !== null && data !== null ? 2 : 1,
   });
   const mesh = cluster === null ? undefined : MESH_WORKER;

@@ -30,6 +30,8 @@ export interface QueueOptions {
   checkout: string | null;
   /** Each task may be retried, and stores a checkpoint for each step. On flowbus it also has labels and a tenant. */
   durable: boolean;
+  /** Only for flowbus: the authority of the broker's certificate. */
+  ca?: string | undefined;
 }
 
 export interface TaskQueue {
@@ -66,12 +68,12 @@ export async function longestWay(urls: readonly string[]): Promise<[worker: stri
   throw new Error(`The mailbox of the tasks has no copy after ${COPY_LIMIT} ms.`);
 }
 
-async function flowbusQueue({ url, checkout, durable }: QueueOptions): Promise<TaskQueue> {
+async function flowbusQueue({ url, checkout, durable, ca }: QueueOptions): Promise<TaskQueue> {
   const { connect }: typeof import('../../lib/client/index.js') =
     checkout === null
       ? await import('../../lib/client/index.js')
       : await import(pathToFileURL(join(checkout, 'dist/lib/client/index.js')).href);
-  const agent = await connect(url);
+  const agent = await connect(url, url.startsWith('wss:') ? { ca } : {});
   const ask = async (id: string, input: object): Promise<unknown> => {
     const task = await agent.task({ capability: NAME }, input, durable ? { id, ...DURABLE } : { id });
     return (await task.result()).json();

@@ -19,11 +19,7 @@ import {
   shardConditions,
 } from '../scenario.js';
 import { onStage, type Stage, setupOf } from '../stage.js';
-
-const TOPIC = 'bench.all';
-
-/** Connection attempts in flight, over all swarms. */
-const IN_FLIGHT = 256;
+import { connectAll, SWARMS, startSwarms, TOPIC } from '../swarms.js';
 
 /** Broadcasts per run. The first is a warm-up. */
 const BROADCASTS = 6;
@@ -39,10 +35,6 @@ const LEAD_TIME = 200;
 
 /** How long a broadcast or a round of heartbeats may take (ms). */
 const TIMEOUT = 30_000;
-
-/** The time allowed for connecting (ms): this much per agent, but at least the minimum. */
-const TIMEOUT_PER_CONNECT = 10;
-const MIN_CONNECT_TIMEOUT = 60_000;
 
 /** As a warm-up, one in WARMUP_SHARE agents connects and leaves, but at least MIN_WARMUP. */
 const WARMUP_SHARE = 20;
@@ -72,52 +64,6 @@ function checkLimit(options: ConnectionsOptions): void {
         `Raise the limit ("ulimit -Hn", or LimitNOFILE), or use fewer with --agents.`,
     );
   }
-}
-
-interface Target {
-  swarms: Role<SwarmOperations>[];
-  host: string;
-  port: number;
-}
-
-/**
- * Each swarm gets its own source address, because one address has only about 28,000 ports. On Linux all of
- * 127.0.0.0/8 is loopback.
- */
-function localAddressOf(host: string, index: number): string | undefined {
-  return host === '127.0.0.1' && process.platform === 'linux' ? `127.0.0.${index + 2}` : undefined;
-}
-
-async function connectAll(
-  target: Target,
-  prefix: string,
-  agents: number,
-): Promise<{ began: number; ended: number }> {
-  const { swarms, host, port } = target;
-  const inFlight = Math.max(1, Math.floor(IN_FLIGHT / swarms.length));
-  const times = await Promise.all(
-    swarms.map((swarm, index) => {
-      const count =
-        Math.floor((agents * (index + 1)) / swarms.length) - Math.floor((agents * index) / swarms.length);
-      return swarm.ask(
-        'connect',
-        {
-          host,
-          port,
-          prefix: `${prefix}-${index}`,
-          count,
-          inFlight,
-          topic: TOPIC,
-          localAddress: localAddressOf(host, index),
-        },
-        Math.max(MIN_CONNECT_TIMEOUT, agents * TIMEOUT_PER_CONNECT),
-      );
-    }),
-  );
-  return {
-    began: Math.min(...times.map(({ began }) => began)),
-    ended: Math.max(...times.map(({ ended }) => ended)),
-  };
 }
 
 /** Milliseconds from publishing until the last agent has the message. */
@@ -179,12 +125,9 @@ async function beatInTurn(stage: Stage, swarms: readonly Role<SwarmOperations>[]
 
 async function run(stage: Stage, options: ConnectionsOptions): Promise<Run> {
   const { agents, payload } = options;
-  const { hostname, port } = new URL(stage.url);
   const { role: publisher } = await stage.publisher('publisher');
-  const swarms = await Promise.all(
-    Array.from({ length: options.swarms }, () => stage.role<SwarmOperations>('swarm')),
-  );
-  const target = { swarms, host: hostname, port: Number(port) };
+  const target = await startSwarms(stage, options.swarms);
+  const { swarms } = target;
   await connectAll(target, 'warm', Math.max(MIN_WARMUP, Math.floor(agents / WARMUP_SHARE)));
   await Promise.all(swarms.map((swarm) => swarm.ask('disperse', null)));
 
@@ -267,7 +210,7 @@ export const connections: Scenario = {
   byDefault: false,
   flags: [
     new Option('--agents <n>', 'number of agents').argParser(integer(1, 1_000_000)).default(10_000),
-    new Option('--swarms <n>', 'processes that run the agents').argParser(integer(1, 64)).default(4),
+    new Option('--swarms <n>', 'processes that run the agents').argParser(integer(1, 64)).default(SWARMS),
     payloadFlag(),
   ],
   async run(options: ConnectionsOptions, log) {

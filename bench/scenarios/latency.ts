@@ -1,7 +1,7 @@
 /** One publisher sends at a fixed rate. Latency runs from a message's due time to its handler. */
 import { Option } from 'commander';
 import { now } from '../clock.js';
-import { integer, integers, payloadFlag } from '../flags.js';
+import { idleAgentsFlag, integer, integers, payloadFlag } from '../flags.js';
 import {
   accountOf,
   type CommonOptions,
@@ -12,6 +12,7 @@ import {
   shardConditions,
 } from '../scenario.js';
 import { arrivals, costs, onStage, type Stage, setupOf } from '../stage.js';
+import { amongIdleAgents } from '../swarms.js';
 
 const TOPIC = 'bench.latency';
 const LOAD_TOPIC = 'bench.load';
@@ -26,6 +27,7 @@ export const TIMEOUT = 60_000;
 
 export interface LatencyOptions extends CommonOptions {
   rate: readonly number[];
+  idleAgents: number;
   payload: number;
   load: number;
 }
@@ -115,12 +117,13 @@ export const latency: Scenario = {
       .argParser(integers(1, 10_000_000))
       .default([20_000, 100_000], '20000,100000'),
     payloadFlag(),
+    idleAgentsFlag(),
     new Option('--load <n>', 'messages per second between two other agents meanwhile')
       .argParser(integer(0, 10_000_000))
       .default(0),
   ],
   async run(options: LatencyOptions, log) {
-    const { payload, load } = options;
+    const { payload, load, idleAgents } = options;
     const results = [];
     for (const rate of options.rate) {
       const pace = { rate, payload, load };
@@ -130,6 +133,7 @@ export const latency: Scenario = {
         conditions: {
           'payload bytes': payload,
           ...(load === 0 ? {} : { 'other messages per s': load }),
+          ...(idleAgents > 0 && { 'idle agents': idleAgents }),
           'warm-up s': options.warmup ?? WARMUP,
           'measured s': options.seconds ?? SECONDS,
           ...shardConditions(options),
@@ -138,7 +142,9 @@ export const latency: Scenario = {
       };
       results.push(
         await repeat(what, options.runs, log, (index) =>
-          onStage(setupOf('flowbus', options), (stage) => runPace(stage, pace, options, index)),
+          onStage(setupOf('flowbus', options), (stage) =>
+            amongIdleAgents(stage, idleAgents, () => runPace(stage, pace, options, index)),
+          ),
         ),
       );
     }

@@ -1,5 +1,6 @@
 /** Measures tasks from the ask to the result by the paired method, beside BullMQ on Redis and another build. */
-import { mkdtempSync } from 'node:fs';
+import { X509Certificate } from 'node:crypto';
+import { mkdtempSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Option } from 'commander';
 import {
@@ -34,6 +35,8 @@ export const MANY = 256;
 /** How long the last results may take after the run, and how long the finished tasks may take (ms). */
 const TIMEOUT = 60_000;
 const FILL_TIMEOUT = 1_800_000;
+/** Unlike the messages of other scenarios, a task need not fit into one frame. */
+const MAX_PAYLOAD = 1_000_000;
 
 interface TasksOptions extends CommonOptions {
   outstanding: readonly number[];
@@ -42,9 +45,14 @@ interface TasksOptions extends CommonOptions {
   nodes: number;
   payload: number;
   base?: string;
+  tls?: boolean;
 }
 
-type Load = Omit<TasksOptions, 'outstanding' | 'durable'> & { outstanding: number; durable: boolean };
+type Load = Omit<TasksOptions, 'outstanding' | 'durable'> & {
+  outstanding: number;
+  durable: boolean;
+  ca?: string;
+};
 
 interface Sample {
   delays: number[];
@@ -59,13 +67,13 @@ interface Taskers extends Contestant<Sample> {
 
 /** Starts a worker and an asker. The load begins with the first burst, so that the first seconds are cold ones. */
 async function taskersOn(stage: Stage, load: Load): Promise<Taskers> {
-  const { outstanding, durable, payload, finished } = load;
+  const { outstanding, durable, payload, finished, ca } = load;
   // Equal texts would hide what it costs to copy the archive to another node.
   const isVaried = load.nodes > 1;
   const [worker, asker] = await Promise.all(
     (await longestWay(stage.urls)).map(async (url) => {
       const role = await stage.role<TaskerOperations>('tasker');
-      await role.ask('connect', { bus: stage.bus, url, checkout: stage.checkout, durable, isVaried });
+      await role.ask('connect', { bus: stage.bus, url, checkout: stage.checkout, durable, isVaried, ca });
       return role;
     }),
   );
@@ -169,6 +177,23 @@ export function runTasks(
   return runBeside(scenario, caseOf(load), entrants, runs, log);
 }
 
+function runWithTls(
+  ...[scenario, load, [plain, ...others], log]: Parameters<typeof runTasks>
+): Promise<Result[]> {
+  return withData(async (folder) => {
+    const { newAuthority, newCertificate } = await import('../../ops/deploy/certificates.js');
+    const authority = await newAuthority('bench');
+    const tlsFile = join(folder, 'tls.pem');
+    writeFileSync(tlsFile, await newCertificate(authority, '127.0.0.1'));
+    const buses = [
+      { ...plain, setup: { ...plain.setup, tlsFile } },
+      { ...plain, label: 'plaintext' },
+      ...others,
+    ];
+    return runTasks(scenario, { ...load, ca: new X509Certificate(authority).toString() }, buses, log);
+  });
+}
+
 export const tasks: Scenario = {
   name: 'tasks',
   summary: 'tasks from the ask to the result, in alternating bursts beside BullMQ and another build',
@@ -193,7 +218,11 @@ export const tasks: Scenario = {
     )
       .argParser(integer(1, 9))
       .default(1),
-    payloadFlag().default(2048),
+    new Option('--tls', 'flowbus has TLS, and runs beside itself and BullMQ in plaintext').conflicts([
+      'nodes',
+      'base',
+    ]),
+    payloadFlag(MAX_PAYLOAD).default(2048),
   ],
   async run(options: TasksOptions, log) {
     const buses = await installedBuses(
@@ -204,7 +233,8 @@ export const tasks: Scenario = {
     const loads = options.outstanding.map((outstanding) => ({ ...options, outstanding, durable: false }));
     if (options.durable > 0) loads.push({ ...options, outstanding: options.durable, durable: true });
     const results: Result[] = [];
-    for (const load of loads) results.push(...(await runTasks('tasks', load, buses, log)));
+    const run = options.tls ? runWithTls : runTasks;
+    for (const load of loads) results.push(...(await run('tasks', load, buses, log)));
     return results;
   },
 };

@@ -2,7 +2,7 @@
 import { InvalidArgumentError, Option } from 'commander';
 import type { ClientName } from '../buses/bus.js';
 import { sleep } from '../clock.js';
-import { integer, integers, payloadsFlag } from '../flags.js';
+import { idleAgentsFlag, integer, integers, payloadsFlag } from '../flags.js';
 import type { Role } from '../role.js';
 import type { PublisherOperations } from '../roles/publisher.js';
 import type { SubscriberOperations } from '../roles/subscriber.js';
@@ -16,6 +16,7 @@ import {
   shardConditions,
 } from '../scenario.js';
 import { arrivals, costs, onStage, type Stage, setupOf, type Usage } from '../stage.js';
+import { amongIdleAgents } from '../swarms.js';
 
 const TOPIC = 'bench.throughput';
 const SECONDS = 4;
@@ -42,6 +43,7 @@ export interface ThroughputOptions extends CommonOptions {
   cases: readonly { publishers: number; subscribers: number }[];
   payload: readonly number[];
   burst: readonly number[];
+  idleAgents: number;
   topics: number;
 }
 
@@ -133,11 +135,12 @@ const FIGURES: readonly FigureShape[] = [
   { name: 'shards', unit: 'count' },
 ];
 
-function conditionsOf(load: Load, options: CommonOptions): Record<string, string | number> {
+function conditionsOf(load: Load, options: ThroughputOptions): Record<string, string | number> {
   return {
     'payload bytes': load.payload,
     'messages per burst': load.burst,
     ...(load.topics === 1 ? {} : { topics: load.topics }),
+    ...(options.idleAgents > 0 && { 'idle agents': options.idleAgents }),
     'warm-up s': options.warmup ?? WARMUP,
     'measured s': options.seconds ?? SECONDS,
     ...shardConditions(options),
@@ -169,6 +172,7 @@ export const throughput: Scenario = {
       .argParser(caseList)
       .default(caseList('1:1,1:10'), '1:1,1:10'),
     payloadsFlag(),
+    idleAgentsFlag(),
     new Option(
       '--burst <list>',
       'messages published per turn of the event loop, a case for each; 1: no batching',
@@ -190,7 +194,9 @@ export const throughput: Scenario = {
       };
       results.push(
         await repeat(what, options.runs, log, (index) =>
-          onStage(setupOf('flowbus', options), (stage) => runLoad(stage, load, options, index)),
+          onStage(setupOf('flowbus', options), (stage) =>
+            amongIdleAgents(stage, options.idleAgents, () => runLoad(stage, load, options, index)),
+          ),
         ),
       );
     }

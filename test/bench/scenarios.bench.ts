@@ -433,6 +433,26 @@ describe('the bench', function () {
     checkResult(result, 'tasks', 'one at a time', ['p50', 'cpuPerTask', 'allCpuPerTask']);
   });
 
+  it('tasks: pairs TLS with plaintext, also for tasks above one frame', async () => {
+    const load = ['--seconds', '1', '--outstanding', '1', '--durable', '0', '--payload', '100000'];
+    const { code, out, err } = await run(['tasks', ...TINY, ...load, '--tls', '--json'], { PATH: own });
+    assert.equal(code, 0, err);
+    const [secure, plain, ratio] = (JSON.parse(out) as Report).results;
+    assert.deepEqual([secure.conditions.transport, plain.conditions.transport], ['TLS', undefined]);
+    assert.equal(ratio.case, 'one at a time: flowbus against plaintext');
+  });
+
+  it('latency and throughput: run among idle agents', async () => {
+    for (const scenario of [
+      ['latency', '--rate', '2000'],
+      ['throughput', '--cases', '1:1'],
+    ]) {
+      const { code, out, err } = await run([...scenario, ...TINY, '--idle-agents', '50', '--json']);
+      assert.equal(code, 0, err);
+      assert.equal((JSON.parse(out) as Report).results[0].conditions['idle agents'], 50);
+    }
+  });
+
   it('tasks: pairs plain and durable tasks with BullMQ and another build', async function () {
     if (!HAS_REDIS) this.skip();
     const args = [
