@@ -26,15 +26,18 @@ function sourcesIn(folder) {
   });
 }
 
-function fingerprint() {
+function fingerprint(paths) {
   const hash = createHash('sha256');
-  for (const path of [...MANIFESTS.filter(existsSync), ...FOLDERS.flatMap(sourcesIn)])
-    hash.update(`\0${path}\0`).update(readFileSync(path));
+  for (const path of paths) hash.update(`\0${path}\0`).update(readFileSync(path));
   return hash.digest('hex');
 }
 
+const sources = () => fingerprint([...MANIFESTS.filter(existsSync), ...FOLDERS.flatMap(sourcesIn)]);
+/** The build of an older commit replaces the programs, and leaves the stamp. */
+const programs = () => fingerprint(['dist/programs'].filter(existsSync).flatMap(sourcesIn));
+
 const stamp = existsSync(STAMP) ? readFileSync(STAMP, 'utf8') : '';
 const [step] = process.argv.slice(2);
-if (step === 'begin') replaceFile(STAMP, UNFINISHED + fingerprint());
-else if (step === 'end') replaceFile(STAMP, stamp.replace(UNFINISHED, ''));
-else process.exitCode = stamp === fingerprint() ? 0 : 1;
+if (step === 'begin') replaceFile(STAMP, UNFINISHED + sources());
+else if (step === 'end') replaceFile(STAMP, stamp.replace(UNFINISHED, '') + programs());
+else process.exitCode = stamp === sources() + programs() ? 0 : 1;

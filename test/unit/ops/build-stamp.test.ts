@@ -33,6 +33,12 @@ describe('the script prepare, which npx runs in a checkout', () => {
     assert.ok(builds());
   });
 
+  it('builds again when something else has changed the programs', () => {
+    assert.ok(builds('mkdir dist/programs && echo new > dist/programs/shard.js'));
+    writeFileSync(join(cwd, 'dist/programs/shard.js'), 'old');
+    assert.deepEqual([builds(), builds()], [true, false]);
+  });
+
   it('builds again after a build that failed, or during which a source changed', () => {
     assert.deepEqual([builds('false'), builds('echo second > lib/wire/a.ts'), builds()], [true, true, true]);
   });
