@@ -8,7 +8,6 @@ import * as fs from 'node:fs';
 import { get } from 'node:https';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 
 export const CONFIG_DIR = '/etc/flowbus';
 export const CURRENT = '/opt/flowbus/current';
@@ -103,7 +102,7 @@ export const requests = {
     );
     // After an interrupted run, the node may still be stopping, and hold its ports. systemd limits that time.
     while (`${spawnSync('systemctl', ['is-active', SERVICE]).stdout}`.trim() === 'deactivating')
-      await sleep(1000);
+      run('sleep', ['1']);
     const isRunning = succeeds('systemctl', 'is-active', '--quiet', SERVICE);
     const busyPorts: number[] = [];
     if (!isRunning) for (const port of ports) if (await isBusy(port)) busyPorts.push(port);
