@@ -164,7 +164,7 @@ describe("the chart's preStop hook", function () {
       await until('a missing copy', async () => /1 missing/.test(await pods.flowbus(0, 'cluster')));
       const hook = pods.preStop(0, 5);
       assert.equal(await hook.ended, 1);
-      assert.match(hook.err, /flowbus-0 .*cop.* 1 mailbox/);
+      assert.match(hook.err, /flowbus-0 .*no other node with a data directory.*CLUSTER_INCOMPLETE/);
       const held = pods.preStop(0);
       await Promise.all([1, 2].map((pod) => pods.stop(pod, 'SIGTERM').then(() => pods.start(pod))));
       await assertPasses(held);
