@@ -100,7 +100,7 @@ async function bundleCommonJs() {
     ...FOR_NODE,
     format: 'cjs',
     banner: HIDDEN_GLOBALS,
-    // `flowbus-client` must stay below 2 MB. Node itself takes the ES modules, whose stack traces keep all names.
+    // `flowbus-client` must stay below 2 MiB. Node itself takes the ES modules, whose stack traces keep all names.
     minify: true,
     lineLimit: 120,
     supported: { 'dynamic-import': false },
@@ -156,7 +156,7 @@ function copyDeclarations() {
     const text = read(join('dist', file))
       // TypeScript 5 refuses `#private` under its default target, ES5.
       .replace(/^ *#private;\n/gm, '')
-      // `flowbus-client` must stay below 2 MB. No user sees the comments of internals, or the indentation.
+      // `flowbus-client` must stay below 2 MiB. No user sees the comments of internals, or the indentation.
       .replace(exporting.has(file) ? PRIVATE_COMMENT : COMMENT, '')
       .replace(/^(?: {4})+/gm, (spaces) => '\t'.repeat(spaces.length / 4));
     texts.set(file, text);

@@ -46,7 +46,7 @@ try {
   writeFileSync(join(folder, 'README.md'), README);
   for (const path of ['LICENSE', 'dist/cjs/package.json', 'dist/cjs/lib'])
     cpSync(join(ROOT, path), join(folder, path), { recursive: true });
-  // The package must stay below 2 MB. Only bundlers read these copies of `ws` and `avsc`, so they lose their local names.
+  // The package must stay below 2 MiB. Only bundlers read these copies of `ws` and `avsc`, so they lose their local names.
   await build({
     absWorkingDir: ROOT,
     entryPoints: ['dist/bundled/*.js'],

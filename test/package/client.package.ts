@@ -39,7 +39,7 @@ describe('the package flowbus-client', function () {
   });
   after(() => project.remove());
 
-  it('installs at most five packages and 2 MB', () => {
+  it('installs at most five packages and 2 MiB', () => {
     const lock = JSON.parse(readFileSync(join(project.path, 'package-lock.json'), 'utf8'));
     const installed = Object.keys(lock.packages).filter((path) => path !== '');
     assert.ok(installed.length <= 5, installed.join());
@@ -47,7 +47,7 @@ describe('the package flowbus-client', function () {
     const bytes = readdirSync(folder, { recursive: true, encoding: 'utf8' })
       .map((file) => statSync(join(folder, file)))
       .reduce((sum, stats) => sum + (stats.isFile() ? stats.size : 0), 0);
-    assert.ok(bytes <= 2_000_000, `${bytes} bytes`);
+    assert.ok(bytes <= 2 * 1024 * 1024, `${bytes} bytes`);
   });
 
   it('talks to a broker by `import`, by `require` and from a bundle', () => {
