@@ -65,7 +65,11 @@ export function mergeSchedulePages(
   pages: readonly SchedulePage[],
   missing: string[],
 ): SchedulePage {
-  const records = pages.flatMap(({ schedules }) => schedules).sort((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1));
+  // In a takeover, the old home and then the new home may both answer.
+  const records = pages
+    .flatMap(({ schedules }) => schedules)
+    .sort((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1))
+    .filter((record, i, all) => i === 0 || keyOf(all[i - 1]) !== keyOf(record));
   const hasMore = pages.some(({ cursor }) => cursor !== null);
   const [schedules, cursor] = cutPage(records, query, hasMore, keyOf);
   return { schedules, cursor, missing };
