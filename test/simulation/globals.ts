@@ -107,6 +107,8 @@ replace(process, 'hrtime', ({ world }) => {
   return [Math.floor(now / 1000), Math.floor((now % 1000) * 1e6)];
 });
 replace(process.hrtime, 'bigint', ({ world }) => BigInt(Math.round(world.look() * 1e6)));
+// The real processor time belongs to no simulated process, and shards would ask the system for it in most turns.
+replace(process, 'cpuUsage', () => ({ user: 0, system: 0 }));
 
 replace(Math, 'random', ({ chance }) => chance.next());
 replace(globalThis.crypto, 'getRandomValues', ({ nonces }, array) => {
