@@ -59,9 +59,13 @@ export function cpuOf(pids: readonly number[]): number | null {
   return sum(pids, cpuOfOne);
 }
 
-function rollupOf(pid: number, field: 'Pss' | 'Pss_Shmem'): number | null {
-  const line = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(read(`/proc/${pid}/smaps_rollup`) ?? '');
+function sizeIn(path: string, field: string): number | null {
+  const line = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(read(path) ?? '');
   return line === null ? null : Number(line[1]) * 1024;
+}
+
+function rollupOf(pid: number, field: 'Pss' | 'Pss_Shmem'): number | null {
+  return sizeIn(`/proc/${pid}/smaps_rollup`, field);
 }
 
 /** The memory behind the files in /dev/shm that these processes have open, deleted files included. */
@@ -101,6 +105,12 @@ export function memoryOf(pids: readonly number[]): Memory | null {
   }
   const rss = sum(pids, rssOfOne);
   return rss === null ? null : { bytes: rss + shared, measure: 'RSS' };
+}
+
+/** The memory of a process and its descendants that the system cannot take back: no mapped file, and no shared memory. */
+export function privateMemoryOf(pid: number): number | null {
+  // `smaps_rollup` would walk all pages of the mapped journal, and stall the process meanwhile.
+  return sum([pid], (one) => sizeIn(`/proc/${one}/status`, 'RssAnon'));
 }
 
 /** How many files and sockets a child process may have open. */

@@ -121,6 +121,12 @@ const LABELS: Readonly<Record<string, string>> = {
   busy: 'sent by a node per second, while records change',
   cut: 'sent by a node in a partition of 15 s',
   memoryOfNode: 'memory of a node',
+  memoryHome: 'private memory of the home',
+  memoryCopy: 'private memory of the copy',
+  memoryStandby: 'private memory of the standby',
+  memoryNewHome: 'private memory of the new home, after the kill',
+  memoryPeak: 'private memory of any node, at most',
+  pause: 'from the kill to the ack of a new task',
 };
 
 export function labelOf(figure: string): string {

@@ -17,7 +17,8 @@ export type RoleName =
   | 'tasker'
   | 'durable'
   | 'http-publisher'
-  | 'visitors';
+  | 'visitors'
+  | 'waiting';
 
 /** The default timeout of a call (ms). It is long because the machine is busy during a measurement. */
 const TIMEOUT = 30_000;

@@ -65,6 +65,11 @@ export class Cluster {
     return this.#logs.join('\n');
   }
 
+  /** The first process of a server. Undefined while the server is down. */
+  pidOf(node: number): number | undefined {
+    return this.#running.get(node)?.pid;
+  }
+
   /** Starts the processes. They listen somewhat later. */
   async start(): Promise<void> {
     const free = new Set<number>();

@@ -2,6 +2,7 @@
 import { fileURLToPath } from 'node:url';
 import { connect } from '../../lib/client/index.js';
 import type { ClusterNode } from '../../lib/mesh.js';
+import type { StartOptions } from '../buses/bus.js';
 import type { Cluster } from './cluster.js';
 import { type Caller, type Contestant, startingAt } from './load.js';
 
@@ -9,7 +10,7 @@ const CLI = fileURLToPath(new URL('../../ops/cli/main.js', import.meta.url));
 const TO = { capability: 'bench' };
 
 /** The status of each node, or undefined unless each is linked with all others and lacks no copy. */
-async function soundNodes(ports: readonly number[]): Promise<ClusterNode[] | undefined> {
+export async function soundNodes(ports: readonly number[]): Promise<ClusterNode[] | undefined> {
   const isSound = (one: ClusterNode): boolean =>
     one.state === 'alive' && one.uncopied === 0 && !one.archiveUncopied && one.trouble === undefined;
   const own: ClusterNode[] = [];
@@ -26,6 +27,13 @@ async function soundNodes(ports: readonly number[]): Promise<ClusterNode[] | und
 export async function urlsOf(cluster: Cluster): Promise<string[]> {
   await cluster.until(() => soundNodes(cluster.ports));
   return cluster.ports.map((port) => `ws://127.0.0.1:${port}`);
+}
+
+/** The options that all scenarios share, as flags of `flowbus start`. */
+export function startFlags({ shards, minShards, links }: StartOptions): string[] {
+  return Object.entries({ shards, 'min-shards': minShards, links }).flatMap(([name, value]) =>
+    value === null ? [] : `--${name}=${value}`,
+  );
 }
 
 /** `flags` are further flags of `flowbus start`. */

@@ -1,11 +1,12 @@
 /** The role that starts a cluster, runs its clients, and lets one fault hit its home or leader. */
 import { now, sleep } from '../clock.js';
-import { Cluster, type Fault } from '../failover/cluster.js';
-import { flowbus } from '../failover/flowbus.js';
+import type { Fault } from '../failover/cluster.js';
+import { flowbus, startFlags } from '../failover/flowbus.js';
 import { jetstream } from '../failover/jetstream.js';
 import { type Call, longestPause, makeCalls } from '../failover/load.js';
 import { accountOf, type Run } from '../scenario.js';
 import type { Setup } from '../stage.js';
+import { startCluster, stopCluster } from './own-cluster.js';
 import { serve } from './serve.js';
 
 /** JetStream has no tasks, so they are kept to a small extra load. */
@@ -20,8 +21,6 @@ interface Plan {
   warmup: number;
   seconds: number;
 }
-
-let cluster: Cluster | null = null;
 
 function runOf(all: readonly Call[], hit: number, from: number): Run {
   const calls = all.filter(({ ended }) => ended >= from);
@@ -44,14 +43,9 @@ function runOf(all: readonly Call[], hit: number, from: number): Run {
 const operations = {
   /** Returns a run for each kind of call. */
   async measure({ setup, fault, rate, warmup, seconds }: Plan): Promise<Record<string, Run>> {
-    const flags = Object.entries({
-      shards: setup.shards,
-      'min-shards': setup.minShards,
-      links: setup.links,
-    }).flatMap(([name, value]) => (value === null ? [] : `--${name}=${value}`));
-    const contestant = setup.bus === 'flowbus' ? flowbus(flags) : jetstream(setup.program ?? 'nats-server');
-    cluster = new Cluster(contestant, fault, true);
-    await cluster.start();
+    const contestant =
+      setup.bus === 'flowbus' ? flowbus(startFlags(setup)) : jetstream(setup.program ?? 'nats-server');
+    const cluster = await startCluster(contestant, fault);
     const arrived = new Set<number>();
     const callers = await contestant.connect(cluster, (n) => arrived.add(n));
     await cluster.leader();
@@ -80,7 +74,4 @@ const operations = {
 
 export type FailoverOperations = typeof operations;
 
-// A crash, or a closed terminal, must not leave the servers running.
-process.on('exit', () => void cluster?.stop());
-process.on('SIGHUP', () => {});
-serve(operations, async () => cluster?.stop());
+serve(operations, stopCluster);

@@ -373,6 +373,16 @@ describe('the bench', function () {
     for (const result of results) assert.ok(figure(result, 'pauseElsewhere') > 500, out);
   });
 
+  it('waiting: reads the memory of home, copy and standby, and ends all tasks after the kill', async () => {
+    const { code, out, err } = await run(['waiting', ...TINY, '--suspended=50', '--json']);
+    assert.equal(code, 0, err);
+    const [result] = (JSON.parse(out) as Report).results;
+    const nodes = ['memoryHome', 'memoryCopy', 'memoryStandby'];
+    checkResult(result, 'waiting', '50 tasks', [...nodes, 'pause', 'memoryNewHome', 'memoryPeak']);
+    for (const node of nodes) assert.ok(figure(result, node) > 10_000_000, node);
+    assert.ok(figure(result, 'pause') > 500);
+  });
+
   it('assured: publishes, paces and recovers each message once, even without JetStream', async () => {
     const tasks = [
       '--tasks',

@@ -1,0 +1,118 @@
+/** The role that fills three nodes with suspended tasks, kills their home, and then lets all tasks end. */
+import { randomBytes } from 'node:crypto';
+import { connect, type RunningTask } from '../../lib/client/index.js';
+import { privateMemoryOf } from '../accounting.js';
+import type { StartOptions } from '../buses/bus.js';
+import { now, sleep } from '../clock.js';
+import type { Cluster } from '../failover/cluster.js';
+import { flowbus, soundNodes, startFlags, urlsOf } from '../failover/flowbus.js';
+import { accountOf, type Run } from '../scenario.js';
+import { startCluster, stopCluster } from './own-cluster.js';
+import { serve } from './serve.js';
+
+const TO = { capability: 'bench' };
+/** The worker's concurrency, and the number of the asker's calls in flight. */
+const AT_ONCE = 64;
+/** Milliseconds between two readings of memory, or of a task's state. */
+const POLL_INTERVAL = 200;
+
+export interface WaitingPlan extends StartOptions {
+  suspended: number;
+  checkpoints: number;
+  payload: number;
+  /** The seconds of rest before memory is read. */
+  seconds: number;
+}
+
+async function inParallel<T, R>(items: readonly T[], run: (item: T) => Promise<R>): Promise<R[]> {
+  const results: R[] = [];
+  const queue = items.entries();
+  const loop = async (): Promise<void> => {
+    for (const [at, item] of queue) results[at] = await run(item);
+  };
+  await Promise.all(Array.from({ length: AT_ONCE }, loop));
+  return results;
+}
+
+/** The numbers of the three nodes by their roles, once the standby is filled. */
+function rolesIn(cluster: Cluster): Promise<{ home: number; copy: number; standby: number }> {
+  return cluster.until(async () => {
+    const nodes = await soundNodes(cluster.ports);
+    if (nodes === undefined || nodes.some(({ cold }) => cold)) return undefined;
+    const home = nodes.findIndex(({ mailboxes }) => mailboxes);
+    const copy = nodes.findIndex(({ copies }) => copies);
+    return { home, copy, standby: nodes.findIndex((_, node) => node !== home && node !== copy) };
+  });
+}
+
+const operations = {
+  async measure(plan: WaitingPlan): Promise<Run> {
+    const secret = `--mesh-secret=${randomBytes(32).toString('hex')}`;
+    const cluster = await startCluster(flowbus([...startFlags(plan), secret]), 'kill');
+    const urls = await urlsOf(cluster);
+    const join = async () => (await connect(urls)).on('disconnect', () => {});
+    const [asker, worker] = [await join(), await join()];
+
+    const memoryOf = (node: number): number | null => {
+      const pid = cluster.pidOf(node);
+      return pid === undefined ? null : privateMemoryOf(pid);
+    };
+    let memoryPeak = 0;
+    const watch = setInterval(() => {
+      for (const node of urls.keys()) memoryPeak = Math.max(memoryPeak, memoryOf(node) ?? 0);
+    }, POLL_INTERVAL);
+
+    // Random text, because a checkpoint that compresses well would take less room.
+    const filler = randomBytes(plan.payload).toString('base64').slice(0, plan.payload);
+    let stepsRun = 0;
+    /** Returns whether each checkpoint has come back as it was stored. */
+    async function draft(task: RunningTask): Promise<boolean> {
+      let isIntact = true;
+      for (let step = 0; step < plan.checkpoints; step++) {
+        const text = `${task.id} ${step} ${filler}`;
+        const stored = await task.step(`step ${step}`, () => {
+          stepsRun++;
+          return text;
+        });
+        isIntact &&= stored === text;
+      }
+      await task.ask('Go on?');
+      return isIntact;
+    }
+    const batch = Array.from({ length: plan.suspended }, (_, n) => n);
+    const tasks = await inParallel(batch, (n) => asker.task(TO, n, { waitForWorker: true }));
+    await worker.work(TO.capability, draft, { durable: true, suspendAfter: 0, concurrency: AT_ONCE });
+    for (const task of tasks)
+      for (await task.refresh(); !task.suspended; await task.refresh()) await sleep(POLL_INTERVAL);
+
+    const { home, copy, standby } = await rolesIn(cluster);
+    await sleep(plan.seconds * 1000);
+    const [memoryHome, memoryCopy, memoryStandby] = [home, copy, standby].map(memoryOf);
+
+    const killedAt = now();
+    await cluster.hit(home);
+    // The delay keeps this task from running, so that only the steps of the batch are counted.
+    await asker.task(TO, 'probe', { delay: 86_400_000, waitForWorker: true });
+    const pause = now() - killedAt;
+    await sleep(plan.seconds * 1000);
+    const memoryNewHome = memoryOf(copy);
+
+    const areIntact = await inParallel(tasks, async (task) => {
+      await task.answer('yes');
+      return (await task.result()).json<boolean>();
+    });
+    clearInterval(watch);
+    return {
+      values: { memoryHome, memoryCopy, memoryStandby, pause, memoryNewHome, memoryPeak },
+      account: {
+        ...accountOf(plan.suspended, [areIntact.filter(Boolean).length]),
+        repeated: stepsRun - plan.suspended * plan.checkpoints,
+      },
+      notes: [],
+    };
+  },
+};
+
+export type WaitingOperations = typeof operations;
+
+serve(operations, stopCluster);

@@ -1,0 +1,59 @@
+/** Measures the memory that suspended tasks take on three nodes, and the pause when their home is killed. */
+import { Option } from 'commander';
+import { integer, payloadFlag, runsFlag } from '../flags.js';
+import { Role } from '../role.js';
+import type { WaitingOperations, WaitingPlan } from '../roles/waiting.js';
+import {
+  type CommonOptions,
+  type FigureShape,
+  repeat,
+  type Scenario,
+  ScenarioRefused,
+  shardConditions,
+} from '../scenario.js';
+
+/** Longer than a shard takes to return its freed memory to the system. */
+const SECONDS = 10;
+/** How long a run may take (ms). */
+const TIMEOUT = 3_600_000;
+
+const FIGURES: readonly FigureShape[] = [
+  { name: 'memoryHome', unit: 'bytes' },
+  { name: 'memoryCopy', unit: 'bytes' },
+  { name: 'memoryStandby', unit: 'bytes' },
+  { name: 'pause', unit: 'ms' },
+  { name: 'memoryNewHome', unit: 'bytes' },
+  { name: 'memoryPeak', unit: 'bytes' },
+];
+
+export const waiting: Scenario = {
+  name: 'waiting',
+  summary: 'the memory of suspended tasks on three nodes, and the pause when their home is killed',
+  byDefault: false,
+  flags: [
+    runsFlag().default(1),
+    new Option('--suspended <n>', 'tasks that are suspended').argParser(integer(1, 100_000)).default(10_000),
+    new Option('--checkpoints <n>', 'checkpoints of each task').argParser(integer(0, 10_000)).default(10),
+    payloadFlag().default(20_000),
+  ],
+  async run(options: CommonOptions & Omit<WaitingPlan, 'seconds'>, log) {
+    if (process.platform !== 'linux') throw new ScenarioRefused('waiting needs the /proc of Linux.');
+    const plan = { ...options, seconds: options.seconds ?? SECONDS };
+    const what = {
+      scenario: 'waiting',
+      case: `${plan.suspended} tasks`,
+      conditions: {
+        'checkpoints a task': plan.checkpoints,
+        'bytes a checkpoint': plan.payload,
+        'rest s': plan.seconds,
+        ...shardConditions(options),
+      },
+      figures: FIGURES,
+    };
+    const result = await repeat(what, options.runs, log, async () => {
+      const role = await Role.start<WaitingOperations>('waiting');
+      return role.ask('measure', plan, TIMEOUT).finally(() => role.end());
+    });
+    return [result];
+  },
+};
