@@ -33,10 +33,11 @@ Certificates keep their authority. Replace the files of your own certificates, a
 
 async function init(hosts: string[], { dir }: Options, output: Output): Promise<void> {
   const { Folder } = await import('../deploy/folder.js');
+  const { quoted } = await import('../deploy/ssh.js');
   const { path } = await Folder.create(dir, hosts);
   if (output.isJson) output.line(JSON.stringify({ event: 'created', path }));
   else {
-    const next = `flowbus deploy apply${dir === DEFAULT_DIR ? '' : ` --dir ${dir}`}`;
+    const next = `flowbus deploy apply${dir === DEFAULT_DIR ? '' : ` --dir ${quoted(dir)}`}`;
     output.line(escapeControl(`created ${path}. Keep a copy of its folder secrets/, which git ignores`));
     output.line(escapeControl(`Look at its cluster.yaml, and then run: ${next}`));
   }

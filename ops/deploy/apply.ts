@@ -35,7 +35,7 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const nodes = await deployment.nodes();
   await deployment.awaitComplete(nodes);
   await restartInTurn(deployment, nodes, plans);
-  // Copies take over the mailboxes of each node that stops, and a new node has no mailboxes.
+  // A restarted node has left its mailboxes to their copies, and a new node has none. A new cluster has nothing to move.
   const needsRebalance =
     plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
   if (needsRebalance && hosts.length > 1) await deployment.runCommand(hosts[0], 'cluster', 'rebalance');

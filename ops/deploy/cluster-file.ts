@@ -9,6 +9,7 @@ import { Problems } from '../../lib/config/problems.js';
 import { parseYaml, YamlError } from '../../lib/config/yaml-file.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { textOfFile } from '../../lib/wire/text.js';
+import { mistakesIn } from './shared-settings.js';
 
 export interface Host {
   /** The name or IPv4 address at which agents and the other nodes reach it. */
@@ -145,6 +146,8 @@ export function readClusterFile(path: string): ClusterFile {
     };
     if (host.ssh !== name && !DESTINATION.test(host.ssh))
       refuse(key, 'ssh must be a destination such as admin@bus-1; put options into ~/.ssh/config');
+    const twin = hosts.find(({ ssh }) => ssh === host.ssh);
+    if (twin) refuse(key, `${name} has the same ssh as ${twin.name}, and a machine can be only one host`);
     if ((host.cert === undefined) !== (host.key === undefined))
       refuse(key, 'cert and key must be given together');
     hosts.push(host);
@@ -156,18 +159,16 @@ export function readClusterFile(path: string): ClusterFile {
       refuse(setting.key, `remove ${setting.key.value}, which "flowbus deploy" sets itself`);
     else if (setting.key.value === 'host' && !['0.0.0.0', '::'].includes(String(valueIn(setting))))
       refuse(setting.key, 'host must be 0.0.0.0 or "::", because all hosts share it');
-    else if (/^(mesh)?port$/i.test(setting.key.value) && Number(valueIn(setting)) === 0)
-      refuse(setting.key, `${setting.key.value} must be a fixed port`);
     else checkSetting(setting);
+  const values = Object.fromEntries(settings.map((one) => [one.key.value, valueIn(one)]));
+  if (problems.count === 0)
+    for (const { setting, message } of mistakesIn(values))
+      refuse((settings.find(({ key }) => key.value === setting) ?? settingList)?.key, message);
   if (problems.count === 0 && hosts.length === 0) refuse(hostList?.key, 'hosts must name at least one host');
   if (problems.count === 0 && valueIn(id) === null)
     refuse(id?.key, 'id is missing; restore the line that init wrote');
   problems.throwIfAny();
-  return {
-    id: String(valueIn(id)),
-    hosts,
-    settings: Object.fromEntries(settings.map((one) => [one.key.value, valueIn(one)])),
-  };
+  return { id: String(valueIn(id)), hosts, settings: values };
 }
 
 /** Keeps the comments of the file. */

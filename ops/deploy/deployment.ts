@@ -54,7 +54,6 @@ export class Deployment {
   readonly timeout: number;
   readonly #output: Output;
 
-  /** Throws BAD_CONFIG for a mistake in the folder. */
   constructor(folder: Folder, output: Output, timeout: number) {
     this.folder = folder;
     this.ports = portsOf(folder);

@@ -121,7 +121,10 @@ export class Folder {
     this.#writeSecret(`host-${host.node}.pem`, await newCertificate(authority, host.name));
   }
 
-  /** Returns false if the last change of this secret is not finished. A further one would lock out those who still use the old. */
+  /**
+   * Replaces the secret, and keeps its value as `old-NAME`. During an unfinished rotation it changes nothing and returns
+   * false, because agents may still use the old secret.
+   */
   changeSecret(secret: Secret): boolean {
     const current = this.secret(secret);
     if ((this.findSecret(`old-${secret}`) ?? current) !== current) return false;

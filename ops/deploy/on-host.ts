@@ -24,7 +24,7 @@ const KEPT_RELEASES = 3;
 export interface Deployed {
   readonly cluster: string;
   readonly ports: readonly number[];
-  /** A digest of all that the node reads only at its start. It and the fields below are missing unless it was started. */
+  /** A digest of all that the node reads only at its start. The last three fields are missing until that start. */
   readonly digest?: string;
   readonly release?: string;
   readonly settings?: Readonly<Record<string, unknown>>;

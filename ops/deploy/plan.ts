@@ -4,8 +4,7 @@ import { isIPv4 } from 'node:net';
 import { resolve } from 'node:path';
 import { stringify } from 'yaml';
 import { readAs } from '../../lib/config/file-watcher.js';
-import { loadConfig, meshPortOf } from '../../lib/config/index.js';
-import type { BrokerConfig } from '../../lib/config/keys.js';
+import { meshPortOf } from '../../lib/config/mesh.js';
 import { readRightsFile } from '../../lib/config/rights-format.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { certificatesIn } from '../../lib/security/pem.js';
@@ -15,6 +14,7 @@ import type { Host } from './cluster-file.js';
 import { type Folder, SECRETS } from './folder.js';
 import { CONFIG_DIR, CURRENT, type Deployed, digestOf, type Facts } from './on-host.js';
 import type { Release } from './release.js';
+import { configOf } from './shared-settings.js';
 
 /** systemd kills a node that takes this much longer to stop than its settings allow (ms). */
 const STOP_MARGIN = 15_000;
@@ -37,29 +37,9 @@ function fileSettingsOf({ file }: Folder): [string, string][] {
   );
 }
 
-/** Throws BAD_CONFIG if the settings contradict each other. */
-function configOf(folder: Folder): BrokerConfig {
-  // Some settings are valid only beside these, which each node gets.
-  const standIns = {
-    dataDir: folder.path,
-    join: 'other:1',
-    authSecret: '-'.repeat(32),
-    meshSecret: '+'.repeat(32),
-  };
-  try {
-    return loadConfig({ flags: { ...folder.file.settings, ...standIns } });
-  } catch (error) {
-    if (!(error instanceof FlowbusError)) throw error;
-    throw new FlowbusError(
-      'BAD_CONFIG',
-      `the settings of cluster.yaml do not fit together: ${error.message}`,
-    );
-  }
-}
-
-/** The port for agents, and that of the mesh. Throws BAD_CONFIG. */
+/** The port for agents, and that of the mesh. */
 export function portsOf(folder: Folder): number[] {
-  return [folder.port, meshPortOf(configOf(folder))];
+  return [folder.port, meshPortOf(configOf(folder.file.settings))];
 }
 
 /**
@@ -135,6 +115,13 @@ export function checkFit(folder: Folder, host: Host, facts: Facts, ports: readon
       'belongs to another cluster',
       'If that cluster is given up, stop its node, and move /var/lib/flowbus and /etc/flowbus away.',
     );
+  const { node: resident = host.node } = deployed?.settings ?? {};
+  if (facts.hasData && resident !== host.node)
+    refuse(
+      'HOST_TAKEN',
+      `leads to the machine of the node ${resident}`,
+      'Correct its name or its field ssh in cluster.yaml.',
+    );
   if (isOurs && deployed.digest !== undefined && `${deployed.ports}` !== `${ports}`)
     refuse(
       'HOST_UNFIT',
@@ -200,7 +187,7 @@ export function planFor(
   };
   const join = hosts.filter((other) => other !== host).map(meshAddressOf);
   const settings = `# "flowbus deploy apply" replaces this file.\n${stringify(join.length > 0 ? { ...own, join } : own)}`;
-  const { stopDelay, drainTimeout } = configOf(folder);
+  const { stopDelay, drainTimeout } = configOf(folder.file.settings);
   const unit = release
     .read('ops/systemd/flowbus.service')
     .replace(/(?<=TimeoutStopSec=)\d+/, `${Math.ceil((stopDelay + drainTimeout + STOP_MARGIN) / 1000)}`)

@@ -1,5 +1,5 @@
 /** Restarts nodes one at a time, each when it is safe to stop it. `flowbus deploy` and ops/rolling-upgrade both use this. */
-import { checkComplete, checkStandbys, type Endpoint, Lack, lackAfter, viewOf } from './safe-stop.js';
+import { checkComplete, checkMayStop, type Endpoint, Lack, lackAfter, viewOf } from './safe-stop.js';
 
 export interface Rollout<Node extends Endpoint> {
   /** All nodes of the cluster. */
@@ -17,9 +17,12 @@ export async function restartSafely<Node extends Endpoint>(
   node: Node,
 ): Promise<void> {
   const { nodes, timeout, say } = rollout;
-  await awaitStandbys(rollout);
-  // Another node may have failed during that wait.
-  const unsafe = await lackAfter(timeout, () => checkComplete(nodes));
+  let said = '';
+  const report = ({ message }: Lack): void => {
+    if (message !== said) say(`waiting, because ${message}`);
+    said = message;
+  };
+  const unsafe = await lackAfter(timeout, () => checkMayStop(nodes), report);
   if (unsafe)
     throw new Lack(`the cluster is not complete, so ${node.name} is not restarted: ${unsafe.message}`);
   const [before] = await viewOf(node);
@@ -40,18 +43,4 @@ export async function restartSafely<Node extends Endpoint>(
     );
   const release = version === undefined ? '' : ` with version ${version}`;
   say(`${node.name} is back${release}, and every node sees ${nodes.length} alive`);
-}
-
-async function awaitStandbys({ nodes, timeout, say }: Rollout<Endpoint>): Promise<void> {
-  let said = '';
-  await lackAfter(
-    timeout,
-    async () => {
-      for (const node of nodes) checkStandbys(node.name, (await viewOf(node))[0]);
-    },
-    ({ message }) => {
-      if (message !== said) say(message);
-      said = message;
-    },
-  );
 }

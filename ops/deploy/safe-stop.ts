@@ -1,6 +1,6 @@
 /**
- * The rule for a safe stop: one node may stop when all nodes take agents, see each other, and have copies of their
- * mailboxes. It uses only routes and fields that 0.3.0 has too, or treats them as optional, because upgrades depend on it.
+ * The rule for a safe stop: one node may stop when all nodes take agents, see each other, and have copies and
+ * standbys of their mailboxes. Upgrades depend on it, so each route and field that 0.3.0 lacks is optional.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
@@ -78,7 +78,7 @@ export function checkCopies(name: string, row: ClusterNode, view: readonly Clust
 
 /** Throws Lack while a standby of the node is cold. A stop is safe then too, but its pause is longer. */
 export function checkStandbys(name: string, { cold }: ClusterNode): void {
-  if (cold) throw new Lack(`waiting for the standbys of ${name}`);
+  if (cold) throw new Lack(`the standbys of ${name} are not filled yet`);
 }
 
 /** Asks each node itself, because the others learn of its copies with a delay. Throws Lack. */
@@ -91,6 +91,12 @@ export async function checkComplete(nodes: readonly Endpoint[]): Promise<void> {
     checkAlive(node.name, view, nodes.length);
     checkCopies(node.name, view[0], view);
   }
+}
+
+/** Throws Lack unless any one node may stop. */
+export async function checkMayStop(nodes: readonly Endpoint[]): Promise<void> {
+  await checkComplete(nodes);
+  for (const node of nodes) checkStandbys(node.name, (await viewOf(node))[0]);
 }
 
 /** Repeats `check` until it throws no Lack. After `timeout` ms, it resolves with the last one, and otherwise with null. */

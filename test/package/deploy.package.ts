@@ -139,6 +139,7 @@ describe('flowbus deploy', function () {
     assert.deepEqual(await nodes('node'), ['bus-1', 'bus-2', 'bus-3']);
     assert.match(await desk('. flowbus-cluster/agents.env; flowbus agents', 3), /UNAUTHORIZED/);
     await operate('flowbus cluster wait');
+    await desk('node_modules/flowbus/ops/rolling-upgrade --help');
     assert.equal(machines.shell('bus-1', 'stat -c "%U %a" /etc/flowbus/* | sort -u'), 'flowbus 400\n');
     machines.shell('bus-1', '/usr/local/bin/flowbus backup --help');
     load = start(`. flowbus-cluster/env; exec node ${ROOT}dist/test/package/deploy-load.js`);
@@ -181,7 +182,9 @@ describe('flowbus deploy', function () {
 
   it('adds a node, and restarts no other', async () => {
     const before = await nodes('incarnation');
-    editCluster(/^hosts:/m, 'hosts:\n  bus-4:');
+    editCluster(/^hosts:/m, 'hosts:\n  bus-4: { ssh: admin@bus-2 }');
+    assert.match(await desk('flowbus deploy apply', 1), /bus-4 .* node bus-2 \(HOST_TAKEN\)/);
+    editCluster(' { ssh: admin@bus-2 }', '');
     await desk(
       'touch flowbus-cluster/lost-bus-4; flowbus deploy apply; test ! -e flowbus-cluster/lost-bus-4',
     );
@@ -211,6 +214,7 @@ describe('flowbus deploy', function () {
     );
     assert.match(await desk('flowbus deploy rotate tokens'), /tokens keep their secret/);
     await operate('flowbus token explain old.token --url wss://bus-2:8081');
+    await desk('. flowbus-cluster/agents.env; FLOWBUS_TOKEN_FILE=old.token flowbus agents');
     await desk('flowbus deploy rotate --finish');
     assert.doesNotMatch(machines.shell('bus-2', 'ls /etc/flowbus'), /old-/);
     assert.deepEqual(await nodes('incarnation'), incarnations);
@@ -222,6 +226,15 @@ describe('flowbus deploy', function () {
     for (const folder of ['stale', 'flowbus-cluster'])
       for (const name of ['auth-secret', 'mesh-secret', 'operator.token'])
         assert.ok(!seen.includes(read(`${folder}/secrets/${name}`).trim()), name);
+  });
+
+  it('refuses an old token once a minute has passed since the finish', async () => {
+    const withOldToken = '. flowbus-cluster/agents.env; FLOWBUS_TOKEN_FILE=old.token flowbus agents';
+    const isRefused = async (): Promise<boolean> => {
+      const run = start(withOldToken);
+      return (await run.ended) === 3 && run.err.includes('UNAUTHORIZED');
+    };
+    await until('the refusal', isRefused, { limit: 120_000 });
   });
 
   it('upgrades into a folder of its own', async () => {

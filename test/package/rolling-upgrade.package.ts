@@ -179,7 +179,14 @@ describe('ops/rolling-upgrade', function () {
     assert.deepEqual(restarts, []);
     nodes[1].cold = undefined;
     assert.equal(await run.exit(), 0);
-    assert.ok(run.out.includes(`waiting for the standbys of ${nodes[1].url}`), run.out);
+    assert.ok(run.out.includes(`waiting, because the standbys of ${nodes[1].url}`), run.out);
+  });
+
+  it('gives up if a standby stays cold', async () => {
+    nodes[1].cold = 1;
+    const run = upgrade('--restart', RESTART, '--timeout', '1');
+    assert.deepEqual([await run.exit(), restarts], [1, []]);
+    assert.ok(run.err.includes(`the standbys of ${nodes[1].url}`), run.err);
   });
 
   it('names a token that is missing or refused', async () => {

@@ -114,11 +114,34 @@ describe('The folder of flowbus deploy', () => {
     for (const { source } of mistakes) assert.match(command.err, new RegExp(`cluster.yaml line ${source}`));
   });
 
-  it('refuses settings that contradict each other', () => {
+  it('takes the port of the mesh from that for agents', () => {
     assert.deepEqual(portsOf(edit('settings:', 'settings:\n  port: 7000')), [7000, 8000]);
+  });
+
+  for (const [line, mistake] of [
+    ['archiveAge: 1s', /archiveAge.* taskAge$/],
+    ['issuer: https://login.example.com', /issuer.* tokenAudience$/],
+    ['mailboxSize: 1MiB', /mailboxSize .* below maxMessage/],
+    ['port: 0', /port must be 1024/],
+    ['port: 443', /port must be 1024/],
+    ['port: 65000', /port .* set meshPort/],
+    ['meshPort: 8081', /meshPort must differ/],
+  ] as const)
+    it(`refuses the setting "${line}" with its line`, () => {
+      const number = folder.read('cluster.yaml').split('\n').indexOf('settings:') + 2;
+      const message = new RegExp(`^[^\n]* line ${number}: ${mistake.source}[^\n]*$`);
+      assert.throws(() => edit('settings:', `settings:\n  ${line}`), { code: 'BAD_CONFIG', message });
+    });
+
+  it('refuses a host that leads to the machine of another', () => {
+    const deployed = { cluster: folder.file.id, ports: PORTS, settings: { node: 'bus-7' } };
+    const check = (hasData: boolean) =>
+      checkFit(folder, folder.file.hosts[0], { ...FRESH, hasData, deployed }, PORTS);
+    check(false);
+    assert.throws(() => check(true), /machine of the node bus-7/);
     assert.throws(
-      () => portsOf(edit('settings:', 'settings:\n  archiveAge: 1s')),
-      /do not fit together.*archive/i,
+      () => edit(/^ {2}bus-1:.*/m, '  bus-1: { ssh: ops@bus-2.example }'),
+      /line \d+: .*same ssh as bus-1/,
     );
   });
 
@@ -226,6 +249,13 @@ describe('The folder of flowbus deploy', () => {
     assert.throws(check({ hasData: true, deployed: { ...ours, cluster: 'other' } }), /another cluster/);
     assert.throws(check({ deployed: { ...ours, ports: [1, 2] } }), /runs on the ports 1 and 2/);
     assert.throws(check({ nodeProgram: '/home/ops/.nvm/node' }), /a service cannot use/);
+  });
+
+  it('refuses a host that lacks a program, or cannot resolve another host', () => {
+    const check = (facts: Partial<Facts>) => () =>
+      checkFit(folder, folder.file.hosts[0], { ...FRESH, ...facts }, PORTS);
+    assert.throws(check({ missingPrograms: ['systemctl'] }), /bus-1 lacks systemctl/);
+    assert.throws(check({ unknownHosts: ['bus-2.example'] }), /bus-1 cannot resolve bus-2\.example/);
   });
 
   it('takes a lost host back only without its data, whatever secrets it has', () => {
