@@ -21,6 +21,7 @@ const PLAIN_TAG = /^tag:yaml\.org,2002:(?:str|int|float|bool|null|map|seq)$/;
 /** Replaces the parser's own message, by its error code. */
 const MISTAKES: Readonly<Partial<Record<ErrorCode, string>>> = {
   TAB_AS_INDENT: 'a tab indents it; indent with spaces',
+  BLOCK_AS_IMPLICIT_KEY: `it has a mapping where a value belongs; check its indentation and the next line's, or ${USE_QUOTES}`,
   MULTIPLE_DOCS: 'a second document begins; remove the "---" or "..." between the two',
   NON_STRING_KEY: `a key is not text; ${USE_QUOTES}`,
   TAG_RESOLVE_FAILED: TAG,

@@ -30,7 +30,7 @@ ${EXIT_HELP}`;
 
 type Options = ClientOptions & { readonly dial: boolean };
 
-/** Null if the node was checked in full, or if a finding says why it was not. */
+/** Why a node could not be checked in full. Null if it was checked, or if a finding already gives the reason. */
 function whyUnchecked({ state, version, setup, leftEmpty }: ClusterNode, asked: ClusterNode): string | null {
   if (state === 'joining') return 'it has not answered yet';
   if (state === 'left' && leftEmpty === undefined) return 'it has left';

@@ -36,7 +36,7 @@ function* describeLoss(loss: NodeLoss, dryRun: boolean): Generator<string> {
     if (count > names.length) yield `  and ${count - names.length} more`;
   }
   yield 'Erase the data directory of each lost node before it starts again.';
-  yield 'Then start nodes until three run. Mailboxes go on once there are two.';
+  yield 'A mailbox needs two running nodes, and three for a failover.';
 }
 
 async function declareLost(nodes: string[], options: Options, output: Output): Promise<Exit> {
@@ -51,7 +51,7 @@ async function declareLost(nodes: string[], options: Options, output: Output): P
     Exit.failed,
     'NOT_CONFIRMED',
     'nothing was changed',
-    'To accept this loss, add --yes.',
+    'To declare the loss, add --yes.',
   );
 }
 

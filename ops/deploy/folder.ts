@@ -162,7 +162,7 @@ export class Folder {
     const forAgents = `export FLOWBUS_URL=${urls}\nexport FLOWBUS_CA_FILE=${at('ca.pem')}\n`;
     writeFileSync(
       join(this.path, 'agents.env'),
-      `# On another machine, adjust the path of ca.pem.\n# An agent also needs FLOWBUS_TOKEN, from "flowbus token NAME --expires 90d".\n${forAgents}`,
+      `# On another machine, adjust the path of ca.pem.\n# An agent also needs a token, from "flowbus token NAME --expires 90d".\n# The command line and Python read these variables. In TypeScript, pass their values to connect().\n${forAgents}`,
     );
     writeFileSync(
       join(this.path, 'env'),

@@ -62,7 +62,7 @@ function errorOf({ name, ssh }: Host, exit: number | null, errors: string): Comm
         `cannot be reached: ${reason}`,
         /Host key|Permission denied/.test(errors)
           ? `Run "ssh ${ssh}" yourself, and check the host's key. It must then work without a prompt.`
-          : `"ssh ${ssh}" must work without a prompt. If the host is gone for good, run "flowbus deploy remove ${name} --lost".`,
+          : `Check its name in cluster.yaml: "ssh ${ssh}" must work without a prompt. If the host is gone for good, run "flowbus deploy remove ${name} --lost".`,
       );
     default:
       return failure('HOST_FAILED', `has failed: ${reason}`, 'Fix that, and run the command again.');

@@ -44,6 +44,7 @@ describe('the rights file', () => {
       ['agents:\n  *: {}\n', /line 2 is not valid YAML.*in quotes/],
       ['agents:\n  a: {}\n  a: {}\n', /line 3 is not valid YAML.*merge the two entries/],
       ['agents:\n\ta: {}\n', /line 2 is not valid YAML.*indent with spaces/],
+      ['agents:\na: x\n  b: {}\n', /line 2 is not valid YAML.*indentation/],
       ['agents:\n  ‘red-*’: {}\n', /line 2 .* curly quotes/],
       ["agents:\n  a:\n    publish: ['a.*', “!a.pay”]\n", /line 3 .* curly quotes/],
       ['agents:\n  a: { publish: [a..b] }\n', /agents\.a\.publish has the invalid pattern "a\.\.b"/],
