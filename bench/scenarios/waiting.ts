@@ -12,8 +12,8 @@ import {
   shardConditions,
 } from '../scenario.js';
 
-/** Longer than a shard takes to return its freed memory to the system. */
-const SECONDS = 10;
+/** Longer than the workers take to return their freed memory to the system. */
+const SECONDS = 30;
 /** How long a run may take (ms). */
 const TIMEOUT = 3_600_000;
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { syncBuiltinESMExports } from 'node:module';
 import { mock } from 'node:test';
 import v8 from 'node:v8';
-import { tuneCollector } from '../../../../shards/runtime/collector.js';
+import { notePagedOut, tuneCollector } from '../../../../shards/runtime/collector.js';
 
 const MIB = 1024 * 1024;
 
@@ -31,5 +31,36 @@ describe('the garbage collector of a worker', () => {
       [flagsAt(20, 22), flagsAt(200, 220), flagsAt(150, 220), flagsAt(100, 220)],
       ['', '--no-compact', '', '--compact'],
     );
+  });
+
+  it('collects a large heap in a lull only after a large batch was paged out', () => {
+    const heap = { used_heap_size: 0, total_heap_size: 0 };
+    let [now, user] = [performance.now(), 0];
+    v8.setFlagsFromString('--expose-gc');
+    const flags = mock.method(v8, 'setFlagsFromString', () => {}).mock;
+    mock.method(v8, 'getHeapStatistics', () => heap);
+    mock.method(performance, 'now', () => now);
+    mock.method(process, 'cpuUsage', () => ({ user, system: 0 }));
+    syncBuiltinESMExports();
+    const timers = mock.method(globalThis, 'setInterval').mock;
+    tuneCollector();
+    clearInterval(timers.calls[0].result);
+    const [check] = timers.calls[0].arguments;
+    check();
+    const collectsAfterBurst = (used: number, paged: number): boolean => {
+      flags.resetCalls();
+      heap.used_heap_size = used * MIB;
+      notePagedOut(paged * MIB);
+      for (const busyMicros of [10_000_000, 0]) {
+        now += 10_000;
+        user += busyMicros;
+        check();
+      }
+      return flags.calls.some(({ arguments: [flag] }) => flag === '--no-concurrent-array-buffer-sweeping');
+    };
+    assert.equal(collectsAfterBurst(20, 0), true);
+    assert.equal(collectsAfterBurst(120, 2000), true);
+    assert.equal(collectsAfterBurst(120, 16), false);
+    assert.equal(collectsAfterBurst(1000, 2000), false);
   });
 });
