@@ -6,7 +6,7 @@ import { open } from 'node:fs/promises';
 import { Semaphore } from '../../lib/queues/semaphore.js';
 import { readU32, readU64 } from '../../lib/wire/frame.js';
 import type { Steps } from '../queues/chores.js';
-import { giveMemoryBack, notePagedOut } from '../runtime/collector.js';
+import { giveMemoryBack, noteBatch } from '../runtime/collector.js';
 import type { Keeper, KeptMessage } from './compaction.js';
 import { MappedFile } from './mapped-file.js';
 import { MAX_BLOCK, messagesIn, OFFSET_MAILBOX, OFFSET_OFFSET } from './records.js';
@@ -73,7 +73,7 @@ export class Pager {
       yield;
     }
     MappedFile.of(file)!.release();
-    notePagedOut(file.length);
+    noteBatch(file.length);
   }
 
   /**

@@ -15,6 +15,7 @@ import { Role } from '../mailboxes/role.js';
 import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
+import { noteBatch } from '../runtime/collector.js';
 import { ByName } from './by-name.js';
 import type { Relocation } from './relocation.js';
 
@@ -141,6 +142,7 @@ export class Succession {
   *#open(home: Home): Steps {
     const { relocation, tasks } = this.#mailboxes;
     yield* tasks.restore(home);
+    noteBatch(home.mailbox.bytes);
     home.become(Role.serving, home.notice.placement ? 'it has won the vote' : 'it has loaded its messages');
     this.#formerCopies.delete(home);
     home.awaitConsumers();

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { syncBuiltinESMExports } from 'node:module';
 import { mock } from 'node:test';
 import v8 from 'node:v8';
-import { notePagedOut, tuneCollector } from '../../../../shards/runtime/collector.js';
+import { noteBatch, tuneCollector } from '../../../../shards/runtime/collector.js';
 
 const MIB = 1024 * 1024;
 
@@ -33,7 +33,7 @@ describe('the garbage collector of a worker', () => {
     );
   });
 
-  it('collects a large heap in a lull only after a large batch was paged out', () => {
+  it('collects a large heap in a lull only after a large batch', () => {
     const heap = { used_heap_size: 0, total_heap_size: 0 };
     let [now, user] = [performance.now(), 0];
     v8.setFlagsFromString('--expose-gc');
@@ -47,10 +47,10 @@ describe('the garbage collector of a worker', () => {
     clearInterval(timers.calls[0].result);
     const [check] = timers.calls[0].arguments;
     check();
-    const collectsAfterBurst = (used: number, paged: number): boolean => {
+    const collectsAfterBurst = (used: number, batch: number): boolean => {
       flags.resetCalls();
       heap.used_heap_size = used * MIB;
-      notePagedOut(paged * MIB);
+      noteBatch(batch * MIB);
       for (const busyMicros of [10_000_000, 0]) {
         now += 10_000;
         user += busyMicros;
