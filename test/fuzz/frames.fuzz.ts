@@ -25,10 +25,10 @@ import { Random } from './random.js';
 const FRAMES = Number(process.env.FUZZ_FRAMES ?? 1_000_000);
 const SEED = Number(process.env.FUZZ_SEED ?? Math.floor(Math.random() * 0x8000_0000));
 /**
- * The growth allowed per shard: full tables, connection buffers, uncollected garbage, and 64 MiB that glibc
- * keeps.
+ * The growth allowed per shard: full tables, connection buffers, 64 MiB that glibc keeps, and up to 144 MiB of
+ * garbage. `SMALL_HEAP_GROWTH` lets that much gather before a collection.
  */
-const MEMORY_GROWTH = 256 * 1024 * 1024;
+const MEMORY_GROWTH = 384 * 1024 * 1024;
 const MAX_PAYLOAD = 64 * 1024;
 const BINARY_CONNECTIONS = 6;
 const JSON_CONNECTIONS = 2;
