@@ -13,6 +13,8 @@ const CAPABILITIES = Array.from({ length: 12 }, (_, i) => `skill-${i}`);
 /** The tasks of each capability. No two states have the same number. */
 const LOAD = { done: 6, failed: 5, cancelled: 4, waiting: 3, working: 2, asking: 1 };
 const ASKED = 21;
+/** The figures once the working and the asking tasks have ended. */
+const ENDED = { ...LOAD, working: 0, asking: 0, done: 7, cancelled: 6, records: 18, asked: ASKED };
 const NO_EVENTS = { asked: 0, done: 0, failed: 0, cancelled: 0 };
 
 describe('the metrics of tasks on four shards', function () {
@@ -102,17 +104,16 @@ describe('the metrics of tasks on four shards', function () {
       if (task.id.startsWith('asking')) await task.answer('yes');
       if (task.id.startsWith('working')) await task.cancel();
     }
-    await reach({ ...LOAD, working: 0, asking: 0, done: 7, cancelled: 6, records: 18, asked: ASKED });
+    await reach(ENDED);
   });
 
   it('count no task twice after a shard has restarted', async () => {
-    const before = await figures();
     const pid = pidOf(node, 1);
     process.kill(pid, 'SIGKILL');
     await until('a new shard', () =>
       node.processes().some((one) => one.slot === 1 && one.live && one.pid !== pid),
     );
-    await until('the same figures', async () => isDeepStrictEqual(await figures(), before));
+    await reach(ENDED);
   });
 
   it('restore the gauges after a restart, and begin the counters at 0', async () => {
