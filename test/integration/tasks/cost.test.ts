@@ -74,7 +74,10 @@ asker.allocatedBytes       29551      33100      29922       7.47       2411    
 
 /** For a whole round. A tenth of a count near zero is less than what one check of a shard, or one collection, adds. */
 const LEAST_MARGIN = { calls: 25, allocatedBytes: 300_000 };
-/** Chance only adds work, such as a sweep of the archive. So a round over budget is repeated, and the best one decides. */
+/**
+ * Chance adds work, such as a sweep of the archive. It also hides allocations, since the counter misses memory that is
+ * freed outside a collection. So a round with a fault is repeated, and each count must be right in one of the rounds.
+ */
 const MOST_ROUNDS = 3;
 const IS_PRINTING = Boolean(process.env.FLOWBUS_COUNTS);
 
@@ -137,14 +140,17 @@ describe('The work under load', function () {
     const countRound = await LOADS[load].prepare(rig);
     const rounds = [await countRound()];
     measured.set(load, rounds);
-    const least = (name: keyof Counts): number => Math.min(...countsOf(load, name));
-    const isOver = (): boolean => NAMES.some((name) => least(name) > budgetOf(load, name));
-    while (rounds.length < MOST_ROUNDS && (IS_PRINTING || isOver())) rounds.push(await countRound());
+    const best = (name: keyof Counts): number => {
+      const counts = countsOf(load, name);
+      return counts.find((count) => faultOf(load, name, count) === '') ?? medianOf(counts);
+    };
+    const hasFault = (): boolean => NAMES.some((name) => faultOf(load, name, best(name)) !== '');
+    while (rounds.length < MOST_ROUNDS && (IS_PRINTING || hasFault())) rounds.push(await countRound());
 
-    const faults = NAMES.map((name) => faultOf(load, name, least(name)));
+    const faults = NAMES.map((name) => faultOf(load, name, best(name)));
     const report = tableOf([
       [load, 'counted', 'entered', 'budget'],
-      ...NAMES.map((name, i) => [name, least(name), entered(load, name), budgetOf(load, name), faults[i]]),
+      ...NAMES.map((name, i) => [name, best(name), entered(load, name), budgetOf(load, name), faults[i]]),
     ]);
     assert.ok(faults.join('') === '', `FLOWBUS_COUNTS=1 prints a new table for this file.\n${report}\n`);
     if (IS_PRINTING) console.log(`\n${report}`);
