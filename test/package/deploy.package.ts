@@ -68,7 +68,9 @@ describe('flowbus deploy', function () {
       npm_config_cache: `${machines.dir}/npm`,
       npm_config_registry: setting('registry'),
     };
-    project.shell(`mkdir ${machines.dir}/npm && cp -a ${setting('cache')}/_cacache ${machines.dir}/npm/`);
+    // Other tests install meanwhile, so the cache's `tmp` changes. npm writes content before its index entry.
+    const [cache, copy] = [`${setting('cache')}/_cacache`, `${machines.dir}/npm/_cacache`];
+    project.shell(`mkdir -p ${copy} && cp -a ${cache}/index-v5 ${cache}/content-v2 ${copy}/`);
     await machines.start();
     for (const n of [1, 2, 3, 4, 5]) await machines.add(n);
   });
