@@ -233,7 +233,9 @@ describe('A mailbox that begun tasks have filled', function () {
       await worker.work('draft', handle, { ...DURABLE, concurrency: 1 });
       await until('both questions', async () => (await metric(broker, 'flowbus_tasks_suspended')) === 2);
       const { bavail, bsize } = statfsSync(disk);
-      writeFileSync(joinPath(disk, 'ballast'), Buffer.alloc(bavail * bsize - 5 * MIB));
+      writeFileSync(joinPath(disk, 'ballast'), Buffer.alloc(bavail * bsize - 4.5 * MIB));
+      // Until the shard has measured the disk again, it would take the checkpoint.
+      await until('a warning', async () => /nearly full/.test((await fetchPage(broker, '/readyz')).body));
       await growing.answer('yes');
       await until('the refusal', async () => (await reasonOf(broker, growing)) === 'room');
       await ending.answer('yes');
