@@ -33,6 +33,11 @@ export class InFlight {
     return true;
   }
 
+  owedAt(offset: number): AssuredMessage | null {
+    const message = this.byOffset.get(offset);
+    return message?.isOwed ? message : null;
+  }
+
   /** How many of the messages the broker waits for. A handler may keep running after its ack or its lease. */
   get owed(): number {
     return this.all().filter(({ isOwed }) => isOwed).length;

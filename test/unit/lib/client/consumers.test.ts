@@ -493,6 +493,62 @@ describe('an agent that consumes from a mailbox', () => {
     });
   });
 
+  describe('with a keyed job that outlives its lease and runs here again', () => {
+    let runs: { resolve: () => void; reject: (error: Error) => void; message: Message }[];
+    beforeEach(async () => {
+      runs = [];
+      await connect({ agentId: 'me' });
+      const handler = (message: Message) =>
+        new Promise<void>((resolve, reject) => runs.push({ resolve, reject, message }));
+      await agent.subscribe('a.*', handler, { group: 'g' });
+      for (const attempt of [1, 2]) {
+        const clock = mock.method(Date, 'now', () => 1e12).mock;
+        broker.last.mailbox('a.b', 'job', 1, attempt, 9, REPEATED, 'key');
+        clock.restore();
+        await until('the handler', () => runs.length === attempt);
+      }
+    });
+
+    async function finishFirstRun(): Promise<void> {
+      await runs[0].message.ack();
+      runs[0].resolve();
+      // A renewal leaves at once, behind any ack that was collected.
+      const frames = broker.last.of(FrameType.ack).length;
+      await until('a renewal', () => {
+        runs[1].message.working();
+        return broker.last.of(FrameType.ack).length > frames;
+      });
+    }
+
+    it('holds the late ack back until the second run ends, so that the key stays held', async () => {
+      await finishFirstRun();
+      assert.deepEqual(told(), []);
+      runs[1].resolve();
+      assert.deepEqual(await answers(), [[9, 1]]);
+    });
+
+    it('sends the late ack even if the second run fails', async () => {
+      await finishFirstRun();
+      runs[1].reject(new Error('broken'));
+      assert.deepEqual(await answers(), [[9, 1]]);
+    });
+
+    it('sends the late ack when the second run outlives its lease too', async () => {
+      await finishFirstRun();
+      broker.last.recall(9, 1, 1);
+      assert.deepEqual(await answers(), [[9, 1]]);
+      runs[1].resolve();
+    });
+
+    it('sends the late ack at once if the second run has already lost its lease', async () => {
+      broker.last.recall(9, 1, 1);
+      await until('the recall', () => runs[1].message.signal.aborted);
+      runs[0].resolve();
+      assert.deepEqual(await answers(), [[9, 1]]);
+      runs[1].resolve();
+    });
+  });
+
   it('repeats lost acks for its own mailbox too', async () => {
     await connect({ agentId: 'me', mailbox: true, reconnect: { minDelay: 1, maxDelay: 1 } });
     const begun: string[] = [];

@@ -221,9 +221,11 @@ export class FakeConnection implements Transport {
     attempt = 1,
     mailbox = 9,
     flags = attempt > 1 ? REPEATED : 0,
+    key?: string,
   ): void {
     const message = new FrameWriter(65_536).publish({
       topic,
+      ...(key !== undefined && { extensions: { key } }),
       sender: 0,
       from: 'other',
       lane: 2,
