@@ -260,9 +260,13 @@ describe('large payloads of HTTP and JSON clients', function () {
     const name = nameOn(3, 'server', 4);
     const [asker, server] = [await agent(there, 'asker'), await agent(here, name)];
     assert.equal((await asker.next('welcome')).maxMessage, MAX_MESSAGE);
+    // `everywhere` waits for subscriptions, but an agent's address comes by gossip.
+    const probe = { op: 'send', to: name, data: 'probe' };
+    await until("the server's address", async () => (await asker.ask(probe)).op === 'ack');
     put(asker, largest);
     const replied = asker.ask({ op: 'request', to: name, upload: 'u', timeout: 30_000 }, 'reply');
-    const request = await server.next('message');
+    await until('the probe and the request', () => server.messages.length === 2);
+    const request = server.messages[1];
     assertSame(await fetched(server, request), largest);
     const text = Buffer.from(base64(largest.subarray(0, 1_000_000)));
     const packed = deflateSync(text);
