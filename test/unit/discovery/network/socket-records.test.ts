@@ -230,11 +230,12 @@ describe('the handshake between nodes', () => {
   });
 
   it("uses Node's public API where the probes find nothing", () => {
-    const { platform } = process;
+    // With `LIKE`, this is a getter, which later tests of this process need.
+    const platform = Object.getOwnPropertyDescriptor(process, 'platform')!;
     mock.method(Object, 'getOwnPropertySymbols', () => []);
     Object.defineProperty(process, 'platform', { value: 'aix' });
     const probed = probePlatform();
-    Object.defineProperty(process, 'platform', { value: platform });
+    Object.defineProperty(process, 'platform', platform);
     assert.deepEqual(probed, PUBLIC);
   });
 
