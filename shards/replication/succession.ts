@@ -60,6 +60,7 @@ export class Succession {
 
   *#restore(copy: Copy, isFresh: boolean, cause: string): Steps {
     const { number, recordAsHome: record, recent } = copy;
+    this.#mailboxes.tasks.archive.findNewFile();
     const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
     home.become(Role.restoring, cause, 'copy');
     home.write();

@@ -225,6 +225,11 @@ export class TaskArchive implements ArchiveHooks {
     return this.#parts.archive.has(notice.name);
   }
 
+  findNewFile(): void {
+    const { archive } = this.#parts;
+    if (!archive.exists) archive.findFile();
+  }
+
   mayHandOver(home: Home): boolean {
     return this.#copying.isCopied(home);
   }
