@@ -266,6 +266,10 @@ describe('a running node', () => {
       });
       const before = await connects();
       await Promise.all([0, 1].map((slot) => join(usual.url, nameOn(slot, 'counted'))));
+      // A shard counts a connection after it has sent the welcome, and another shard may serve the page in between.
+      await until('the counters', async () =>
+        (await connects()).every((count, slot) => count > before[slot]),
+      );
       assert.deepEqual(
         await connects(),
         before.map((count) => count + 1),
