@@ -280,7 +280,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await talk();
   });
 
-  it('restarts a supervised agent, and adds a worker', async () => {
+  it('adds a supervised worker, and restarts one', async () => {
     const tokens = `"${process.execPath}" "${MAIN}" token "$FLOWBUS_AGENT_ID"`;
     const words = ['--capability', 'relay', '--min', '1', '--max', '2', '--token-command', tokens];
     const env = { FLOWBUS_URL: node.url, FLOWBUS_AUTH_SECRET: SECRET };
@@ -289,17 +289,17 @@ describe('the dashboard of a cluster with tokens', function () {
       run.until(`${count} starts`, () => run.out.split(' | ready ').length > count);
     try {
       await started(1);
-      const tab = await visit('agents');
-      await tab.rows('Agents', 'relay').getByRole('button').click();
-      await act(tab, 'Restart agent');
-      await started(2);
-      await tab.sees(/Recovery of agent relay\S*: done/);
-      await tab.button('Close').click();
-      await tab.go('Recovery');
+      const tab = await visit('recovery');
       await act(tab, 'Scale', { Capability: 'relay', Workers: '2' });
-      await started(3);
+      // The broker refuses to restart a worker until a report has named it. The second start follows such a report.
+      await started(2);
       await tab.button('Undo').click();
       await untilCount(tab.button('Undo'), 0);
+      await tab.go('Agents');
+      await tab.rows('Agents', run.out.split(' | ')[0]).getByRole('button').click();
+      await act(tab, 'Restart agent');
+      await started(3);
+      await tab.sees(/Recovery of agent relay\S*: done/);
     } finally {
       await endAll([run]);
     }
