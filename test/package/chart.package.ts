@@ -78,10 +78,16 @@ describe('the Helm chart', function () {
             claimRef: { namespace, name: `data-flowbus-${i}` },
           },
         });
-      await until(`${size} placed pods`, async () => machinesOf(await pods()).length === size, {
-        limit: 90_000,
-      });
-      return pods();
+      let all: IPod[] = [];
+      await until(
+        () => `${size} placed pods, whose states are ${JSON.stringify(all.map(({ status }) => status))}`,
+        async () => {
+          all = await pods();
+          return machinesOf(all).length === size;
+        },
+        { limit: 90_000 },
+      );
+      return all;
     }
 
     /** Reports what a kubelet would. */

@@ -91,7 +91,8 @@ export class ControlPlane {
     };
     await until(() => `a ready API server: ${server.err.slice(-2000)}`, isReady, { limit: 120_000 });
     const client = { kubeconfig: this.kubeconfig, 'secure-port': 0, 'leader-elect': false };
-    this.#run('kube-scheduler', client);
+    // A pod that misses the news of its volume is tried again within 30 s, instead of after 5 minutes.
+    this.#run('kube-scheduler', { ...client, 'pod-max-in-unschedulable-pods-duration': '1s' });
     this.#run('kube-controller-manager', {
       ...client,
       controllers: 'statefulset,serviceaccount,persistentvolume-binder,disruption',
