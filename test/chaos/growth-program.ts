@@ -1,5 +1,5 @@
 /**
- * Does each kind of work on one broker, first in a small size and then in ten times that size. It prints what each
+ * Does each kind of work on a new broker, first in a small size and then in ten times that size. It prints what each
  * stage has cost the shards and the clients. The shards inherit `cost-meter.ts` from this process.
  */
 import assert from 'node:assert/strict';
@@ -12,7 +12,7 @@ import { type Cost, readCost } from './cost-meter.js';
 
 /** By the name of a stage and a side, such as "waiting, shards". `endedAt` counts from the start of the work (ms). */
 export type Costs = Record<string, Cost & { endedAt: number }>;
-export type Report = Record<'tasks' | 'mailboxes' | 'payload', [few: Costs, many: Costs]>;
+export type Report = Record<'tasks' | 'archive' | 'mailboxes' | 'payload', [few: Costs, many: Costs]>;
 
 /** Ends a stage. Its memory counts from the start of the first stage, and all else from the end of the last. */
 type EndStage = (name: string) => Promise<void>;
@@ -23,8 +23,7 @@ const MAILBOXES_PER_AGENT = 100;
 const WINDOW = 100;
 
 const dir = process.env.COST_DIR!;
-// A flush would keep buffers alive for a second.
-const node = await startBroker({ dataDir: joinPath(dir, 'data'), fsync: 'never' });
+let node: Awaited<ReturnType<typeof startBroker>>;
 
 async function inWindows<T>(count: number, call: (index: number) => Promise<T>): Promise<T[]> {
   const results: T[] = [];
@@ -79,6 +78,12 @@ async function tasks(count: number, endStage: EndStage): Promise<void> {
   for (; page.cursor !== null; listed += page.tasks.length) page = await asker.tasks({ cursor: page.cursor });
   assert.equal(listed, count);
   await endStage('listed');
+}
+
+/** Timers decide when tasks move to the archive. So all stages count as one. */
+async function archive(count: number, endStage: EndStage): Promise<void> {
+  await tasks(count, async () => {});
+  await endStage('all stages');
 }
 
 async function mailboxes(count: number, endStage: EndStage): Promise<void> {
@@ -161,14 +166,22 @@ async function costsOf(work: typeof tasks, size: number): Promise<Costs> {
   return costs;
 }
 
-try {
-  const report: Report = {
-    tasks: [await costsOf(tasks, 200), await costsOf(tasks, 2000)],
-    mailboxes: [await costsOf(mailboxes, 200), await costsOf(mailboxes, 2000)],
-    payload: [await costsOf(payload, 500_000), await costsOf(payload, 5_000_000)],
-  };
-  console.log(JSON.stringify(report));
-} finally {
-  await closeAgents();
-  await node.stop();
+async function growthOf(work: typeof tasks, size: number, settings = {}): Promise<[Costs, Costs]> {
+  // A flush would keep buffers alive for a second.
+  node = await startBroker({ dataDir: joinPath(dir, work.name), fsync: 'never', ...settings });
+  try {
+    return [await costsOf(work, size), await costsOf(work, 10 * size)];
+  } finally {
+    await closeAgents();
+    await node.stop();
+  }
 }
+
+const report: Report = {
+  // Only the larger size would fill a batch for the archive, and so take a dearer way.
+  tasks: await growthOf(tasks, 200, { archiveSize: 0 }),
+  archive: await growthOf(archive, 200),
+  mailboxes: await growthOf(mailboxes, 200),
+  payload: await growthOf(payload, 500_000),
+};
+console.log(JSON.stringify(report));

@@ -52,6 +52,10 @@ describe('the cost for shards and clients', function () {
   it('grows in step with the tasks that wait, run, finish and are listed', () =>
     assertLinear(report.tasks, { ...MOST, blocks: 15 }));
 
+  // A busy machine reads many results of the larger size from the archive, which is dearer than from memory.
+  it('grows in step with the tasks that move to the archive', () =>
+    assertLinear(report.archive, { ...MOST, blocks: 25 }));
+
   it('grows in step with the mailboxes that are made and consumed', () => assertLinear(report.mailboxes));
 
   it('grows in step with the payload of a message, a request, a job and a task', () =>
