@@ -3,7 +3,7 @@
 import { mailboxName } from '../../lib/mailbox.js';
 import { AGENT_PREFIX, CAPABILITY_PREFIX } from '../../lib/topics/topic.js';
 import type { BreakerSettings } from '../../lib/wire/control.js';
-import type { HomeRecord, MailboxSettings } from '../control/consume-spec.js';
+import type { ConsumeSpec, HomeRecord, MailboxSettings } from '../control/consume-spec.js';
 import type { MailboxKind } from '../control/mailbox-notice.js';
 import { type ClockChange, isClockChange } from '../runtime/wall-clock.js';
 
@@ -106,6 +106,11 @@ export function withDefaults<T extends MailboxSettings>(options: MailboxSettings
     balance: options.balance ?? base.balance,
     breaker: breakerOf(options.breaker, base.breaker),
   };
+}
+
+/** A consumer's later request may name only the prefetch. It keeps the options of the request before. */
+export function withEarlierOptions(spec: ConsumeSpec, earlier: ConsumeSpec): ConsumeSpec {
+  return withDefaults(spec, { ...spec, ...withDefaults(earlier, NO_SETTINGS) });
 }
 
 function breakerOf(options: BreakerSettings | null, base: BreakerSettings | null): BreakerSettings | null {
