@@ -1,5 +1,5 @@
 /**
- * The consume requests of this shard's sessions that wait for another worker. A client changes its prefetch
+ * The consume requests of this shard's sessions that wait for another process. A client changes its prefetch
  * without waiting for the answer, and a failover lets a later request overtake an earlier one. So the open
  * requests of a session for one mailbox share the latest spec.
  */
@@ -35,7 +35,7 @@ export class OpenConsume {
     });
   }
 
-  /** Whether the connection that sent the request still wants to become a consumer by it. */
+  /** Whether the connection that sent the request still waits for the answer, and has not left the mailbox. */
   get isWanted(): boolean {
     return !this.isLate && !this.isLeft && this.session.sink === this.sink && !this.session.ended;
   }
@@ -66,7 +66,9 @@ export class OpenConsumes {
   /** Call this for each new request, also if this shard answers it. */
   update(session: Session, spec: ConsumeSpec): void {
     const open = this.#byKey.get(keyOf(session, nameOf(spec)));
-    if (open !== undefined) open.latest = withEarlierOptions(spec, open.latest);
+    if (open === undefined) return;
+    const isChange = [...open.requests].some(({ isWanted }) => isWanted);
+    open.latest = isChange ? withEarlierOptions(spec, open.latest) : spec;
   }
 
   /** The requests with the session's sender number. An earlier session may have had that number. */

@@ -1,4 +1,4 @@
-/** A worker changes its prefetch without waiting for the answer, so its consume requests overlap. */
+/** A client changes its prefetch without waiting for the answer, so its consume requests overlap. */
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { ConsumerRelay } from '../../../../shards/cluster/consumer-relay.js';
@@ -62,7 +62,7 @@ describe('overlapping consume requests', () => {
     ['the node that takes over', 1],
     ['the witness', 2],
   ] as const) {
-    it(`give a new consumer on ${where} one tag in a failover`, async () => {
+    it(`get the same tag in a failover, on ${where}`, async () => {
       const members = await beginCopied();
       const worker = open(cluster.named(members[member]), 0, 'worker');
       const [first, second] = await askAcrossFailover(worker, members[0], { prefetch: 1 }, { prefetch: 2 });
@@ -70,7 +70,7 @@ describe('overlapping consume requests', () => {
       assert.deepEqual([second, ...tagsOf(worker)], [first, first, first]);
     });
 
-    it(`leave a consumer on ${where} with its latest prefetch after a failover`, async () => {
+    it(`end with the latest prefetch in a failover, on ${where}`, async () => {
       const members = await beginCopied();
       const worker = open(cluster.named(members[member]), 0, 'worker');
       const tag = await consume(worker, 'g', 'job');
@@ -80,7 +80,7 @@ describe('overlapping consume requests', () => {
     });
   }
 
-  it('give one tag for a mailbox that they create on another node, and keep the options of both', async () => {
+  it('get the same tag for a mailbox that they create on another node, and keep the options of both', async () => {
     const [a] = await begin('a', 'b');
     const worker = open(a, 0, 'worker');
     for (let n = 0, home = 'a'; home === 'a'; n++) {
@@ -119,5 +119,14 @@ describe('overlapping consume requests', () => {
     await answered(Promise.all(answers));
     await assured(open(worker.node, 0, 'boss'), 'job', 'one');
     assert.deepEqual(tagsOf(worker), []);
+  });
+
+  it('take no options from a request whose consumer has left', async () => {
+    const [, , witness] = await beginCopied();
+    const worker = open(cluster.named(witness), 0, 'worker');
+    const cancelled = ask(worker, { maxAttempts: 3 });
+    worker.node.shards[0].consuming.leaveNamed(worker.session, spec(worker.session, 'g', 'job'));
+    const [, tag] = await answered(Promise.all([cancelled, ask(worker, {})]));
+    assert.equal(worker.session.jobs.consumes!.get(tag)!.spec.maxAttempts, 0);
   });
 });
