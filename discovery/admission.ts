@@ -42,8 +42,8 @@ export class Admission {
   }
 
   /**
-   * Records that another node has this node's name or key. With `isMutual` the two have met and refuse each
-   * other, and only a new node steps back.
+   * Records that another node has this node's name or key, or is too old. With `isMutual` the two have met and
+   * refuse each other, and only a new node steps back.
    */
   told(reason: string, isMutual: boolean, now: number): void {
     if (!isMutual || this.#isNew) this.#verdict = { reason, at: now };

@@ -1,6 +1,7 @@
 /** This node in the mesh. It wires connections, links, gossip, the directory and the dialer together. */
 import { type ClusterNode, MAX_NODE_RECORD, type MeshGateway } from '../lib/mesh.js';
 import { sleep } from '../lib/repeating.js';
+import { tooOld } from '../lib/wire/protocol.js';
 import { Admission } from './admission.js';
 import { decodeMessage, encodeMessage } from './directory/codec.js';
 import {
@@ -13,7 +14,7 @@ import {
 import type { DirectMessage, GossipMessage, NodeState } from './directory/message.js';
 import { DirectoryReplica } from './directory/replica.js';
 import { MeshLinks } from './link/links.js';
-import { parseAddress } from './network/address.js';
+import { hostAndPort, parseAddress } from './network/address.js';
 import { PeerConnections } from './network/connections.js';
 import { CURE_FOR_TWINS, dial, isUnreachable } from './network/dial.js';
 import { Dialer, type DialRefusal, type Source } from './network/dialer.js';
@@ -107,6 +108,7 @@ export class MeshNode implements RunningMesh {
     this.#dialer = new Dialer(this.peerId, this, timing.dialer);
     this.#admission = new Admission(this.#dialer, log, clock());
     host.listeners.onInbound = () => this.#admission.visited(clock());
+    host.listeners.onTooOld = (address) => this.#onOldVisitor(address);
     host.listeners.onTwin = () => this.onTwins(this.peerId);
   }
 
@@ -305,6 +307,13 @@ export class MeshNode implements RunningMesh {
     const other = this.#links.nodeOf(peer);
     const message = `mesh: two running nodes have the same mesh key${other === undefined ? '' : `, that of ${other}`}: ${CURE_FOR_TWINS}`;
     this.#logOnce({ code: 'MESH_KEY_SHARED', peer, other }, message);
+  }
+
+  /** The first node of a cluster may know no address. Then only the dials of the others show what they run. */
+  #onOldVisitor(address: string): void {
+    const reason = tooOld(`a node at ${hostAndPort(address).host}`);
+    this.#admission.told(reason, false, clock());
+    this.#logOnce({ code: 'NODE_TOO_OLD' }, `mesh: ${reason}`);
   }
 
   onDisconnected(peer: string): void {

@@ -2779,7 +2779,7 @@ components:
           description: The live messages that it lost because its backlog was full.
         handlers:
           description: >-
-            Null for older SDKs, before the agent's first report, and for JSON clients that do not say that they hang.
+            Null before the agent's first report, and for JSON clients that do not say that they hang.
           oneOf: [{ $ref: '#/components/schemas/Handlers' }, { type: 'null' }]
         unanswered: { type: integer, description: The requests to its address that have no reply. }
         unansweredFor: { type: integer, format: int64, description: How long it has owed any reply. }
@@ -3393,7 +3393,7 @@ components:
                 required: [node, problem]
                 properties:
                   node: { type: string }
-                  problem: { type: string, enum: [too-old, unknown, open, other-file, other-admin-rule] }
+                  problem: { type: string, enum: [unknown, open, other-file, other-admin-rule] }
     ClusterNode:
       type: object
       description: Each node reports the fields from `version` on itself. They are absent for a node without a link.
@@ -3409,6 +3409,7 @@ components:
         since: { $ref: '#/components/schemas/Time', description: When that state began. }
         incarnation: { type: integer, format: int64, description: 'How many times it has started, or 0 if unknown.' }
         addresses: { type: array, items: { type: string }, description: Up to eight at which it can be joined. }
+        protocol: { type: integer, description: Its protocol number. It is absent while there is no link to the node. }
         roundTrip: { type: [number, 'null'], description: 'Null if it is not measured, and for the responding node.' }
         agents:
           type: integer
@@ -3460,7 +3461,7 @@ components:
             adminNeedsClaim: { type: boolean, description: Its setting of that name. }
         setup:
           type: object
-          description: What `flowbus cluster check` compares. Absent for a node before 0.4.0.
+          description: What `flowbus cluster check` compares.
           required: [settings, contradictions]
           properties:
             settings:

@@ -29,7 +29,7 @@ export interface NodeRights {
   readonly adminNeedsClaim: boolean;
 }
 
-/** What `flowbus cluster check` needs to know about a node. Nodes before 0.4.0 do not report it. */
+/** What `flowbus cluster check` needs to know about a node. */
 export interface NodeSetup {
   /** The settings that should agree between nodes, as text. A secret reads `secret 1`, and a different one `secret 2`. */
   readonly settings: Readonly<Record<string, string>>;
@@ -52,12 +52,12 @@ export interface NodeStatus {
   /** Its mailboxes that lack the whole copy which `replicas: 2` asks for. */
   readonly uncopied: number;
   /** Its mailboxes whose copy, or next home, may lack archived tasks. */
-  readonly archiveUncopied?: number;
+  readonly archiveUncopied: number;
   /** Its large mailboxes whose standby is still to be filled. Their failover would take longer. */
-  readonly cold?: number;
+  readonly cold: number;
   /** Whether it has a data directory, and so can have mailboxes. */
-  readonly journal?: boolean;
-  readonly rights?: NodeRights;
+  readonly journal: boolean;
+  readonly rights: NodeRights;
   /** The URL at which agents reach it. Missing without the setting `announce`. */
   readonly announce?: string;
   /** Its setting `zone`, if that is set. */
@@ -138,6 +138,8 @@ export type Rebalance = MailboxBalance & { readonly agents: AgentBalance };
 export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost'>> {
   readonly node: string;
   readonly state: NodeState;
+  /** Its protocol number. Missing without a connection. */
+  readonly protocol?: number;
   /** When it entered this state (milliseconds since the Unix epoch, by this node's clock). */
   readonly since: number;
   /** How often it has started; 0: not known. */

@@ -5,10 +5,11 @@
 import { createConnection } from 'node:net';
 import { multiaddr } from '@multiformats/multiaddr';
 import { sleep } from '../../lib/repeating.js';
+import { tooOld } from '../../lib/wire/protocol.js';
 import { hostAndPort } from './address.js';
 import { GREETING, NONCE_BYTES, SECRET_ACCEPTED } from './cluster-secrets.js';
 import { DialRefusal } from './dialer.js';
-import { HANDSHAKE_DONE } from './handshake.js';
+import { HANDSHAKE_DONE, TOO_OLD } from './handshake.js';
 import type { Host } from './host.js';
 import type { SealedConnection } from './sealed.js';
 
@@ -24,6 +25,7 @@ export const CURE_FOR_TWINS =
 interface Progress {
   isSecretAccepted: boolean;
   hasTimedOut: boolean;
+  isTooOld: boolean;
   connection: SealedConnection | null;
 }
 
@@ -36,11 +38,17 @@ export async function dial(
   address: string,
   isConnected: (peer: string) => boolean,
 ): Promise<string> {
-  const progress: Progress = { isSecretAccepted: false, hasTimedOut: false, connection: null };
+  const progress: Progress = {
+    isSecretAccepted: false,
+    hasTimedOut: false,
+    isTooOld: false,
+    connection: null,
+  };
   const error = await connect(host, address, progress);
   const { connection } = progress;
   const { host: name, port } = hostAndPort(address);
   const other = `the node at ${name.includes(':') ? `[${name}]` : name}:${port}`;
+  if (progress.isTooOld) throw new DialRefusal('NODE_TOO_OLD', tooOld(other), true);
   if (connection === null) {
     if (error === null) throw new Error('There was no handshake.');
     if (isUnreachable(error) || progress.isSecretAccepted) throw error;
@@ -77,6 +85,7 @@ export async function dial(
 async function connect(host: Host, address: string, progress: Progress): Promise<Error | null> {
   const onProgress = ({ type, detail }: { type: string; detail: unknown }): void => {
     if (type === SECRET_ACCEPTED) progress.isSecretAccepted = true;
+    if (type === TOO_OLD) progress.isTooOld = true;
     if (type === HANDSHAKE_DONE) progress.connection = detail as SealedConnection;
   };
   const attempts = host.secrets?.count ?? 1;
@@ -87,8 +96,8 @@ async function connect(host: Host, address: string, progress: Progress): Promise
       return null;
     } catch (error) {
       progress.hasTimedOut ||= signal.aborted;
-      if (attempt === attempts || progress.connection !== null || isUnreachable(error as Error))
-        return error as Error;
+      const isAnswered = progress.connection !== null || progress.isTooOld;
+      if (attempt === attempts || isAnswered || isUnreachable(error as Error)) return error as Error;
     }
   }
 }

@@ -14,7 +14,7 @@ export type Source = 'join' | 'learned' | 'lan';
 
 /** A dial reached a node that does not admit this one. The message gives the reason and the fix. */
 export class DialRefusal extends Error {
-  readonly code: 'MESH_REFUSED' | 'MESH_KEY_SHARED';
+  readonly code: 'MESH_REFUSED' | 'MESH_KEY_SHARED' | 'NODE_TOO_OLD';
   /** False if a transient fault looks the same. Then the refusal counts only when it repeats. */
   readonly isSure: boolean;
 
@@ -158,8 +158,9 @@ export class Dialer {
     const joined = new Map<string, DialRefusal>();
     const learned = new Map<string, DialRefusal>();
     for (const { address, source, peer, refusal, timesRefused } of this.#candidates.values()) {
-      if (refusal === null || source === 'lan' || timesRefused < (repeated || !refusal.isSure ? 2 : 1))
-        continue;
+      if (refusal === null || timesRefused < (repeated || !refusal.isSure ? 2 : 1)) continue;
+      // A node that is too old has accepted the secret, so it is of this cluster.
+      if (source === 'lan' && refusal.code !== 'NODE_TOO_OLD') continue;
       (source === 'join' ? joined : learned).set(peer ?? address, refusal);
     }
     // One node may be in both maps, under its host name and under its IP address.

@@ -122,6 +122,11 @@ export class Agent {
     return this.session.line.node;
   }
 
+  /** The protocol number of that node. It rises with each release that adds to the wire, and is 1 for 0.4.0. */
+  get protocol(): number {
+    return this.session.line.protocol;
+  }
+
   /** A snapshot of the message counters. */
   get counts(): AgentCounts {
     const { outbox, inbox, large, largeBodies } = this.session;

@@ -1,4 +1,4 @@
-/** Finds settings of one node that work against each other. A node still starts with them, as it did in earlier releases. */
+/** Finds settings of one node that work against each other. A node still starts with them. */
 import { parseAddress } from '../wire/addresses.js';
 import type { BrokerConfig, ConfigName } from './keys.js';
 import { isLoopback } from './loopback.js';

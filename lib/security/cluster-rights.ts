@@ -5,10 +5,10 @@
 import type { ClusterNode, NodeRights } from '../mesh.js';
 
 /**
- * `too-old`: the node enforces no rights. `unknown`: it has no link, so it has not reported. `open`: it requires
- * no tokens. The last two differ from the node that was asked, in its rights file or in `adminNeedsClaim`.
+ * `unknown`: the node has no link, so it has not reported. `open`: it requires no tokens. The last two differ from
+ * the node that was asked, in its rights file or in `adminNeedsClaim`.
  */
-export type RightsProblem = 'too-old' | 'unknown' | 'open' | 'other-file' | 'other-admin-rule';
+export type RightsProblem = 'unknown' | 'open' | 'other-file' | 'other-admin-rule';
 
 export interface ClusterRights {
   /** All running nodes require tokens, and apply the same rules. */
@@ -25,8 +25,8 @@ export function rightsOfCluster(nodes: readonly ClusterNode[]): ClusterRights {
   return { enforced: problems.length === 0, problems };
 }
 
-function problemsOf({ rights, roundTrip }: ClusterNode, own: NodeRights | undefined): RightsProblem[] {
-  if (rights === undefined || own === undefined) return [roundTrip === null ? 'unknown' : 'too-old'];
+function problemsOf({ rights }: ClusterNode, own: NodeRights | undefined): RightsProblem[] {
+  if (rights === undefined || own === undefined) return ['unknown'];
   const problems: RightsProblem[] = [];
   if (!rights.tokens) problems.push('open');
   if (rights.file !== own.file) problems.push('other-file');

@@ -1,7 +1,7 @@
 /** A broker that refuses an agentId offers the right names in the `details` of its error. Runs in browsers too. */
 import { FlowbusError } from '../errors.js';
 
-/** The usual name comes first. Keep the words: the SDKs of 0.2.0 read the names from them. */
+/** The usual name comes first. */
 export function offerOf(agentIds: readonly string[], remark?: string): FlowbusError {
   const advice = `Connect with the agentId ${agentIds.join(' or ')}${remark === undefined ? '' : ` (${remark})`}`;
   return new FlowbusError('UNAUTHORIZED', `the token was made for another agent. ${advice}`, {

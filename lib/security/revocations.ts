@@ -47,7 +47,7 @@ export function revokedNameProblem(name: string): string | null {
 }
 
 /**
- * The name under which a revocation is stored. Older nodes refuse a whole table for one name that is no agentId.
+ * The name under which a revocation is stored. Nodes refuse a whole table for one name that is no agentId.
  * So any other `sub` becomes an agentId: its start, and a digest of all of it.
  */
 export function storedNameOf(name: string): string {

@@ -64,12 +64,12 @@ export interface AgentActivity {
   /** Live messages and jobs that it got. */
   readonly received: number;
   /** Its acks, done tasks and replies. */
-  readonly finished?: number | undefined;
+  readonly finished: number;
   /** Bytes that wait for it at the broker. */
   readonly waitingBytes: number;
   /** Live messages that the broker dropped because the agent's backlog was full. */
   readonly shed: number;
-  /** Null for a client that does not report them: JSON, an older SDK, or one that has not answered yet. */
+  /** Null for a client that does not report them: JSON, or one that has not answered yet. */
   readonly handlers: Handlers | null;
   /** Requests to its address without a reply. They are forgotten once no requester waits any more. */
   readonly unanswered: number;

@@ -20,8 +20,8 @@ export interface Cancel {
 export const WITHDRAW = 'withdraw';
 
 /**
- * A notice must not look like a message to older programs. Every release routes a reply address, and every SDK
- * ignores a reply that it does not await. Older brokers hide a last level that begins with `json-` from JSON clients.
+ * A notice must not look like a message. So it goes to a reply address, because a client ignores a reply that it does
+ * not await. The broker hides a last level that begins with `json-` from JSON clients.
  */
 const LAST_LEVEL = '.json-cancel';
 

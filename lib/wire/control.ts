@@ -210,7 +210,7 @@ export interface Consume {
   retryCap: number;
   /** The consumer starts each task that it gets, so the home may begin it. The flag `assured` of the frame says this. */
   begins?: boolean;
-  /** In place of `begins` for a durable handler, so that an older home ignores it. The flag `retain` says this. */
+  /** In place of `begins` for a durable handler. The flag `retain` says this. */
   beginsDurable?: boolean;
 }
 

@@ -166,7 +166,7 @@ export type JsonOp =
   | { op: 'everywhere'; ref: number }
   | { op: 'ping'; ref: number; hung?: { topic: string; ms: number } };
 
-/** The welcome names these, so that a client can tell an older broker at the call. */
+/** Clients of 0.4.0 test for these. A new feature raises the protocol number instead. */
 export const JSON_ABILITIES = [
   'tasks',
   'payloads',
@@ -191,6 +191,7 @@ export interface JsonWelcome {
   /** Absent if it is 1. */
   replicas?: number | undefined;
   heartbeatInterval: number;
+  protocol: number;
   abilities: typeof JSON_ABILITIES;
 }
 
@@ -425,7 +426,7 @@ function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
   if (delay !== null && !assured) f.refuse('delay', 'absent unless assured is true');
   if (retry !== null && !assured) f.refuse('retry', 'absent unless assured is true');
   if (delay !== null && ttl !== null && ttl <= delay) f.refuse('ttl', 'longer than delay');
-  // Earlier releases ignored this field, so a wrong value must not refuse the message.
+  // Tracing libraries fill this field, so a wrong value must not refuse the message.
   const traceparent = f.any('traceparent');
   const isTraced =
     typeof traceparent === 'string' && utf8(traceparent).length === GREATEST_SIZE[Extension.traceparent];

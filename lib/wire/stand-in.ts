@@ -1,6 +1,6 @@
 /**
  * The stand-in: a small message in place of a large or packed payload. An extension describes the real payload. The
- * frame's own payload is a notice for older clients, which ignore that extension. See "Large and packed payloads" in
+ * frame's own payload is a notice for clients that ignore that extension. See "Large and packed payloads" in
  * docs/implementers/protocol.md. Browsers load this file, so it must not import from Node.
  *
  * The value of the extension:

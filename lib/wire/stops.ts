@@ -1,11 +1,11 @@
 /**
  * A *stop* is a failure with REPLAY_DIVERGED. It undoes nothing: the task waits for a retry or a cancel. Only its
- * message marks it, so records and workers of 0.3.0 need no new field. Browsers load this file.
+ * message marks it. Browsers load this file.
  */
 import type { TaskFailure, TaskRecord } from './task.js';
 
 export const STOP_PREFIX = 'REPLAY_DIVERGED: ';
-/** The Python SDK of 0.3.0 puts the class of the error first. */
+/** In the stops that Python has stored under 0.3.0, the class of the error comes first. */
 const STOP = /^(flowbus\.[\w.]+: )?REPLAY_DIVERGED: /;
 const WITH_SUBTASK = `${STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show `;
 

@@ -24,7 +24,7 @@ export class TextCursor {
     if (kind === 'begin' || kind === 'resumed' || n !== this.#after + 1) this.given = this.#stored = 0;
     this.#after = n;
     if (kind !== 'text') return 0;
-    // Workers before 0.2.0 name no position.
+    // A client may omit the position, and text that 0.1.0 has stored lacks it.
     this.#stored = textEnd ?? this.#stored + size;
     return this.#advance(this.#stored, size);
   }

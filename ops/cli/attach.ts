@@ -4,7 +4,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { agentIdProblem } from '../../lib/topics/topic.js';
 import type { AttachOptions } from '../doors/attach/worker.js';
 import { EXIT_HELP, type Exit } from './exit.js';
-import { AtOnceOption, parseCapability, parseCount, parseWait } from './options.js';
+import { parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { TOOL_KINDS } from './tool-kinds.js';
 
@@ -72,7 +72,6 @@ export function addAttach(program: Command, output: Output, done: (exit: Exit) =
       'tasks at a time; with --a2a, the agentId has as many again (default: 1)',
       parseCount,
     )
-    .addOption(new AtOnceOption().argParser(parseCount))
     .option('--timeout <duration>', 'how long a task may take, up to 24h (default: 1h)', parseWait)
     .option('--description <text>', 'what the agent does, for the directory')
     .addOption(

@@ -35,10 +35,8 @@ function whyUnchecked({ state, version, setup, leftEmpty }: ClusterNode, asked: 
   if (state === 'joining') return 'it has not answered yet';
   if (state === 'left' && leftEmpty === undefined) return 'it has left';
   if (state !== 'alive' || setup !== undefined) return null;
-  if (asked.setup === undefined)
-    return `${asked.node}, which was asked, is older than 0.4.0, and passes on no settings or certificates`;
   if (version === undefined) return `it has no link to ${asked.node}`;
-  return `it has not reported its settings and its certificate, which needs 0.4.0 (it runs ${version})`;
+  return 'it has not reported its settings and its certificate yet';
 }
 
 /** Sends no token, because a wrong address may lead to a stranger. */

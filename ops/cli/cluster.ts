@@ -126,14 +126,13 @@ function row(one: ClusterNode): string[] {
 }
 
 const PROBLEMS: Readonly<Record<RightsProblem, (asked: string) => string>> = {
-  'too-old': () => 'too old to enforce them',
   unknown: () => 'no report yet',
   open: () => 'no tokens required',
   'other-file': (asked) => `not the same rights file as ${asked}`,
   'other-admin-rule': (asked) => `not the same adminNeedsClaim as ${asked}`,
 };
 
-/** `rights do not count: node-b, node-c (no tokens required); node-d (too old to enforce them)` */
+/** `rights do not count: node-b, node-c (no tokens required)` */
 function describeRights({ enforced, problems }: ClusterRights, asked: string): string {
   if (enforced) return 'rights count: all nodes require tokens and apply the same rules';
   const parts = Object.entries(PROBLEMS).flatMap(([kind, describe]) => {

@@ -265,14 +265,3 @@ export function addMessageOptions(command: Command): Command {
     .option('--key <key>', 'ordering key')
     .addOption(new Option('--header <name=value>', 'user header; may be repeated').argParser(parseHeader));
 }
-
-/** The earlier name of `--concurrency`. Both set the same value. */
-export class AtOnceOption extends Option {
-  constructor() {
-    super('--at-once <number>', 'the earlier name of --concurrency');
-  }
-
-  override attributeName(): string {
-    return 'concurrency';
-  }
-}

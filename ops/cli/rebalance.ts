@@ -46,7 +46,7 @@ function describeStayed({ stayed, unannounced }: AgentBalance): string {
   const why =
     unannounced.length > 0
       ? `no agent can go to ${unannounced.join(', ')} without --announce`
-      : 'agents stay if they are busy, use JSON or an older SDK, or do not take or reach the address';
+      : 'agents stay if they are busy, use JSON, or do not take or reach the address';
   return `, and ${stayed} could not move: ${why}`;
 }
 

@@ -12,14 +12,7 @@ import { checkCommand, type ShellCommand, shellCommand, whyBroken } from './comm
 import { type Ended, Executions, REJECTED } from './execution.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import type { EncodingChoice } from './input.js';
-import {
-  AtOnceOption,
-  type ClientOptions,
-  compressOption,
-  encodingOption,
-  parseCapability,
-  parseWait,
-} from './options.js';
+import { type ClientOptions, compressOption, encodingOption, parseCapability, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
 import { TaskWorker, withoutStack } from './task-worker.js';
@@ -217,7 +210,6 @@ export function addWork(program: Command, output: Output, done: (exit: Exit) => 
       'commands that run at a time, or a range to tune in, like 1-16 (default: 1)',
       parseConcurrency,
     )
-    .addOption(new AtOnceOption().argParser(parseConcurrency))
     .option('--timeout <duration>', 'how long a command may take, up to 24h (default: 1h)', parseWait)
     .addOption(
       new Option('--later <duration>', `how long exit code ${LATER} postpones a task`)

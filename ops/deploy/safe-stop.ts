@@ -1,6 +1,6 @@
 /**
  * The rule for a safe stop: one node may stop when all nodes take agents, see each other, and have copies and
- * standbys of their mailboxes. Upgrades depend on it, so each route and field that 0.3.0 lacks is optional.
+ * standbys of their mailboxes. An upgrade applies it to nodes of the last release too.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';

@@ -141,7 +141,7 @@ export class Surveyor {
     mailboxes: readonly HeldJobs[],
     sizes: Map<string, number>,
   ): StuckAgent | null {
-    const { agentId, agentType, trouble, tasks, handlers, silentFor, finished = 0 } = row;
+    const { agentId, agentType, trouble, tasks, handlers, silentFor, finished } = row;
     const record = this.#directory.get(agentId);
     if (record === null || trouble === null) return null;
     const crewOf = (subject: Subject, query: AgentQuery): StuckAgent['crews'][number] => {
@@ -182,9 +182,9 @@ export class Surveyor {
 }
 
 /** A long job looks like one that hangs. So a job counts as work until the agent has let a lease run out. */
-export function mayBeWorking({ trouble, handlers, silentFor, tasks, finished }: AgentActivity): boolean {
+export function mayBeWorking({ trouble, handlers, silentFor, tasks }: AgentActivity): boolean {
   // The job's mailbox may not have answered.
-  if (finished === undefined || (trouble === 'task' && tasks.length === 0)) return true;
+  if (trouble === 'task' && tasks.length === 0) return true;
   // Its only handler hangs on something else, so its jobs had not begun at its last report.
   if (trouble === 'handler' && handlers?.running === 1)
     return tasks.some(({ heldFor }) => heldFor < REPORT_AGE);

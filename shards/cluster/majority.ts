@@ -65,10 +65,10 @@ export class Majority {
     this.#update();
   }
 
-  /** A node has reported its status. Older releases say only whether they take mailboxes: `hosts`. */
-  onStatus(node: string, status: NodeStatus | null, hosts: boolean): void {
+  /** A node has reported its status. */
+  onStatus(node: string, status: NodeStatus | null): void {
     const hasRetired = status?.retiring && status.mailboxes + status.copies === 0;
-    const isVoter = (status?.journal ?? hosts) && !hasRetired;
+    const isVoter = status?.journal === true && !hasRetired;
     this.#hasMetVoter ||= isVoter;
     if (!isVoter) this.forget(node);
     else if (!this.#voters.has(node)) {

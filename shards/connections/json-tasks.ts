@@ -28,7 +28,6 @@ export function openCallOf(
   const { op, ref, text, given, payload } = operation;
   const madeUp = madeUpFor(operation);
   const isUploaded = typeof payload === 'string';
-  // A clean-up has an operation of its own, because an older broker would ignore a field, and submit a subtask.
   const onCancel = op === 'onCancel' || given.onCancel;
   const fields = { ...given, ...madeUp, to: targetOf(operation), lane: operation.lane ?? lane, onCancel };
   const f = new Fields(op === 'tasks' ? { ...given, filter: fields } : fields, 'BAD_JSON', op);

@@ -15,7 +15,7 @@ export interface MailboxNotice {
   epoch: number;
   /** The node where the mailbox lives. */
   node: string;
-  /** Identifies the disk of that node. Earlier releases leave it out for a copy. */
+  /** Identifies the disk of that node. */
   disk?: string;
   /** The node that had the whole copy at this epoch. Absent unless other copies may exist, and after a restart. */
   copyOn?: string | undefined;

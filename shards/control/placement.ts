@@ -29,7 +29,7 @@ export interface Reach {
   readonly suspects: readonly Member[];
   /** The other present members that take new work. */
   readonly hosts: readonly Member[];
-  /** Where the present members run. Those of 0.3.0 are missing. */
+  /** Where the present members run. */
   readonly sites?: Readonly<Record<Member, Site>>;
   /** The nodes whose connection may come back soon. Null while that holds for any node. */
   readonly awaited: readonly string[] | null;

@@ -1,7 +1,7 @@
 /** Says how far apart nodes are, so that one fault takes as few members of a mailbox as possible. */
 import type { NodeStatus } from '../../lib/mesh.js';
 
-/** Where a node runs. A node of 0.3.0 reports neither field. */
+/** Where a node runs. */
 export type Site = Pick<NodeStatus, 'zone' | 'machine'>;
 
 /** Another machine counts 1. A witness is compared with two nodes, and one other zone must outweigh both machines. */

@@ -21,7 +21,7 @@ import { C } from '../telemetry/counters.js';
 import type { Home } from './home.js';
 import { inPartsOf } from './part-frames.js';
 
-/** The text of the refusal. Its code is MAILBOX_FULL, which older nodes pass on and no SDK repeats. */
+/** The text of the refusal. Its code is MAILBOX_FULL, which all nodes pass on and no SDK repeats. */
 export const STORED_REFUSAL =
   'The message would exceed the limit `stored` that the rights file sets for its sender, or for the type of its sender. Acks of earlier messages make room. If this one alone exceeds the limit, raise it.';
 

@@ -7,7 +7,7 @@ const IS_LINUX = process.platform === 'linux';
 
 /**
  * Only Linux has a file system in memory, so other systems map plain files. These need a folder of their own:
- * `removeStaleSegments` would take a user's flowbus-0.3.0.tgz for a segment.
+ * `removeStaleSegments` would take a user's flowbus-0.5.0.tgz for a segment.
  */
 export const SHARED_MEMORY_DIR = IS_LINUX
   ? '/dev/shm'

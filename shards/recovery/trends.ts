@@ -116,7 +116,6 @@ function whenFull({ kind, name, levels, warning }: LevelSeries, interval: number
   const when = isFull ? 'now' : `in ${showDuration(warning.left * interval)}`;
   return [
     {
-      // Nodes of 0.2.0 know no subject `archive`.
       subject: { kind: kind === 'archive' ? 'node' : kind, name },
       why: `${who} ${fate} ${when}. It is at ${showPercent(level)}.`,
       what: ADVICE[kind],

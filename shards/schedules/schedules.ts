@@ -101,7 +101,7 @@ export class Schedules {
     if (state !== null) checkTenant('schedule', name, jsonOf<Template>(stored!.entry).ask, template.ask);
     const isUnchanged = state !== null && hasSameTimes(state.timing, timing);
     checkTimeZone(timing);
-    // An earlier release has accepted these, and their programs declare them at each start.
+    // A stored schedule may be ambiguous, because 0.2.0 accepted that. Its program declares it at each start.
     if (!isUnchanged) checkUnambiguous(timing);
     const fromNow = nextTime(timing, Date.now());
     if (home.isUnserved && !template.ask.waitForWorker) throw neverServed(mailbox);

@@ -285,7 +285,6 @@ export class Limiter {
   #checkRoom({ account, counted, most, key }: Tally, more: number): void {
     if (more <= 0 || this.#total(key) + more <= most) return;
     this.#exchange.counters[REFUSALS[counted]]++;
-    // Keep the words: the SDKs of 0.2.0 look for "limits the mailboxes".
     throw new FlowbusError(
       'LIMIT_REACHED',
       `The rights file limits the ${counted} of the ${account.kind} ${account.name} to ${most}.${counted === 'mailboxes' ? ' Remove one, or raise the limit.' : ''}`,

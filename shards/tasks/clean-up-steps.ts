@@ -1,6 +1,6 @@
 /**
  * A *clean-up* is a task that the home submits when another one is cancelled or passes its deadline. Until then it is a
- * checkpoint of the bus in that other task, which older readers pass over. `registerCleanUp` stores it, and clean-ups.ts submits it.
+ * checkpoint of the bus in that other task. `registerCleanUp` stores it, and clean-ups.ts submits it.
  */
 import { packCall, unpackCall } from '../../lib/wire/compact-calls.js';
 import { Encoding } from '../../lib/wire/frame.js';

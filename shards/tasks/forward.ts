@@ -33,7 +33,7 @@ export function recordOf(forward: Forward, address: string): Promise<TaskRecord 
   return send(forward, address, {});
 }
 
-// The commands of commands/homes.ts. Each travels as a read with a flag, which is the form that a node of 0.2.0 knows.
+// The commands of commands/homes.ts. Each travels as a read with a flag.
 
 export function chargeAccount(forward: Forward, account: string, charge: Charge): Promise<TaskRecord | null> {
   return send(forward, account, { charge });

@@ -240,7 +240,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   isActive: gauge('shard_active', '1 for a shard that serves agents, 0 for any other worker.'),
   agentsStuck: gauge(
     'agents_stuck',
-    'Agents that show no progress, or lose messages. Overdue jobs of JSON clients and older SDKs do not count.',
+    'Agents that show no progress, or lose messages. Overdue jobs of JSON clients do not count.',
   ),
   holdsActive: gauge('holds', 'Publishers that a slow subscriber holds back, on one topic or more.'),
   loopDelayMax: gauge('loop_delay_max_seconds', 'Longest delay of the event loop in the last second.'),

@@ -239,7 +239,7 @@ describe("the dashboard's tasks", function () {
     await worker.work(
       'invoice',
       ({ id }) => (/-(3|150)$/.test(id) ? Promise.reject(new Error('The card has expired.')) : 'ok'),
-      { atOnce: 50 },
+      { concurrency: 50 },
     );
     await worker.work('refund', refund, { durable: true, suspendAfter: 0 });
     const task = await planner.task({ capability: 'refund' }, '', { id: 'refunds' });
@@ -434,7 +434,7 @@ describe("the dashboard's tasks", function () {
           await (await task.subtask({ capability: 'quote' }, '', { id: 'deep' })).result();
         return `summary of ${task.id}`;
       },
-      { durable: true, atOnce: 5 },
+      { durable: true, concurrency: 5 },
     );
     await worker.work('research', async (task) => {
       const pages = Array.from({ length: 30 }, (_, i) =>

@@ -70,7 +70,7 @@ describe('The archive of finished tasks', function () {
       runs++;
       return `result ${id}`;
     };
-    for (let n = 0; n < 8; n++) await agent.work(`c${n}`, answer, { atOnce: 32 });
+    for (let n = 0; n < 8; n++) await agent.work(`c${n}`, answer, { concurrency: 32 });
     let next = 0;
     let isWanted = (_n: number): boolean => true;
     let backedUp = new Float64Array(0);
@@ -117,7 +117,7 @@ describe('The archive of finished tasks', function () {
   it('keeps unread results of three times the journal, and refuses no task because of them', async () => {
     await start({ journalSize: 16 * MiB, mailboxSize: 4 * MiB });
     let runs = 0;
-    await agent.work('work', (task) => `${++runs}${task.text()}`, { atOnce: 8 });
+    await agent.work('work', (task) => `${++runs}${task.text()}`, { concurrency: 8 });
     const tasks: Task[] = [];
     while (tasks.length < 500) {
       tasks.push(await agent.task(to, ' '.repeat(50_000)));

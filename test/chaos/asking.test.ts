@@ -41,7 +41,9 @@ describe('an asker whose broker is killed', function () {
     const numbers = Array.from({ length: 1000 }, (_, i) => i);
     const isKeyed = (i: number): boolean => i % 20 === 0;
     const begun = new Set<number>();
-    await worker.work('double', (task) => begun.add(task.json()) && task.json<number>() * 2, { atOnce: 64 });
+    await worker.work('double', (task) => begun.add(task.json()) && task.json<number>() * 2, {
+      concurrency: 64,
+    });
     let stored = 0;
     const results = Promise.all(
       numbers.map(async (i) => {

@@ -124,7 +124,7 @@ describe('flowbus bridge, in trouble', () => {
     const worker = await join(broker.url);
     const gate = new AbortController();
     const opened = once(gate.signal, 'abort');
-    await worker.work('slow', () => opened.then(() => 'fine'), { atOnce: 16 });
+    await worker.work('slow', () => opened.then(() => 'fine'), { concurrency: 16 });
     let serial = 0;
     const ask = (size: number): Promise<IncomingMessage> => {
       const body = sending('SendStreamingMessage', 'x'.repeat(size), `m-${++serial}`);

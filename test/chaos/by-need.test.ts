@@ -173,7 +173,7 @@ describe('shards by need (alone)', () => {
     const reader = new Reader(await quiet.task({ capability: 'slow' }, ''));
     await (await slow.task).write('before ');
     await reader.untilText('before ');
-    await busy[1].work('quick', () => {}, { atOnce: 64 });
+    await busy[1].work('quick', () => {}, { concurrency: 64 });
     let isOn = true;
     let done = 0;
     const loops = Array.from({ length: 64 }, async () => {

@@ -54,7 +54,7 @@ export class FinishedTasks {
           void task.write(`working on ${task.text()}`);
           return this.tasks.get(task.id)!.result;
         },
-        { atOnce: 32 },
+        { concurrency: 32 },
       );
   }
 }

@@ -57,8 +57,10 @@ describe('the forecasts of a node with four shards', function () {
     answerMs: number,
   ): Promise<() => Promise<unknown>> {
     const worker = await join(node.url, 'worker');
-    await worker.work('ocr', () => pause(ms.ocr), { atOnce: 10 });
-    await worker.work('review', (task) => task.ask('Go on?').then(() => pause(ms.review)), { atOnce: 10 });
+    await worker.work('ocr', () => pause(ms.ocr), { concurrency: 10 });
+    await worker.work('review', (task) => task.ask('Go on?').then(() => pause(ms.review)), {
+      concurrency: 10,
+    });
     const asker = await join(node.url, 'asker');
     const onQuestion = () => pause(answerMs, 'yes');
     const ask = async (capability: string) => (await asker.task({ capability }, '', { onQuestion })).result();

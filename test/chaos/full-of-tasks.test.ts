@@ -72,7 +72,7 @@ async function drain(
         done++;
         return result;
       },
-      { atOnce: 2 },
+      { concurrency: 2 },
     );
   await until(
     () => `${count} tasks to run, and ${done} have`,
@@ -162,7 +162,7 @@ describe('a journal that tasks have filled to its limit', function () {
       await until('its turn', async () => (task.json() === 0 ? (await warnings()) !== '' : pages.length > 0));
       return new Uint8Array(MIB);
     };
-    await worker.work('draw', draw, { atOnce: PAGES });
+    await worker.work('draw', draw, { concurrency: PAGES });
     await worker.work('album', async (task) => {
       pages = await Promise.all(range(PAGES).map((page) => task.subtask({ capability: 'draw' }, page)));
       for (const page of pages) await page.result();
@@ -186,7 +186,7 @@ describe('a journal that tasks have filled to its limit', function () {
           streamed++;
           await until('all tasks to have streamed their text', () => streamed === few.length);
         },
-        { atOnce: 2 },
+        { concurrency: 2 },
       );
     await Promise.all(few.map((task) => task.result()));
   });
@@ -201,7 +201,7 @@ describe('a journal that tasks have filled to its limit', function () {
       await task.progress('The text is stored.');
       done++;
     };
-    await (await agent()).work('summarise', stream, { atOnce: many.length });
+    await (await agent()).work('summarise', stream, { concurrency: many.length });
     await until(
       () => `all tasks to run, and ${done} have`,
       () => done === many.length,

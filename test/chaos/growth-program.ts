@@ -63,7 +63,7 @@ async function tasks(count: number, endStage: EndStage): Promise<void> {
     await released.reached;
     return 'done';
   };
-  await worker.work(capability, handler, { atOnce: count });
+  await worker.work(capability, handler, { concurrency: count });
   await begun.reached;
   // A list makes the home store all begins now. Otherwise a timer would decide in which stage it does.
   await asker.tasks({ id: asked[0].id });

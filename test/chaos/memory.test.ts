@@ -166,7 +166,7 @@ function meterOf(shards: number[]): () => number {
   });
 
   it('delivers all that it has acked when consumers come, and gives the memory back', async () => {
-    await (await join(broker.url)).work('ocr', () => 'read', { atOnce: 32 });
+    await (await join(broker.url)).work('ocr', () => 'read', { concurrency: 32 });
     await takeAllJobs();
     for (const task of tasks) assert.equal((await task.result()).text(), 'read');
     await until('the end of the pressure', async () => (await pressure()) === 0);

@@ -20,7 +20,7 @@ export class NodeFaults {
     this.mailboxes = this.clients.mailboxes.length;
   }
 
-  /** `program` is that of an earlier release, which announces no URL. */
+  /** `program` is that of the last release. */
   async start(program?: string): Promise<void> {
     const announce = program === undefined ? ['--announce=auto'] : [];
     await this.cluster.start(['--shards=2', '--min-shards=2', '--resume-window=2s', ...announce], program);

@@ -30,7 +30,7 @@ describe('a node that was cut off', function () {
       await mayFinish;
       return `result of run ${run}`;
     };
-    for (const capability of capabilities) await worker.work(capability, work, { atOnce: 2 });
+    for (const capability of capabilities) await worker.work(capability, work, { concurrency: 2 });
     const submit = () => Promise.all(capabilities.map((capability) => asker.task({ capability }, '')));
     const [finished, cancelled] = [await submit(), await submit()];
     await until('all handlers', () => begun === 12);

@@ -30,7 +30,7 @@ class Load {
       return id;
     };
     for (const capability of CAPABILITIES)
-      await worker.work(capability, (task) => run(task.text()), { atOnce: 4 });
+      await worker.work(capability, (task) => run(task.text()), { concurrency: 4 });
     for (const group of GROUPS)
       await worker.subscribe(`jobs.${group}`, async (job) => void (await run(job.text())), { group });
   }

@@ -211,7 +211,7 @@ export class RecordedClients {
       this.history.sightings.push({ client, task: task.address!, began, ended: now(), steps });
       return run;
     };
-    for (const capability of this.#capabilities) await worker.work(capability, handle, { atOnce: 64 });
+    for (const capability of this.#capabilities) await worker.work(capability, handle, { concurrency: 64 });
     for (const group of GROUPS) await this.#consume(worker, group, BUSY_GROUPS.includes(group) ? 16 : 0);
   }
 

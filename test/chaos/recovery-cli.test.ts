@@ -1,4 +1,4 @@
-/** `flowbus recovery` against a real broker. A small server stands in for an old broker and for rare answers. */
+/** `flowbus recovery` against a real broker. A small server stands in for rare answers. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';

@@ -91,7 +91,7 @@ describe('the record of a task', () => {
     await start();
     // Random names are longer than most chosen ones.
     const [asker, worker] = [await join(node!.url), await join(node!.url)];
-    await worker.work('review', (task) => task.text(), { atOnce: 50 });
+    await worker.work('review', (task) => task.text(), { concurrency: 50 });
     await Promise.all(
       Array.from({ length: count }, async () => (await asker.task(to, 'x'.repeat(100))).result()),
     );

@@ -48,7 +48,7 @@ async function startTree(agent: Agent, between: Promise<void>, options: TaskOpti
   };
   await agent.work('trunk', fanOut('branch', 3), { durable: true });
   await agent.work('branch', fanOut('leaf', 10), { durable: true });
-  await agent.work('leaf', leaf, { durable: true, atOnce: 30 });
+  await agent.work('leaf', leaf, { durable: true, concurrency: 30 });
   const root = await agent.task({ capability: 'trunk' }, 'x', options);
   await until('the first calls', async () => (await root.refresh()).usage?.calls === 30, PATIENT);
   return root;
@@ -228,7 +228,7 @@ describe('Usage and budgets', () => {
           await task.addUsage(CALL);
         });
     };
-    await agent.work('part', part, { durable: true, atOnce: 2 });
+    await agent.work('part', part, { durable: true, concurrency: 2 });
     await agent.work('pair', (task) =>
       Promise.all(['slow', 'quick'].map((id) => delegate(task, 'part', id))).then(() => 'both'),
     );

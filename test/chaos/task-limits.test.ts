@@ -125,7 +125,7 @@ function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
         return (body.tasks as unknown[]).length >= 3;
       };
       let pages: Task[] = [];
-      await worker.work('draw', draw, { atOnce: 8 });
+      await worker.work('draw', draw, { concurrency: 8 });
       await red.work('album', async (task) => {
         pages = await Promise.all(range(8).map((page) => task.subtask({ capability: 'draw' }, page)));
         for (const page of pages) await page.result();
@@ -157,7 +157,7 @@ function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
           await task.write('x'.repeat(50_000));
           await until('a refusal', () => codes.includes('MAILBOX_FULL'));
         },
-        { atOnce: 20 },
+        { concurrency: 20 },
       );
       await Promise.all(tasks.map((task) => outcomeOf(task.result())));
       assert.equal(await kept(asker, 'waiting,working,failed'), 0);

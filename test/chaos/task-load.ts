@@ -129,8 +129,8 @@ export class TaskLoad {
   }
 
   async serve(worker: Agent, kinds: readonly Kind[] = ALL_KINDS): Promise<void> {
-    // All releases know `atOnce`. One task may be in flight at many faults. The planned failures would open a breaker.
-    const options = { atOnce: 256, maxAttempts: 20, breaker: false } as const;
+    // One task may be in flight at many faults. The planned failures would open a breaker.
+    const options = { concurrency: 256, maxAttempts: 20, breaker: false } as const;
     for (const { plain, durable } of this.#targets) {
       await worker.work(plain, (task) => this.#handle(task, plain), options);
       if (kinds.some((kind) => RECIPES[kind].to === 'durable'))

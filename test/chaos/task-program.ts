@@ -37,7 +37,7 @@ async function work(agent: Agent): Promise<void> {
       return { of: `${task.from} ${task.json()}`, run };
     },
     // One task may be in flight at many deaths.
-    { atOnce: 20, maxAttempts: 20, retryBase: 10, retryCap: 100 },
+    { concurrency: 20, maxAttempts: 20, retryBase: 10, retryCap: 100 },
   );
 }
 

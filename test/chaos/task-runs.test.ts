@@ -58,7 +58,7 @@ describe('runs of many tasks', function () {
   it('show the slow one of 1,000 subtasks in few rows, with few requests', async () => {
     const release = new AbortController();
     await agent.work('page', (task) => (task.id === 'big-417' ? once(release.signal, 'abort') : ''), {
-      atOnce: 16,
+      concurrency: 16,
     });
     await fanOut('site', 'page', 1000);
     const task = await agent.task({ capability: 'site' }, '', { id: 'big' });

@@ -85,7 +85,7 @@ describe('Tasks that wait', function () {
       if (task.text() === 'parent') approval = await textOf(task.subtask(stage, '', { onQuestion }));
       await aborted(task);
     };
-    await worker.work(capability, release, { timeout: LONG, atOnce: 2 });
+    await worker.work(capability, release, { timeout: LONG, concurrency: 2 });
     await assert.rejects(textOf(asker.task(to, 'parent')), /timeout/);
     assert.equal(approval, 'yes');
   });
@@ -230,7 +230,7 @@ describe('Tasks that wait', function () {
       return pauses++ === 0 ? task.later(LONG + 500) : 'resumed';
     };
     const old = await agent();
-    await old.work(capability, handler, { maxAge: LONG, atOnce: 2 });
+    await old.work(capability, handler, { maxAge: LONG, concurrency: 2 });
     const task = await asker.task(to, 'question');
     await reaches(task, 'asking');
     assert.equal(await textOf(asker.task(to, 'pause')), 'resumed');
@@ -245,7 +245,7 @@ describe('Tasks that wait', function () {
       if (task.text() === 'next') return next.push(task.id);
       return task.text() === 'hangs' ? new Promise(() => {}) : aborted(task);
     };
-    await (await agent()).work(capability, handler, { atOnce: 4 });
+    await (await agent()).work(capability, handler, { concurrency: 4 });
     for (const key of ['hangs', 'ends']) {
       const task = await asker.task(to, key, { key });
       await reaches(task, 'working');

@@ -87,7 +87,7 @@ describe('Workers of tasks', function () {
     await worker.work(
       capability,
       (task) => (task.text() === 'parent' ? textOf(task.subtask(to, '')) : firstNote(task)),
-      { lease, atOnce: 2 },
+      { lease, concurrency: 2 },
     );
     const tasks = [
       await asker.task(to, 'parent'),

@@ -1,4 +1,4 @@
-/** `atOnce: { min, max }` on a real broker. `unit/lib/client/tuner.test.ts` proves the rule's figures. */
+/** `concurrency: { min, max }` on a real broker. `unit/lib/client/tuner.test.ts` proves the rule's figures. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -9,7 +9,7 @@ import { Command, endAll, Run } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-describe('a worker that tunes atOnce', function () {
+describe('a worker that tunes concurrency', function () {
   this.timeout(120_000);
   const runs: Run[] = [];
   let node: RunningNode;
@@ -47,16 +47,19 @@ describe('a worker that tunes atOnce', function () {
       calls--;
     };
     const agent = await join(node.url, 'tuned');
-    const work = await agent.work('ask', ask, { atOnce: { max: 64 }, onTuned: (one) => changes.push(one) });
-    assert.equal(work.atOnce, 1);
+    const work = await agent.work('ask', ask, {
+      concurrency: { max: 64 },
+      onTuned: (one) => changes.push(one),
+    });
+    assert.equal(work.concurrency, 1);
     await underLoad('ask', 48, async () => {
       for (admits of [12, 4, 12]) {
-        const isNear = () => work.atOnce >= 0.8 * admits && work.atOnce <= 1.5 * admits;
+        const isNear = () => work.concurrency >= 0.8 * admits && work.concurrency <= 1.5 * admits;
         await until(`about ${admits} at once`, isNear, { limit: 60_000 });
       }
     });
     await work.stop();
-    assert.equal(changes.at(-1)?.to, work.atOnce);
+    assert.equal(changes.at(-1)?.to, work.concurrency);
     assert.ok(changes.some(({ from, to, reason }) => to < from && reason === 'put-off'));
   });
 
@@ -68,7 +71,7 @@ describe('a worker that tunes atOnce', function () {
     };
     const agent = (await join(node.url, 'reader')).on('error', () => {});
     const onTuned = ({ to, reason }: Tuned): number => changes.push(`${to} ${reason}`);
-    await agent.work('read', read, { atOnce: { max: 2 }, timeout: 2000, onTuned });
+    await agent.work('read', read, { concurrency: { max: 2 }, timeout: 2000, onTuned });
     const run = async (text: string): Promise<unknown> =>
       (await boss.task({ capability: 'read' }, text)).result();
     await run('good');
@@ -89,7 +92,7 @@ describe('a worker that tunes atOnce', function () {
       begun++;
       await released;
     };
-    await slow.work('share', hold, { atOnce: { min: 2, max: 64 } });
+    await slow.work('share', hold, { concurrency: { min: 2, max: 64 } });
     const tasks = await Promise.all(Array.from({ length: 10 }, () => boss.task({ capability: 'share' }, '')));
     await until('two running tasks', () => begun === 2);
     const { mailboxes } = JSON.parse((await fetchPage(node, '/v1/mailboxes')).body) as {
@@ -105,23 +108,26 @@ describe('a worker that tunes atOnce', function () {
 
   it('refuses a bad range, and says what is allowed', async () => {
     for (const [options, message] of [
-      [{ atOnce: { min: 4, max: 2 } }, /^atOnce\.max is 2, but must be a whole number from 4 to 10000/],
-      [{ atOnce: { min: 0, max: 2 } }, /^atOnce\.min is 0/],
-      [{ atOnce: { min: 2 } }, /^atOnce\.max is undefined/],
-      [{ atOnce: { most: 2 } }, /^There is no option atOnce\.most/],
-      [{ atOnce: [1, 2] }, /a number or \{ min, max \}/],
+      [
+        { concurrency: { min: 4, max: 2 } },
+        /^concurrency\.max is 2, but must be a whole number from 4 to 10000/,
+      ],
+      [{ concurrency: { min: 0, max: 2 } }, /^concurrency\.min is 0/],
+      [{ concurrency: { min: 2 } }, /^concurrency\.max is undefined/],
+      [{ concurrency: { most: 2 } }, /^There is no option concurrency\.most/],
+      [{ concurrency: [1, 2] }, /a number or \{ min, max \}/],
       [{ onTuned: true }, /^onTuned is true/],
     ] as const) {
       const work = boss.work('bad', () => {}, options as WorkOptions);
       await assert.rejects(work, { code: 'BAD_OPTION', message });
     }
-    const command = new Command(['work', 'bad', '--exec', 'true', '--at-once', '4-2'], node.url);
+    const command = new Command(['work', 'bad', '--exec', 'true', '--concurrency', '4-2'], node.url);
     assert.equal(await command.exit(), 2);
     assert.match(command.err, /a rising range such as 1-16/);
   });
 
-  it('says each change of `flowbus work --at-once 1-2`', async () => {
-    const run = new Run(['work', 'nap', '--exec', 'sleep 0.1', '--at-once', '1-2'], {
+  it('says each change of `flowbus work --concurrency 1-2`', async () => {
+    const run = new Run(['work', 'nap', '--exec', 'sleep 0.1', '--concurrency', '1-2'], {
       FLOWBUS_URL: node.url,
     });
     runs.push(run);

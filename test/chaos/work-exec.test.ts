@@ -116,7 +116,7 @@ describe('flowbus work', function () {
 
   it('ends the command and its children at a cancel, a deadline and the timeout', async () => {
     const lines = ['sleep 600 & echo $! > "$FLOWBUS_TASK_ID.pid"', 'echo started', 'wait'];
-    await Promise.all([start('hang', lines, '--at-once', '2'), start('hurry', lines, '--timeout', '3s')]);
+    await Promise.all([start('hang', lines, '--concurrency', '2'), start('hurry', lines, '--timeout', '3s')]);
     const tasks = await Promise.all([
       boss.task({ capability: 'hang' }, '', { id: 'cancel' }),
       boss.task({ capability: 'hang' }, '', { id: 'deadline', deadline: 3000 }),

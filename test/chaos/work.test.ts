@@ -92,7 +92,7 @@ describe('the summary of work, and why tasks wait', function () {
     const finished = new Promise<void>((resolve) => {
       finish = resolve;
     });
-    await worker.work('slow', () => finished, { atOnce: 1 });
+    await worker.work('slow', () => finished, { concurrency: 1 });
     await submit('slow', { key: 'k' });
     const blocked = await submit('slow', { key: 'k' });
     assert.equal((await waits(blocked, 'key')).name, 'k');
@@ -132,7 +132,7 @@ describe('the summary of work, and why tasks wait', function () {
     await worker.work(
       'write',
       (task) => task.withQuota(quota, () => task.addUsage({ model: 'm', input: 30, output: 12 })),
-      { atOnce: 20 },
+      { concurrency: 20 },
     );
     await Promise.all(Array.from({ length: 20 }, () => submit('write')));
     await untilQuota(nodes[0], quota, 1, 20);

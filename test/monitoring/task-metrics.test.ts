@@ -71,7 +71,7 @@ describe('the metrics of tasks on four shards', function () {
         if (task.text() === 'asking') return task.ask('Go on?');
         return task.text() === 'working' ? once(task.signal, 'abort') : 'ok';
       },
-      { atOnce: 4 },
+      { concurrency: 4 },
     );
     for (const [state, count] of Object.entries(LOAD))
       for (let i = 0; i < count; i++) {

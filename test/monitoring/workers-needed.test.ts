@@ -68,7 +68,9 @@ describe('the workers that capabilities need, on two nodes with four shards and 
     prometheus = await Prometheus.start(targets, runs, { namespace: 'bus' });
     planner = await join(nodes[0].url, 'planner');
     const worker = await join(nodes[1].url, 'first');
-    await Promise.all(CAPABILITIES.map((capability) => worker.work(capability, () => 'ok', { atOnce: 1 })));
+    await Promise.all(
+      CAPABILITIES.map((capability) => worker.work(capability, () => 'ok', { concurrency: 1 })),
+    );
     await worker.close();
   });
   after(async () => {

@@ -136,7 +136,7 @@ class Program {
       if (this.#plan.work === 0) return;
       const suspendAfter = SUSPEND_AFTER[Math.floor(this.#plan.work) % SUSPEND_AFTER.length];
       const durable = this.#model.replays && { durable: true, suspendAfter };
-      const options = { ...RETRY, atOnce: this.#plan.maxInFlight, ...durable };
+      const options = { ...RETRY, concurrency: this.#plan.maxInFlight, ...durable };
       const handler = (task: RunningTask): Promise<unknown> => this.#handle(task);
       for (const capability of CAPABILITIES) await repeat(() => agent.work(capability, handler, options));
       await repeat(() => agent.work(handler, options));

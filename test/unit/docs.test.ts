@@ -121,11 +121,6 @@ describe('the manual', () => {
       assert.equal(CONFIG_KEYS.find((key) => key.name === name)?.fallbackText.split(',')[0], value, name);
   });
 
-  it('keeps the pages and the heading that the errors of earlier releases name', () => {
-    for (const name of ['protocol', 'json', 'settings']) assert.ok(pages.includes(`docs/${name}.md`), name);
-    assert.ok(anchorsOf('docs/task-rules.md').includes('a-damaged-archive'));
-  });
-
   it('has every page and heading that the source names', () => {
     const sources = PATHS.filter((path) => /^(lib|shards|discovery|ops)\/.*\.(tsx?|js|py|yaml)$/.test(path));
     const broken = sources.flatMap((path) =>

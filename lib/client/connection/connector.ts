@@ -1,7 +1,7 @@
 /** Keeps the line connected. It dials, greets the broker, and dials again when the connection is lost. */
 import { FlowbusError } from '../../errors.js';
+import { Ability } from '../../wire/abilities.js';
 import type { ControlCodec, Welcome } from '../../wire/control.js';
-import { Ability } from '../../wire/flow.js';
 import { Flag } from '../../wire/frame.js';
 import type { Settings } from '../options.js';
 import type { OpenTransport } from '../transport/transport.js';
@@ -110,7 +110,7 @@ export class Connector implements ConnectionOwner {
     connection.sendControl('hello', hello, HELLO_REF, this.settings.replace ? 0 : Flag.retain);
   }
 
-  welcome(connection: BrokerConnection, welcome: Welcome): void {
+  welcome(connection: BrokerConnection, welcome: Welcome, protocol: number): void {
     const { line, listener, moving } = this;
     if (connection !== line.connection || !line.isOpen) return;
     const { session, replyAddress } = line;
@@ -120,6 +120,7 @@ export class Connector implements ConnectionOwner {
     if (this.dialer.silent === plain(connection.url)) this.dialer.silent = null;
     this.greeting.restore(welcome);
     line.maxPayload = welcome.maxPayload;
+    line.protocol = protocol;
     listener.onWelcome(connection, welcome, replyAddress);
     this.settle?.(null);
     if (session === null) return;

@@ -1,6 +1,6 @@
 /**
- * Notices that the asker of a running request has died. A killed process sends no notice, and neither does an
- * older SDK. Only requests whose handlers have read `msg.signal` cost a query.
+ * Notices that the asker of a running request has died. A killed process sends no notice.
+ * Only requests whose handlers have read `msg.signal` cost a query.
  */
 import type { Standing } from './directory.js';
 

@@ -107,6 +107,11 @@ class Bus(Sending, Receiving):
         return self._line.agent_id
 
     @property
+    def protocol(self) -> int:
+        """The protocol number of the latest broker. It rises with each release that adds to the wire."""
+        return int(self._line.welcome["protocol"])
+
+    @property
     def connected(self) -> bool:
         """Whether the bus has a connection now. Without one, calls wait for the next."""
         return self._line.connected

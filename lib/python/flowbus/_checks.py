@@ -54,15 +54,6 @@ def whole(option: str, value: object, least: int, most: int) -> int:
     return value
 
 
-def concurrency(value: int | None, at_once: int | None, most: int) -> int:
-    """Takes the option by either of its names."""
-    if at_once is None:
-        return whole("concurrency", 1 if value is None else value, 1, most)
-    if value is not None:
-        raise FlowbusError("BAD_OPTION", "at_once is the earlier name of concurrency. Give only one of them.")
-    return whole("at_once", at_once, 1, most)
-
-
 def seconds(option: str, value: object, least: float = 0, most: float = math.inf) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value <= most:
         refuse(option, f"a number of seconds from {least} to {most}", value)

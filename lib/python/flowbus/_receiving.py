@@ -28,7 +28,7 @@ def _plan(
     source: str | check.Capability | Inbox,
     handler: Callable[[Any], object] | None = None,
     *,
-    concurrency: int | None = None,
+    concurrency: int = 1,
     max_waiting: int | None = None,
     replay: int | None = None,
     replay_since: float | None = None,
@@ -41,7 +41,6 @@ def _plan(
     retry_cap: float | None = None,
     max_age: float | None = None,
     max_messages: int | None = None,
-    at_once: int | None = None,
 ) -> Plan:
     """Checks the options of a subscription.
 
@@ -61,9 +60,8 @@ def _plan(
         mailbox: With `INBOX`, also takes the assured messages from the agent's own mailbox.
         prefetch: How many jobs the bus may hold. Default: `concurrency`.
         lease, max_attempts, retry_base, retry_cap, max_age, max_messages: Settings of the mailbox.
-        at_once: The earlier name of `concurrency`.
     """
-    concurrency = check.concurrency(concurrency, at_once, MAX_PREFETCH)
+    concurrency = check.whole("concurrency", concurrency, 1, MAX_PREFETCH)
     name: Event | None = None
     if isinstance(source, check.Capability):
         name = {"capability": source.name}

@@ -7,7 +7,7 @@ import re
 from ._line import Event
 
 STOP_PREFIX = "REPLAY_DIVERGED: "
-# The SDK of 0.3.0 puts the class of the error first.
+# In the stops that release 0.3.0 has stored, the class of the error comes first.
 _STOP = re.compile(r"(flowbus\.[\w.]+: )?REPLAY_DIVERGED: ")
 _WITH_SUBTASK = f"{STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show "
 

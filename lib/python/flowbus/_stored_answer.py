@@ -64,10 +64,7 @@ def tools_called_in(body: bytes, outline: Outline) -> list[int]:
 
 
 def encode_answer(kind: str, body: bytes, origin: Origin) -> bytes:
-    """An older worker takes what it does not know for parameters of the content type.
-
-    One of 0.3.0 would refuse a further field of the origin, so the steps stand before it.
-    """
+    """The head is the content type, with the steps and the origin as further parameters."""
     fields = dict(vars(origin))
     steps = quote(json.dumps(fields.pop("steps")), safe="")
     head = f"{kind}{_STEPS}{steps};{json.dumps(fields, default=vars, separators=(',', ':'))}\n"

@@ -100,13 +100,12 @@ def work(
     self: HasWorkers,
     capability: str | None = None,
     *,
-    concurrency: int | None = None,
+    concurrency: int = 1,
     timeout: float | None = ...,
     durable: bool = False,
     suspend_after: float | None = None,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
-    at_once: int | None = None,
 ) -> Callable[[F], F]: ...
 
 
@@ -115,13 +114,12 @@ def work(
     self: HasWorkers,
     capability: check.Capability[Input, Result],
     *,
-    concurrency: int | None = None,
+    concurrency: int = 1,
     timeout: float | None = ...,
     durable: bool = False,
     suspend_after: float | None = None,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
-    at_once: int | None = None,
 ) -> Callable[[TypedHandler[Input, Result]], Callable[..., Any]]: ...
 
 
@@ -129,13 +127,12 @@ def work(
     self: HasWorkers,
     capability: str | check.Capability | None = None,
     *,
-    concurrency: int | None = None,
+    concurrency: int = 1,
     timeout: float | None = 3600.0,
     durable: bool = False,
     suspend_after: float | None = None,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
-    at_once: int | None = None,
 ) -> Callable[[Any], Any]:
     """A decorator that lets a function work on tasks, from now on. If the broker refuses, `serve` raises.
 
@@ -154,7 +151,6 @@ def work(
         description: The directory shows what the agent does.
         input: The directory shows this JSON Schema, or that of a pydantic model. That checks nothing.
             Default: that of the declared input.
-        at_once: The earlier name of `concurrency`.
     """
     workers, line = self._workers, self._workers.calls.line
     if callable(capability):
@@ -166,7 +162,7 @@ def work(
     name = "" if capability is None else check.text("The capability", capability, 64)
     if any(letter.isspace() for letter in name):
         check.refuse("The capability", "a name without white space", name)
-    size = check.concurrency(concurrency, at_once, MAX_PREFETCH)
+    size = check.whole("concurrency", concurrency, 1, MAX_PREFETCH)
     seconds = float("inf") if timeout is None else check.seconds("timeout", timeout, 0.001)
     if callable(schema_of := getattr(input, "model_json_schema", None)):
         input = schema_of()

@@ -434,7 +434,7 @@ async def test_a_worker_that_drains_begins_a_step_inside_a_running_one_but_none_
     calls, go_on = [], asyncio.Event()
     async with flowbus.connect(url) as worker, flowbus.connect(url) as asker:
 
-        @worker.work(name, durable=True, suspend_after=3600, at_once=2)
+        @worker.work(name, durable=True, suspend_after=3600, concurrency=2)
         async def branch(task):
             async def then(step):
                 calls.append("waits")
@@ -505,7 +505,7 @@ async def test_a_worker_that_stops_hands_its_tasks_on_at_once(url, name, run_pyt
         import flowbus.sync
 
         with flowbus.sync.connect(os.environ["FLOWBUS_URL"]) as bus:
-            @bus.work(sys.argv[1], durable=True, suspend_after=3600, at_once=2)
+            @bus.work(sys.argv[1], durable=True, suspend_after=3600, concurrency=2)
             def work(task):
                 if task.id == "asks":
                     return task.ask("Go on?")

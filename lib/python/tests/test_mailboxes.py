@@ -118,7 +118,7 @@ async def test_a_job_runs_once_through_breaks_during_its_handling_and_after_its_
                 await msg.ack()
                 proxy.cut()
 
-        await worker.subscribe(name, handle, group="crew", at_once=4)
+        await worker.subscribe(name, handle, group="crew", concurrency=4)
         await bus.publish(name, "held", assured=True, key="k")
         await until(lambda: got)
         proxy.cut()

@@ -68,8 +68,7 @@ async def test_a_handler_gets_messages_in_order_and_outlives_its_failures(url, n
     assert "no exit" in caplog.text
 
 
-@pytest.mark.parametrize("option", ["concurrency", "at_once"])
-async def test_concurrency_bounds_the_calls_of_a_handler(url, name, option):
+async def test_concurrency_bounds_the_calls_of_a_handler(url, name):
     running, counts, go = set(), [], asyncio.Event()
 
     async def hold(msg):
@@ -79,7 +78,7 @@ async def test_concurrency_bounds_the_calls_of_a_handler(url, name, option):
         running.remove(msg.data)
 
     async with flowbus.connect(url) as bus:
-        await bus.subscribe(name, hold, **{option: 3})
+        await bus.subscribe(name, hold, concurrency=3)
         last = await bus.subscribe(f"{name}.last")
         for n in range(9):
             await bus.publish(name, n)
@@ -90,12 +89,6 @@ async def test_concurrency_bounds_the_calls_of_a_handler(url, name, option):
         go.set()
         await until(lambda: len(counts) == 9)
         assert max(counts) == 3
-
-
-async def test_a_subscription_refuses_concurrency_together_with_at_once(url, name):
-    async with flowbus.connect(url) as bus:
-        with pytest.raises(flowbus.BadValue, match="only one of them"):
-            await bus.subscribe(name, print, concurrency=2, at_once=2)
 
 
 async def test_a_slow_reader_keeps_the_newest_messages_and_hears_of_its_loss(url, name, caplog):

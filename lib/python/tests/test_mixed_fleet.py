@@ -15,7 +15,7 @@ PYTHON_WORKER = """
     async def main():
         limit = 0
         async with flowbus.connect(os.environ["FLOWBUS_URL"], agent_id=sys.argv[1]) as bus:
-            @bus.work("python", at_once=8)
+            @bus.work("python", concurrency=8)
             async def square(task):
                 n = task.json()["n"]
                 while n >= (seen := limit):
@@ -44,7 +44,7 @@ TYPESCRIPT_WORKER = """
         while (limit === seen) await sleep(50);
       }
       return { n, square: n * n };
-    }, { atOnce: 8 });
+    }, { concurrency: 8 });
     for await (const line of createInterface({ input: process.stdin })) limit = Number(line);
 """
 

@@ -41,7 +41,7 @@ async def test_the_example_of_a_worker_serves_and_finishes_its_task_at_sigterm(u
 
         async def main(url):
             async with flowbus.connect(url, agent_id="ocr-1") as bus:
-                @bus.work("ocr", at_once=4)
+                @bus.work("ocr", concurrency=4)
                 async def ocr(task: flowbus.Task) -> dict:
                     await task.progress({"page": 1})
                     return {"text": await read(task.payload)}
@@ -133,13 +133,11 @@ async def test_wrong_options_raise_at_the_call(url, name):
         assert await code_of(bus.task(capability(name))) == "NO_MAILBOX"
         with pytest.raises(flowbus.FlowbusError, match=r"pass flowbus\.capability"):
             await bus.task(name)
-        for options in [{"at_once": 0}, {"timeout": "1"}, {"input": 1}, {"capability": print}]:
+        for options in [{"concurrency": 0}, {"timeout": "1"}, {"input": 1}, {"capability": print}]:
             with pytest.raises(flowbus.BadValue):
                 bus.work(**options)
         with pytest.raises(flowbus.BadValue, match="concurrency"):
             bus.work(name, concurrency=0)
-        with pytest.raises(flowbus.BadValue, match="only one of them"):
-            bus.work(name, concurrency=2, at_once=2)
         bus.work(name)(print)
         with pytest.raises(flowbus.BadValue, match="already"):
             bus.work(name)(print)
@@ -339,12 +337,11 @@ async def test_a_thread_sees_that_it_is_stopped_and_keeps_its_slot_until_it_ends
         assert seen == ["first", "The task was cancelled.", "end", "second"]
 
 
-@pytest.mark.parametrize("option", ["concurrency", "at_once"])
-async def test_concurrency_bounds_the_handlers_and_a_key_keeps_the_order(url, name, option):
+async def test_concurrency_bounds_the_handlers_and_a_key_keeps_the_order(url, name):
     running, order, go = set(), [], asyncio.Event()
     async with flowbus.connect(url) as bus:
 
-        @bus.work(name, **{option: 3})
+        @bus.work(name, concurrency=3)
         async def hold(task):
             running.add(task)
             assert len(running) <= 3
@@ -403,7 +400,7 @@ async def test_a_subtask_carries_the_trace_on(url, name):
     trace = "00-" + "a" * 32 + "-" + "b" * 16 + "-01"
     async with flowbus.connect(url) as bus:
 
-        @bus.work(name, at_once=3)
+        @bus.work(name, concurrency=3)
         def relay(task):
             return task.subtask(capability(name), task.data - 1).result() if task.data else task.traceparent
 
@@ -447,7 +444,7 @@ async def test_calls_whose_answers_are_lost_take_effect_once(proxy, url, name):
     notes = []
     async with flowbus.connect(proxy.url) as asker, flowbus.connect(url) as worker:
 
-        @worker.work(name, at_once=2)
+        @worker.work(name, concurrency=2)
         async def listen(task):
             notes.append("begun")
             while "end" not in notes:
@@ -474,7 +471,7 @@ async def test_asks_and_steps_wait_out_a_rate_limit(start_broker, tmp_path):
     broker = start_broker("--rights-file", str(rights))
     async with flowbus.connect(broker.url) as bus:
         runs = []
-        bus.work("count", at_once=8)(lambda task: runs.append(task.data))
+        bus.work("count", concurrency=8)(lambda task: runs.append(task.data))
         handles = await asyncio.gather(*(bus.task(capability("count"), n) for n in range(80)))
         await asyncio.gather(*(each.result() for each in handles))
         assert sorted(runs) == list(range(80))
@@ -530,7 +527,7 @@ async def test_over_a_thousand_handles_wait_in_one_gather(url, name, monkeypatch
     monkeypatch.setattr("flowbus._task_calls._LONG_READS", 100)
     async with flowbus.connect(url) as asker, flowbus.connect(url) as worker:
 
-        @worker.work(name, at_once=64)
+        @worker.work(name, concurrency=64)
         async def double(task):
             return 2 * task.data
 

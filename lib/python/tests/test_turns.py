@@ -88,5 +88,3 @@ async def test_turns_are_refused_in_a_subtask_and_by_an_older_broker(url, name):
             await (await task.subtask(capability(name), "is a subtask", conversation="ann")).result()
 
         await (await bus.task(capability(f"{name}-parent"))).result()
-        bus._line.welcome["abilities"].remove("onBehalf")
-        await (await bus.task(capability(name), "BROKER_TOO_OLD", conversation="ann")).result()

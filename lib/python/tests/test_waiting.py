@@ -58,7 +58,7 @@ async def test_a_cancelled_handler_frees_its_key_at_its_end(url, name):
     begun, cleaned, may_end = [], [], threading.Event()
     async with flowbus.connect(url) as bus:
 
-        @bus.work(name, at_once=4)
+        @bus.work(name, concurrency=4)
         def chat(task):
             begun.append(task.id)
             if task.id == "hangs":

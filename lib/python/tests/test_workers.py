@@ -143,7 +143,7 @@ async def test_a_child_process_gets_the_name_of_its_parent_only_if_that_is_free(
 
 
 CELL = """
-@bus.work(name, at_once={0})
+@bus.work(name, concurrency={0})
 def handle(task):
     return {0}
 

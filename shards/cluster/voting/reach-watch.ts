@@ -36,7 +36,7 @@ export class ReachWatch {
   /** The nodes that are neither dead nor have left. Times are monotonic ms. */
   readonly #living = new Map<string, { readonly state: NodeState; disconnectedAt: number | null }>();
   /** The nodes that do not vote, each with the last time that it had a connection. */
-  readonly #older = new Map<string, number>();
+  readonly #nonVoters = new Map<string, number>();
   /** The connection to a live node counts as broken after it has been missing this long (ms). */
   readonly #brokenAfter: number;
   readonly #startedAt: number;
@@ -63,8 +63,7 @@ export class ReachWatch {
   look(now: number, lost: readonly Member[]): Reach {
     const { connected, foreign, majority } = this.#around;
     const others = [...connected.values()].filter(
-      ({ name, status }) =>
-        status !== null && (status.journal ?? foreign.hosts(name)) && !isAmong(status.member ?? '', lost),
+      ({ status }) => status?.journal && !isAmong(status.member ?? '', lost),
     );
     const isLost = isAmong(this.#self, lost);
     const heard = others.filter(({ isSuspect }) => !isSuspect);
@@ -106,10 +105,11 @@ export class ReachWatch {
 
   #allVote(others: readonly RemoteNode[], now: number): boolean {
     for (const { name, status } of others)
-      if (status?.member === undefined) this.#older.set(name, now);
-      else this.#older.delete(name);
-    for (const [node, seenAt] of this.#older) if (now - seenAt > UPGRADE_WAIT) this.#older.delete(node);
-    return this.#older.size === 0;
+      if (status?.member === undefined) this.#nonVoters.set(name, now);
+      else this.#nonVoters.delete(name);
+    for (const [node, seenAt] of this.#nonVoters)
+      if (now - seenAt > UPGRADE_WAIT) this.#nonVoters.delete(node);
+    return this.#nonVoters.size === 0;
   }
 
   /**

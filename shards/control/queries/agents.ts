@@ -71,7 +71,7 @@ const agent = shape<Omit<AgentActivity, 'openBreakers'>>({
   trouble: oneOf(...TROUBLES, null),
   sent: count,
   received: count,
-  finished: orNothing(count),
+  finished: count,
   waitingBytes: count,
   shed: count,
   handlers: orNull(shape<Handlers>({ running: count, longest: count, topic: text, queued: count })),

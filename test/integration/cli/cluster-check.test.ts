@@ -8,10 +8,10 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { issueToken } from '../../../lib/security/token.js';
 import type { ClusterProblem } from '../../../lib/telemetry/cluster-problems.js';
+import { PROTOCOL } from '../../../lib/wire/protocol.js';
 import { Authority } from '../../support/certificates.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
-import { TestApi } from '../../unit/shards/connections/http/test-api.js';
 import { Member } from '../member.js';
 import { Command, endAll, type Run } from './run.js';
 
@@ -60,6 +60,7 @@ describe('flowbus cluster check', function () {
     const b = await start('b', `--join=${a.address}`, '--max-message=1MiB', '--retry-base=60s', ...tls);
     await finds('retryBase', 'maxMessage', 'mailboxSize', 'authSecret', 'retryBase', 'certificate-ends');
     assert.match(b.run!.err, /"setting":"retryBase"/);
+    for (const { protocol } of await a.nodes()) assert.equal(protocol, PROTOCOL);
     const shown = check();
     assert.equal(await shown.exit(), 1);
     assert.match(
@@ -103,28 +104,5 @@ describe('flowbus cluster check', function () {
     const refused = check();
     assert.equal(await refused.exit(), 1);
     assert.match(refused.out, /^a announces ws:.*refused/i);
-  });
-
-  it('names a node that reports no setup, and does not fail for it', async () => {
-    const server = await TestApi.open();
-    try {
-      const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0 };
-      server.joinCluster().nodes = [
-        {
-          node: 'old',
-          state: 'alive',
-          version: '0.3.0',
-          since: 0,
-          incarnation: 1,
-          addresses: [],
-          ...traffic,
-        },
-      ];
-      const command = new Command(['cluster', 'check'], server.url('/'));
-      assert.equal(await command.exit(), 0);
-      assert.match(command.err, /old was not checked in full.*older than 0\.4\.0/);
-    } finally {
-      await server.close();
-    }
   });
 });

@@ -66,12 +66,4 @@ describe('the pages of flowbus task', () => {
     await exit;
     assert.equal(requests.length, 2);
   });
-
-  it('says that a broker is too old', async () => {
-    const unknown = { code: 'BAD_OPTION', message: 'The parameter "label" is unknown.' };
-    const [hasRoute, lacksRoute] = [{ rows: [] }, { code: 'NOT_FOUND', message: 'No.' }];
-    assert.match((await run('ls --label a=1', 1, [unknown, hasRoute])).err, /too old for "label"/);
-    for (const refusal of [unknown, { code: 'METHOD_NOT_ALLOWED', message: 'No.' }])
-      assert.match((await run('rm --all', 1, [refusal, lacksRoute])).err, /before 0\.2\.0.*BROKER_TOO_OLD/);
-  });
 });

@@ -55,7 +55,7 @@ describe('flowbus attach --a2a', () => {
     const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: token };
     for (const { name, version, streams } of KINDS) {
       remote.start(name, version, streams);
-      const args = ['attach', name, '--a2a', remote.urlOf(name), '--at-once', '2'];
+      const args = ['attach', name, '--a2a', remote.urlOf(name), '--concurrency', '2'];
       if (name === 'new-plain') args.push('--a2a-token-file', tokenFile, '--a2a-header', 'X-Key');
       runs.push(new Run(args, name === 'new-streams' ? { ...env, A2A_TOKEN: 'secret' } : env));
     }
@@ -193,7 +193,7 @@ describe('flowbus attach --a2a', () => {
     }
   });
 
-  it('runs as many tasks at once as --at-once says', async () => {
+  it('runs as many tasks at once as --concurrency says', async () => {
     const turns: Turn[] = [];
     remote.script = async (turn) => {
       turns.push(turn);

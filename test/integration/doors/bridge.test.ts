@@ -39,7 +39,11 @@ describe('flowbus bridge (long)', () => {
   /** Serves a new capability, and returns ann's client of it. */
   async function serve(handler: TaskHandler): Promise<{ capability: string; client: Client }> {
     const capability = `work-${++serial}`;
-    await worker.work(capability, handler, { atOnce: 8, description: 'Reviews a change.', input: SCHEMA });
+    await worker.work(capability, handler, {
+      concurrency: 8,
+      description: 'Reviews a change.',
+      input: SCHEMA,
+    });
     return { capability, client: await bridge.a2a(capability, ann) };
   }
 

@@ -145,7 +145,7 @@ describe('flowbus mcp (long)', () => {
 
   it('leaves the tasks of a capability to other workers, and wakes the model for one that nobody takes', async () => {
     const worker = await joinWith(node, 'reviewer');
-    await worker.work('review', () => 'fine', { atOnce: 4 });
+    await worker.work('review', () => 'fine', { concurrency: 4 });
     const tasks = await Promise.all(
       Array.from({ length: 4 }, (_, n) => peer.task({ capability: 'review' }, n)),
     );

@@ -267,7 +267,7 @@ describe('asking for tasks', function () {
       await task.progress(1);
       log.push(task.id);
     };
-    await worker.work(capability, handler, { atOnce: 4 });
+    await worker.work(capability, handler, { concurrency: 4 });
     const ids = Array.from({ length: 10 }, (_, i) => `t${i}`);
     await Promise.all(ids.map(async (id) => (await asker.task(to, 'x', { id, key: 'one' })).result()));
     assert.deepEqual(

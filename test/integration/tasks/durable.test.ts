@@ -614,7 +614,7 @@ describe('A durable task', function () {
         await task.step('slow', () => new Promise((resolve) => (finish = resolve)));
         return step(task, 'next');
       };
-      const old = await work(handler, { suspendAfter: DAY, atOnce: 2 });
+      const old = await work(handler, { suspendAfter: DAY, concurrency: 2 });
       const [asks, steps] = [await submit({ id: 'asks' }), await submit()];
       await until('both', async () => (await asks.refresh()).question !== null && finish !== undefined);
       const drained = old.drain();

@@ -456,7 +456,7 @@ describe('The followers of a task', function () {
       for (let round = 0; round < 12; round++) {
         const worker = await agent();
         const work = await worker.work(capability, ({ id, attempt }) => void runs.push(`${id} ${attempt}`), {
-          atOnce: 8,
+          concurrency: 8,
         });
         const ask = (): number => tasks.push(asker.task({ capability }, '', { id: `${tasks.length}` }));
         const timer = setInterval(ask, 1);
@@ -466,7 +466,7 @@ describe('The followers of a task', function () {
         clearInterval(timer);
       }
       await (await agent()).work(capability, ({ id, attempt }) => void runs.push(`${id} ${attempt}`), {
-        atOnce: 64,
+        concurrency: 64,
       });
       for (const task of tasks) await (await task).result();
       assert.deepEqual(runs.sort(), tasks.map((_, id) => `${id} 1`).sort());

@@ -168,7 +168,8 @@ describe('the history of tasks', () => {
     for (const id of ['old', 'reused']) await finish(early, 'echo', 'long ago', { id, labels: { use: '1' } });
     await early.close();
     const worker = await joinWith(node, 'worker');
-    for (const capability of ['echo', 'red', 'blue']) await worker.work(capability, handle, { atOnce: 32 });
+    for (const capability of ['echo', 'red', 'blue'])
+      await worker.work(capability, handle, { concurrency: 32 });
     await (await joinWith(node, 'keeper', undefined, { encryptionKey: KEY })).work('vault', handle);
     await Promise.all([
       addTasksToDelete(),

@@ -54,7 +54,9 @@ describe('agents of a busy capability (long)', () => {
   }
 
   async function work(worker: Agent, capability: string): Promise<void> {
-    await worker.work(capability, (task) => ({ n: runs[runs.push(task.json()) - 1] }), { atOnce: IN_FLIGHT });
+    await worker.work(capability, (task) => ({ n: runs[runs.push(task.json()) - 1] }), {
+      concurrency: IN_FLIGHT,
+    });
   }
 
   function keepAsking(inFlight: number, ask: (n: number) => Promise<unknown>): void {

@@ -182,7 +182,7 @@ describe('the records of tasks, on a node without an archive', () => {
 
   it('give way to the jobs of another mailbox when the journal fills (long)', async () => {
     const large = 'x'.repeat(50_000);
-    const many = { atOnce: 10, maxMessages: 1000 };
+    const many = { concurrency: 10, maxMessages: 1000 };
     const asker = await join(node.url, 'asker');
     await asker.work('results', () => large, many);
     await (await asker.work('jobs', () => {}, many)).stop();

@@ -64,7 +64,7 @@ describe('Tasks that stop', () => {
       await textOf(asker.task(to, 'keyless'));
       events.push('first ends');
     };
-    await worker.work(capability, handler, { atOnce: 4 });
+    await worker.work(capability, handler, { concurrency: 4 });
     const first = await asker.task(to, 'first', { key: 'chat' });
     await until('the handler runs', () => events.length > 0);
     const second = await asker.task(to, 'second', { key: 'chat' });
@@ -85,7 +85,7 @@ describe('Tasks that stop', () => {
     const options = { key: 'chat', waitForWorker: true };
     const first = asker.task(to, 'first', options);
     const second = await asker.task(to, 'second', options);
-    await worker.work(capability, handler, { atOnce: 4 });
+    await worker.work(capability, handler, { concurrency: 4 });
     await second.result();
     assert.deepEqual(events, ['first begins', 'keyless begins', 'first ends', 'second begins']);
   });

@@ -128,7 +128,13 @@ describe('A worker', function () {
 
   it('refuses bad options, a second handler, and a capability that it may not claim', async () => {
     const handler = (): void => {};
-    for (const options of [{ atOnce: 0 }, { timeout: -1 }, { lease: 1 }, { prefetch: 1 }, { description: 7 }])
+    for (const options of [
+      { concurrency: 0 },
+      { timeout: -1 },
+      { lease: 1 },
+      { prefetch: 1 },
+      { description: 7 },
+    ])
       await assert.rejects(worker.work(capability, handler, options as never), { code: 'BAD_OPTION' });
     await assert.rejects(worker.work(capability, 'work' as never), { code: 'BAD_OPTION' });
     await assert.rejects(worker.work('a.*', handler), { code: 'BAD_OPTION' });
@@ -184,31 +190,28 @@ describe('A worker', function () {
     assert.equal(await resultOf(task), 1);
   });
 
-  for (const option of ['concurrency', 'atOnce'])
-    it(`runs as many handlers at a time as ${option} says, also beyond maxInFlight`, async () => {
-      const { opened, open } = gate();
-      let running = 0;
-      let most = 0;
-      const handler = async (): Promise<void> => {
-        most = Math.max(most, ++running);
-        await opened;
-        running--;
-      };
-      const work = await (await agent({ maxInFlight: 1 })).work(capability, handler, { [option]: 3 });
-      assert.deepEqual([work.concurrency, work.atOnce], [3, 3]);
-      const tasks = await Promise.all(Array.from({ length: 20 }, (_, n) => asker.task(to, n)));
-      await until('three handlers', () => running === 3);
-      open();
-      assert.deepEqual(await Promise.all(tasks.map(resultOf)), Array(20).fill(undefined));
-      assert.equal(most, 3);
-    });
+  it('runs as many handlers at a time as concurrency says, also beyond maxInFlight', async () => {
+    const { opened, open } = gate();
+    let running = 0;
+    let most = 0;
+    const handler = async (): Promise<void> => {
+      most = Math.max(most, ++running);
+      await opened;
+      running--;
+    };
+    const work = await (await agent({ maxInFlight: 1 })).work(capability, handler, { concurrency: 3 });
+    assert.equal(work.concurrency, 3);
+    const tasks = await Promise.all(Array.from({ length: 20 }, (_, n) => asker.task(to, n)));
+    await until('three handlers', () => running === 3);
+    open();
+    assert.deepEqual(await Promise.all(tasks.map(resultOf)), Array(20).fill(undefined));
+    assert.equal(most, 3);
+  });
 
-  it('refuses concurrency together with atOnce, and names the option that is wrong', async () => {
+  it('refuses a wrong concurrency, and names the part that is wrong', async () => {
     for (const [options, message] of [
-      [{ concurrency: 2, atOnce: 2 }, /Give only one of them/],
       [{ concurrency: 0 }, /^concurrency is 0/],
       [{ concurrency: { min: 4, max: 2 } }, /^concurrency\.max is 2/],
-      [{ atOnce: 0 }, /^atOnce is 0/],
     ] as const)
       await assert.rejects(
         worker.work(capability, () => {}, options),
@@ -459,7 +462,7 @@ describe('A worker', function () {
         if (task.text() === 'slow') task.progress('begun');
         seen.push(task.text() === 'slow' ? await aborted(task) : task.text());
       };
-      await asker.work(leaf.capability, serve, { atOnce: 2 });
+      await asker.work(leaf.capability, serve, { concurrency: 2 });
       await worker.work(capability, async (task) => {
         const slow = await task.subtask(leaf, 'slow');
         for await (const step of slow) if (step.kind === 'progress') break;

@@ -95,7 +95,7 @@ describe('the detection of a lost node', () => {
     for (const end = now + ms; now < end; now += STEP) for (const node of nodes) node.step();
   }
 
-  /** `b` has the timing of release 0.3.0, so it is heard only once a second unless it is asked. */
+  /** `b` is heard only once a second unless it is asked. */
   function begin(latency: number, setting = failoverAfter): Node[] {
     now = 0;
     nodes = [...'abc'].map((name) => new Node(name, name === 'b' ? MESH_TIMING : replicatedTiming(setting)));

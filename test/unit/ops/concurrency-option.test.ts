@@ -11,19 +11,18 @@ async function concurrencyOf(...words: string[]): Promise<unknown> {
   return command.optsWithGlobals().concurrency;
 }
 
-for (const flag of ['--concurrency', '--at-once'])
-  describe(`the option ${flag}`, () => {
-    const work = (value: string) => concurrencyOf('work', 'review', '--exec', 'true', flag, value);
-    const attach = (value: string) => concurrencyOf('attach', 'review', flag, value, '--', 'gemini');
+describe('the option --concurrency', () => {
+  const work = (value: string) => concurrencyOf('work', 'review', '--exec', 'true', '--concurrency', value);
+  const attach = (value: string) => concurrencyOf('attach', 'review', '--concurrency', value, '--', 'gemini');
 
-    it('gives `work` a number or a range', async () => {
-      assert.equal(await work('4'), 4);
-      assert.deepEqual(await work('2-16'), { min: 2, max: 16 });
-      await assert.rejects(work('0'), { code: 'commander.invalidArgument' });
-    });
-
-    it('gives `attach` a number, but no range', async () => {
-      assert.equal(await attach('4'), 4);
-      await assert.rejects(attach('2-16'), { code: 'commander.invalidArgument' });
-    });
+  it('gives `work` a number or a range', async () => {
+    assert.equal(await work('4'), 4);
+    assert.deepEqual(await work('2-16'), { min: 2, max: 16 });
+    await assert.rejects(work('0'), { code: 'commander.invalidArgument' });
   });
+
+  it('gives `attach` a number, but no range', async () => {
+    assert.equal(await attach('4'), 4);
+    await assert.rejects(attach('2-16'), { code: 'commander.invalidArgument' });
+  });
+});

@@ -13,8 +13,8 @@ const DATE = '$flowbusDate';
 
 type Path = (string | number)[];
 /**
- * What JSON cannot say about the place at `path`. Patches stand beside the value, so that Python and the SDK of 0.2.0
- * still read the rest. `extra` is a property of an array or a date, and `hidden` one that is not enumerable.
+ * What JSON cannot say about the place at `path`. Patches stand beside the value, so that Python still
+ * reads the rest. `extra` is a property of an array or a date, and `hidden` one that is not enumerable.
  */
 type Patch = [path: Path, kind: 'undefined' | '-0' | 'no prototype' | 'extra' | 'hidden', value?: unknown];
 

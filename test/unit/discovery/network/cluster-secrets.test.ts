@@ -40,7 +40,7 @@ class Wire extends AbstractMultiaddrConnection {
   sendResume(): void {}
 }
 
-/** The connection protector that nodes of the first release use. */
+/** libp2p's own connection protector. */
 function firstRelease(secret: string): ConnectionProtector {
   const key = Buffer.from(hkdfSync('sha256', secret, 'flowbus', 'mesh secret 1', 32)).toString('hex');
   return preSharedKey({ psk: Buffer.from(`/key/swarm/psk/1.0.0/\n/base16/\n${key}`) })();
@@ -78,7 +78,7 @@ async function canTalk(from: ConnectionProtector, to: ConnectionProtector): Prom
 }
 
 describe('the secrets of a cluster', () => {
-  it('admit a node with any one of them, including nodes of the first release', async () => {
+  it('admit a node with any one of them, also through libp2p’s own protector', async () => {
     const both = new ClusterSecrets(['new', 'old']);
     for (const secret of ['new', 'old']) {
       assert.equal(await canTalk(firstRelease(secret), both), true, secret);

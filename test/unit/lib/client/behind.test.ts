@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent, ConnectOptions, Message, Subscription } from '../../../../lib/client/index.js';
 import type { Behind } from '../../../../lib/wire/behind.js';
-import { Ability } from '../../../../lib/wire/flow.js';
 import { FrameType } from '../../../../lib/wire/frame.js';
 import { endSkipping, skipTime } from '../../../support/skip-time.js';
 import { until } from '../../../support/until.js';
@@ -19,7 +18,6 @@ describe('a handler that is behind', () => {
 
   beforeEach(() => {
     broker = new FakeBroker();
-    broker.abilities! |= Ability.overtaking;
     finish = [];
     called = [];
   });
@@ -88,13 +86,6 @@ describe('a handler that is behind', () => {
     broker.last.end();
     await until('the notice', () => broker.connections.length === 2 && said() !== undefined);
     assert.deepEqual(said()?.patterns, ['docs.*']);
-  });
-
-  it('is not named to a broker without the ability', async () => {
-    broker.abilities! &= ~Ability.overtaking;
-    await start();
-    await fallBehind();
-    assert.equal(said(), undefined);
   });
 
   it('is not named if it shares some topics with a replay', async () => {

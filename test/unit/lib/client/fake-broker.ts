@@ -15,6 +15,7 @@ import type {
   Transport,
   TransportReader,
 } from '../../../../lib/client/transport/transport.js';
+import { abilitiesFrame, BROKER_BITS, readAbilities } from '../../../../lib/wire/abilities.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import { checksumHolds, checksumSeed } from '../../../../lib/wire/checksum.js';
 import type {
@@ -29,7 +30,7 @@ import type {
 import { jsonControl } from '../../../../lib/wire/control-shapes.js';
 import { REPEATED, recallPayload, writeDelivery } from '../../../../lib/wire/delivery.js';
 import { Extensions } from '../../../../lib/wire/extensions.js';
-import { Ability, abilitiesFrame, holdFrame, readAbilities } from '../../../../lib/wire/flow.js';
+import { holdFrame } from '../../../../lib/wire/flow.js';
 import {
   Encoding,
   Flag,
@@ -359,7 +360,7 @@ export class FakeConnection implements Transport {
       return;
     }
     if (type === FrameType.abilities) {
-      this.abilities = readAbilities(bytes, payloadStart, end);
+      this.abilities = readAbilities(bytes, payloadStart, end).bits;
       return;
     }
     if (type === FrameType.clock || type === FrameType.expedite || type === FrameType.handlers) return;
@@ -391,8 +392,8 @@ export class FakeBroker {
   opens = true;
   greets = true;
   answers = true;
-  /** The abilities announced with the welcome, by default those of 0.2.0. Null announces none, like a broker of the first release. */
-  abilities: number | null = Ability.compactTasks - 1;
+  /** The bits that follow the welcome. Null sends no such frame. */
+  abilities: number | null = BROKER_BITS;
   /** The numbers of the mailboxes of capabilities. */
   mailboxes: Record<string, number> = {};
   readonly open: OpenTransport;

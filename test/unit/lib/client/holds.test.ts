@@ -3,7 +3,7 @@ import { mock } from 'node:test';
 import { setTimeout as wait } from 'node:timers/promises';
 import fc from 'fast-check';
 import type { Agent } from '../../../../lib/client/agent.js';
-import { Ability } from '../../../../lib/wire/flow.js';
+import { Ability } from '../../../../lib/wire/abilities.js';
 import { endSkipping, skipTime } from '../../../support/skip-time.js';
 import { until } from '../../../support/until.js';
 import { FakeBroker, message, settle } from './fake-broker.js';

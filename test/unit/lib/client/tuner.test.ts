@@ -5,7 +5,7 @@ import { type Model, type Phase, TunedWorker } from '../../../support/mock-model
 
 const MINUTE = 60_000;
 
-describe('the tuner of atOnce', () => {
+describe('the tuner of concurrency', () => {
   const short = (random: Random) => () => random.between(50, 150);
   const wide = (random: Random) => () => random.magnitude(100, 2 * MINUTE);
   const reasons = ({ changes }: Phase) => [...new Set(changes.map(({ reason }) => reason))];

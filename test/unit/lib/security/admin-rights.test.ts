@@ -66,13 +66,12 @@ describe('the rights of a cluster', () => {
   it('name each node that differs', () => {
     const { enforced, problems } = rightsOfCluster([
       node('a', { rights, roundTrip: null }),
-      node('too-old', { state: 'suspect' }),
       node('unknown', { roundTrip: null }),
       node('open', { rights: { ...rights, tokens: false } }),
       node('other-file', { rights: { ...rights, file: null } }),
       node('other-admin-rule', { rights: { ...rights, adminNeedsClaim: false } }),
     ]);
-    assert.deepEqual([enforced, problems.length], [false, 5]);
+    assert.deepEqual([enforced, problems.length], [false, 4]);
     for (const { node, problem } of problems) assert.equal(problem, node);
   });
 });

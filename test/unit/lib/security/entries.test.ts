@@ -81,7 +81,7 @@ describe('entries by subject and by claim', () => {
     for (const [text, message] of mistakes) assert.throws(() => parseRightsText(text), { message }, text);
   });
 
-  it('leave a file without them the digest that older nodes report', () => {
+  it('leave a file without them the digest that nodes of 0.4.0 report', () => {
     const older = '{"agents":[["a",{"publish":["b"]}]],"types":[],"limits":{"agents":[],"types":[]}}';
     const digest = digestOf(parseRightsFile({ agents: { a: { publish: 'b' } } }));
     assert.equal(digest, hash('sha256', older, 'hex').slice(0, 16));

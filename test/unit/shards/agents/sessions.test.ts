@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { Ability, abilitiesFrame } from '../../../../lib/wire/flow.js';
+import { Ability, abilitiesFrame } from '../../../../lib/wire/abilities.js';
 import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../../lib/wire/writer.js';
 import { newSessionName } from '../../../../shards/agents/sessions.js';

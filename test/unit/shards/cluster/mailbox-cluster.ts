@@ -38,7 +38,7 @@ export function eachWithCluster(): void {
   });
 }
 
-/** The mailboxes of this test get no placement, as while a node of an earlier release is in the cluster. */
+/** The mailboxes of this test get no placement, as while `replicas` differs between the nodes. */
 export function withoutVotes(): void {
   mock.method(Placements.prototype, 'needsNew', () => false);
 }

@@ -16,7 +16,7 @@ const read = (value: unknown) => {
 };
 const notice = { handle: 1, name: 'group:g:a.*', kind: 'group', pattern: 'a.*', epoch: 1, node: 'a' };
 
-/** The record of an older node, which holds the full policy instead of the consumers' options. */
+/** A record as format 1 stores it, with the full policy instead of the consumers' options. */
 const record = {
   name: 'group:g:a.*',
   kind: 'group',

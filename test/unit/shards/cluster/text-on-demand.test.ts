@@ -102,7 +102,7 @@ describe('the home of a task with live text', () => {
     );
   });
 
-  it('stores them for a live follower that is not patient, as that of an older SDK may wait for steps', async () => {
+  it('stores them for a live follower that is not patient, as it may wait for steps', async () => {
     await store('a', 1);
     const both = follow({ live: true });
     piece('b', 2);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { Ability, abilitiesFrame } from '../../../../lib/wire/flow.js';
+import { Ability, abilitiesFrame } from '../../../../lib/wire/abilities.js';
 import { Encoding, LANES, type Priority } from '../../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';

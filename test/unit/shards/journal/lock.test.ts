@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { readFileSync, utimesSync, writeFileSync } from 'node:fs';
+import fs, { readFileSync, utimesSync, writeFileSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
+import { mock } from 'node:test';
 import { DataDirLock } from '../../../../shards/journal/lock.js';
 import { isDead, thisProcess } from '../../../../shards/memory/owner.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -48,10 +50,10 @@ describe('DataDirLock', () => {
   it('writes the format again when a loss of power has left zeros in its file', () => {
     write('format', '\0'.repeat(256));
     new DataDirLock(dir).release();
-    assert.equal(read('format').trim(), '1');
+    assert.equal(read('format').trim(), '4');
   });
 
-  it('respects a broker of the first release, which knows only the file `lock`', () => {
+  it('respects a broker that has no kernel lock, and is named in the file `lock`', () => {
     write('lock', JSON.stringify(thisProcess()));
     assert.throws(() => new DataDirLock(dir), IN_USE);
     write('lock', JSON.stringify({ ...thisProcess(), pid: 1, namespace: 1 }));
@@ -64,26 +66,35 @@ describe('DataDirLock', () => {
     new DataDirLock(dir).release();
   });
 
-  it('is visible to the first release, and notices one that started at the same time', () => {
+  it('is visible to a broker without the kernel lock, and notices one that started at the same time', () => {
     const lock = new DataDirLock(dir);
     assert.ok(!isDead(JSON.parse(read('lock'))));
     write('lock', JSON.stringify(thisProcess()));
     assert.throws(() => lock.check(), IN_USE);
     lock.release();
     assert.deepEqual(JSON.parse(read('lock')), thisProcess(), 'the name of the other broker stays');
-    write('lock', JSON.stringify({ ...thisProcess(), pid: 1 << 23 }));
-    new DataDirLock(dir).release();
-    // The first release takes a lock that names no process.
-    assert.throws(() => JSON.parse(read('lock')));
   });
 
-  it('opens a directory of its own format, or without one, and refuses a newer one', () => {
-    new DataDirLock(dir).release();
-    assert.equal(read('format').trim(), '1');
-    new DataDirLock(dir).release();
-    write('format', '4\n');
-    new DataDirLock(dir).release();
-    assert.equal(read('format'), '4\n');
+  it('refuses a directory that it cannot mark because the disk is full', () => {
+    write('format', '3\n');
+    const full = mock.method(fs, 'writeSync', () => {
+      throw Object.assign(new Error('no space'), { code: 'ENOSPC' });
+    });
+    syncBuiltinESMExports();
+    try {
+      assert.throws(() => new DataDirLock(dir), { code: 'DATA_DIR_UNWRITABLE', message: /is full/ });
+    } finally {
+      full.mock.restore();
+      syncBuiltinESMExports();
+    }
+  });
+
+  it('marks a directory of an earlier format, or without one, and refuses a newer one', () => {
+    for (const format of ['', '1', '2', '3', '4']) {
+      write('format', `${format}\n`);
+      new DataDirLock(dir).release();
+      assert.equal(read('format').trim(), '4');
+    }
     write('format', '5\n');
     assert.throws(() => new DataDirLock(dir), {
       code: 'DATA_DIR_TOO_NEW',

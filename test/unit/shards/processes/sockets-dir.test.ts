@@ -24,7 +24,7 @@ describe('the sockets directory', () => {
     base = tempDir('test');
   });
 
-  /** Writes an owner file without holding it, as the first release does. */
+  /** Writes an owner file without holding it, as on a file system without locks. */
   function rewriteOwner(directory: string, change: object): void {
     const file = join(directory, 'owner.json');
     const owner = { ...JSON.parse(readFileSync(file, 'utf8')), isHeld: false, ...change };

@@ -23,7 +23,6 @@ describe('a stuck agent', () => {
       { trouble: 'task', handlers: running(1, 90), tasks: job(90, 1) },
     ],
     ['has a job in a mailbox that does not answer', true, { trouble: 'task' }],
-    ['is on an older node', true, { finished: undefined }],
     ['has just got a job', true, { tasks: job(1, 0) }],
     ['gave up two jobs in a row', false, { trouble: 'task', handlers: running(1, 90), tasks: job(90, 2) }],
     ['holds no job', false, {}],

@@ -1,8 +1,8 @@
 /** A slow subscriber holds the topics on which it is behind, and its publishers go on with all others. */
 import assert from 'node:assert/strict';
+import { Ability, abilitiesFrame } from '../../../../lib/wire/abilities.js';
 import { avroControl } from '../../../../lib/wire/avro.js';
 import type { WhenSlow } from '../../../../lib/wire/control.js';
-import { Ability, abilitiesFrame } from '../../../../lib/wire/flow.js';
 import { Encoding, FrameType, HEADER_SIZE, writeU64 } from '../../../../lib/wire/frame.js';
 import { controlFrame, encodeControl, FrameWriter } from '../../../../lib/wire/writer.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';

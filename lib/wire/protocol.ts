@@ -1,0 +1,14 @@
+/**
+ * The protocol number says what a broker, a node or a client can read. Each number includes all lower ones, so a new
+ * frame, field or record raises it, and goes only to a side that has announced it. "The protocol number" in
+ * docs/implementers/protocol.md lists what each has added. Browsers load this file.
+ */
+export const PROTOCOL = 2;
+
+/** Release 0.4.0 announces no number, and counts as this one. */
+export const OLDEST_PROTOCOL = 1;
+
+/** The refusal of a broker, a node or an SDK below OLDEST_PROTOCOL. */
+export function tooOld(who: string): string {
+  return `${who} runs a release before 0.4.0. Upgrade it to 0.4.0 first.`;
+}
