@@ -211,9 +211,8 @@ export class MeshNode implements RunningMesh {
     while (this.neighbours().length > 0 && clock() < patience) await sleep(CLOSING_POLL);
     for (const timer of this.#timers) clearInterval(timer);
     for (const timer of [this.#ackTimer, this.#hurryTimer]) if (timer !== null) clearTimeout(timer);
-    this.#keepContacts();
     this.#links.giveUpAll();
-    await this.#host.stop();
+    await Promise.all([this.#keepContacts(), this.#host.stop()]);
   }
 
   // The directory's transport.
@@ -255,11 +254,9 @@ export class MeshNode implements RunningMesh {
   }
 
   onIncarnation(incarnation: number): void {
-    try {
-      this.#identity.keepIncarnation(incarnation);
-    } catch (error) {
+    this.#identity.keepIncarnation(incarnation).catch((error) => {
       this.#log.error({ err: error }, 'mesh: cannot save the incarnation of this node');
-    }
+    });
   }
 
   // Events from links and connections.
@@ -453,7 +450,7 @@ export class MeshNode implements RunningMesh {
     this.#repairedAt = now;
     if (!heldUp) this.#repairGossip(now);
     for (const node of this.#since.keys()) if (!this.#replica.members.has(node)) this.#forget(node);
-    if (this.#contactsChanged) this.#keepContacts();
+    if (this.#contactsChanged) void this.#keepContacts();
   }
 
   #repairGossip(now: number): void {
@@ -477,10 +474,10 @@ export class MeshNode implements RunningMesh {
     this.#links.forget(node);
   }
 
-  #keepContacts(): void {
+  async #keepContacts(): Promise<void> {
     this.#contactsChanged = false;
     try {
-      this.#identity.keepContacts([...this.#contacts.values()].slice(-REMEMBERED));
+      await this.#identity.keepContacts([...this.#contacts.values()].slice(-REMEMBERED));
     } catch (error) {
       this.#log.error({ err: error }, 'mesh: cannot save the list of known nodes');
     }

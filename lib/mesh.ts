@@ -45,6 +45,8 @@ export interface NodeStatus {
   readonly version: string;
   /** Its setting `replicas`. */
   readonly replicas: number;
+  /** It has `replicas: 1` only by default, and changes to 2 together with its cluster. */
+  readonly adopts?: boolean;
   readonly retiring: boolean;
   /** Mailboxes that live on the node, and copies that it keeps for other nodes. */
   readonly mailboxes: number;

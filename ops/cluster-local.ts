@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
+import { NODES_FOR_FAILOVER } from '../lib/telemetry/cluster-problems.js';
 import { checkoutDataDir } from './checkout-data.js';
 
 const FLOWBUS = fileURLToPath(new URL('./cli/main.js', import.meta.url));
@@ -168,9 +169,10 @@ const program = new Command('cluster-local')
     ).env('FLOWBUS_DATA_DIR'),
   )
   .addOption(
-    new Option('--replicas <number>', 'nodes that store each assured message')
-      .argParser(between(1, 2))
-      .default(1),
+    new Option(
+      '--replicas <number>',
+      'nodes that store each assured message; by default 2 from three nodes on',
+    ).argParser(between(1, 2)),
   )
   .option('--json', 'print one JSON line when all nodes are ready, for scripts')
   .exitOverride();
@@ -181,5 +183,7 @@ try {
   process.exit(error instanceof CommanderError && error.exitCode === 0 ? 0 : 2);
 }
 const count = program.processedArgs[0] as number;
-const given = program.opts<Omit<Options, 'dataDir'> & Partial<Options>>();
-process.exit(await run(count, { ...given, dataDir: given.dataDir || checkoutDataDir(given.port, count) }));
+const given = program.opts<Omit<Options, 'dataDir' | 'replicas'> & Partial<Options>>();
+const dataDir = given.dataDir || checkoutDataDir(given.port, count);
+const replicas = given.replicas ?? (count < NODES_FOR_FAILOVER ? 1 : 2);
+process.exit(await run(count, { ...given, dataDir, replicas }));

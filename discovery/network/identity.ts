@@ -1,29 +1,36 @@
 /** The state of a node that survives restarts: its key, its incarnation and its known peers. */
-import { closeSync, fsyncSync, mkdirSync, openSync, readFileSync, renameSync, writeSync } from 'node:fs';
-import { join } from 'node:path';
+import { mkdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { generateKeyPair, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys';
 import type { PrivateKey } from '@libp2p/interface';
 import { FlowbusError } from '../../lib/errors.js';
+import { flush, replacerOf } from '../../lib/flush.js';
 import { type Contact, decodeContacts, encodeContacts } from '../directory/contact.js';
 
 const KEY = 'mesh.key';
 const INCARNATION = 'mesh.incarnation';
 const CONTACTS = 'mesh.contacts';
 
+/** Rejects with BAD_IDENTITY. */
+type Write = (data: string | Uint8Array) => Promise<void>;
+
 export class Identity {
   readonly key: PrivateKey;
   readonly incarnation: number;
   readonly #dir: string | null;
+  readonly #writeIncarnation: Write;
+  readonly #writeContacts: Write;
 
   constructor(dir: string | null, key: PrivateKey, incarnation: number) {
     this.#dir = dir;
     this.key = key;
     this.incarnation = incarnation;
+    this.#writeIncarnation = writerOf(dir, INCARNATION);
+    this.#writeContacts = writerOf(dir, CONTACTS);
   }
 
-  /** Throws BAD_IDENTITY. */
-  keepIncarnation(incarnation: number): void {
-    if (this.#dir !== null) write(this.#dir, INCARNATION, Buffer.from(`${incarnation}\n`));
+  keepIncarnation(incarnation: number): Promise<void> {
+    return this.#writeIncarnation(`${incarnation}\n`);
   }
 
   /**
@@ -38,9 +45,8 @@ export class Identity {
     }
   }
 
-  /** Throws BAD_IDENTITY. */
-  keepContacts(contacts: readonly Contact[]): void {
-    if (this.#dir !== null) write(this.#dir, CONTACTS, encodeContacts(contacts));
+  keepContacts(contacts: readonly Contact[]): Promise<void> {
+    return this.#writeContacts(encodeContacts(contacts));
   }
 }
 
@@ -51,7 +57,7 @@ export class Identity {
 export async function loadIdentity(dir: string | null): Promise<Identity> {
   if (dir === null) return new Identity(null, await generateKeyPair('Ed25519'), Date.now());
   try {
-    mkdirSync(dir, { recursive: true, mode: 0o700 });
+    if (mkdirSync(dir, { recursive: true, mode: 0o700 }) !== undefined) await flush(dirname(dir));
   } catch (cause) {
     throw badIdentity(dir, cause);
   }
@@ -59,7 +65,7 @@ export async function loadIdentity(dir: string | null): Promise<Identity> {
   let key: PrivateKey;
   if (stored === null) {
     key = await generateKeyPair('Ed25519');
-    write(dir, KEY, privateKeyToProtobuf(key));
+    await writerOf(dir, KEY)(privateKeyToProtobuf(key));
   } else {
     try {
       key = privateKeyFromProtobuf(stored);
@@ -70,7 +76,7 @@ export async function loadIdentity(dir: string | null): Promise<Identity> {
   const before = Number(read(dir, INCARNATION)?.toString() ?? 0);
   if (!Number.isSafeInteger(before) || before < 0) throw badIdentity(join(dir, INCARNATION));
   const identity = new Identity(dir, key, before + 1);
-  identity.keepIncarnation(before + 1);
+  await identity.keepIncarnation(before + 1);
   return identity;
 }
 
@@ -90,19 +96,9 @@ function read(dir: string, name: string): Buffer | null {
   }
 }
 
-/** Replaces the file atomically, even across a power cut. */
-function write(dir: string, name: string, bytes: Uint8Array): void {
+function writerOf(dir: string | null, name: string): Write {
+  if (dir === null) return async () => {};
   const path = join(dir, name);
-  try {
-    const file = openSync(`${path}.new`, 'w', 0o600);
-    try {
-      writeSync(file, bytes);
-      fsyncSync(file);
-    } finally {
-      closeSync(file);
-    }
-    renameSync(`${path}.new`, path);
-  } catch (cause) {
-    throw badIdentity(path, cause);
-  }
+  const replace = replacerOf(path);
+  return (data) => replace(data).catch((cause) => Promise.reject(badIdentity(path, cause)));
 }

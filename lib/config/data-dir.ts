@@ -10,6 +10,7 @@ import {
 } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
+import { flushSync } from '../flush.js';
 import { nodeName } from './kinds.js';
 
 function reasonOf(error: unknown): string {
@@ -38,7 +39,10 @@ function reasonOf(error: unknown): string {
 function makeDirectory(path: string): void {
   const missing: string[] = [];
   for (let at = path; !existsSync(at); at = dirname(at)) missing.push(at);
-  for (const at of missing.reverse()) mkdirSync(at, { mode: 0o700 });
+  for (const at of missing.reverse()) {
+    mkdirSync(at, { mode: 0o700 });
+    flushSync(dirname(at));
+  }
 }
 
 /** The deepest path that flowbus creates has three levels: slot-0/dead-letters/0000000001.journal. */

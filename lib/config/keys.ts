@@ -119,8 +119,8 @@ const SETTINGS = {
   ),
   fsync: setting(
     kind.choice(['always', 'interval', 'never']),
-    'interval',
-    'when journals are flushed: before each ack, every second, or when the system decides; all survive a killed process; only "always" survives a power cut',
+    'always',
+    'when journals are flushed: before each ack, every second, or when the system decides; with "interval" and "never", a power cut loses confirmed work',
   ),
   journalSize: computed(
     kind.size(16 * MiB, 64 * 1024 * MiB),

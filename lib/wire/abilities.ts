@@ -37,7 +37,7 @@ export const Ability = {
   payloads: 67_108_864,
   /** The client reads `addresses` and answers `move`. */
   addresses: 134_217_728,
-  /** The client reads compact marks. Only a broker of 0.4.0 would write JSON for it otherwise. */
+  /** The worker can tell a first attempt from the mark of its job, so the home need not rewrite that. */
   compactTasks: 1_073_741_824,
 } as const;
 

@@ -6,12 +6,13 @@ import { closeSync, existsSync, readdirSync, rmSync, statSync, truncateSync } fr
 import { join, relative } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { FlowbusError } from '../../lib/errors.js';
+import { replaceFile } from '../../lib/flush.js';
 import { sleep } from '../../lib/repeating.js';
 import { isDamage } from '../../shards/archive/database.js';
 import { isErasing } from '../../shards/archive/erasure-requests.js';
 import { currentArchive } from '../../shards/archive/files.js';
 import { MANIFEST_FILE } from '../../shards/cluster/voting/cluster-id.js';
-import { replaceFile, slotsIn } from '../../shards/journal/directory.js';
+import { slotsIn } from '../../shards/journal/directory.js';
 import { isInUse, readFormat } from '../../shards/journal/lock.js';
 import { cutJournals, openFile } from './cut.js';
 import { Draft, type Progress } from './draft.js';

@@ -4,7 +4,7 @@ import { type FileHandle, open } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { prepareDataDir } from '../../lib/config/data-dir.js';
 import { FlowbusError } from '../../lib/errors.js';
-import { flushDirectory, replaceFile } from '../../shards/journal/directory.js';
+import { flushSync, replaceFile } from '../../lib/flush.js';
 import { writeInventory } from '../../shards/journal/inventory.js';
 import { FORMAT_FILE, markUnlocked, UNFINISHED } from '../../shards/journal/lock.js';
 import type { OpenFile } from './cut.js';
@@ -26,7 +26,7 @@ export class Draft {
     if (this.#entries().length > 0)
       throw new FlowbusError('BACKUP_FAILED', `${dir} is not empty: name a new directory`);
     writeFileSync(join(dir, FORMAT_FILE), UNFINISHED, { flag: 'wx', mode: 0o600, flush: true });
-    flushDirectory(dir);
+    flushSync(dir);
   }
 
   /** Creates a private file, and flushes what `write` puts there. Returns its size. */
@@ -37,7 +37,7 @@ export class Draft {
     try {
       await write(path, file);
       await file.sync();
-      flushDirectory(dirname(path));
+      flushSync(dirname(path));
       return (await file.stat()).size;
     } finally {
       await file.close();
@@ -62,7 +62,7 @@ export class Draft {
     await writeInventory(this.dir, shards);
     markUnlocked(this.dir);
     await replaceFile(join(this.dir, FORMAT_FILE), format);
-    flushDirectory(dirname(this.dir));
+    flushSync(dirname(this.dir));
   }
 
   /** Empties the directory. It stays marked as unfinished to the last. */

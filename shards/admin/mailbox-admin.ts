@@ -157,6 +157,7 @@ export class MailboxAnswers {
       case 'remove-job': {
         const answer = removeJob(this.#mailboxes, this.#homeOf(query.mailbox), query.offset);
         counters[C.mailboxPurged]++;
+        await this.#removalFlushed();
         return answer;
       }
     }
@@ -226,6 +227,14 @@ export class MailboxAnswers {
     return { op: 'released', release: { mailbox: name, agentId, released, others } };
   }
 
+  async #removalFlushed(): Promise<void> {
+    if (!(await this.#mailboxes.flushed()))
+      throw new FlowbusError(
+        'MAILBOX_UNAVAILABLE',
+        "The disk cannot flush the removal, so a power cut would undo it. See the node's log.",
+      );
+  }
+
   /** Resolves when every live shard of the node knows that the mailbox is removed. */
   async #remove({ mailbox: name, force }: QueryTo<'mailboxes'> & { op: 'remove' }): Promise<Answer> {
     if (this.#homeOf(name).replica?.isWhole === false)
@@ -262,7 +271,7 @@ export class MailboxAnswers {
     const purged = await this.#exchange.chores.run('purging a mailbox', home.purge(closes));
     this.#mailboxes.turn();
     this.#exchange.counters[C.mailboxPurged] += purged;
-    await this.#interest.settled();
+    await Promise.all([this.#interest.settled(), this.#removalFlushed()]);
     if (!(await purging))
       throw new FlowbusError(
         'JOURNAL_FULL',

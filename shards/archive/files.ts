@@ -1,7 +1,7 @@
 /** The files of a node's archive. Shards cannot replace a file that others have open, so a damaged one gets a successor. */
 import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { flushDirectory } from '../journal/directory.js';
+import { flushSync } from '../../lib/flush.js';
 
 const FOLDER = 'archive';
 /** This empty file outlasts the loss of the folder. */
@@ -45,8 +45,8 @@ export function createArchive(dataDir: string, damaged = ''): string {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
   }
   for (const suffix of ['', '-wal', '-shm']) rmSync(pathOf(dataDir, number - 2) + suffix, { force: true });
-  flushDirectory(archiveDir(dataDir));
+  flushSync(archiveDir(dataDir));
   closeSync(openSync(join(dataDir, MARKER), 'a', 0o600));
-  flushDirectory(dataDir);
+  flushSync(dataDir);
   return path;
 }

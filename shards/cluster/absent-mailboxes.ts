@@ -4,8 +4,9 @@
  * message that one mailbox never got.
  */
 
-import { appendFileSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { draftOf, replaceByDraft } from '../../lib/flush.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import { inPieces, type Steps } from '../queues/chores.js';
 import type { ForeignLocation, ForeignMailboxes } from './foreign-mailboxes.js';
@@ -20,6 +21,8 @@ const INTERVAL = 1000;
 const MAX_TIME_SHARE = 0.25;
 
 export class AbsentMailboxes {
+  /** Null unless the file is being flushed. */
+  saving: Promise<void> | null = null;
   readonly #table: MailboxTable;
   readonly #foreign: ForeignMailboxes;
   /** Null if this node has no data directory. */
@@ -64,9 +67,9 @@ export class AbsentMailboxes {
   /** Writes the file if a write is due. An unfinished call must not continue once the next one has begun. */
   *keep(now: number): Steps {
     const changes = this.#changes;
-    if (changes === this.#written || this.#path === null || now < this.#dueAt) return;
+    if (changes === this.#written || this.#path === null || now < this.#dueAt || this.saving !== null) return;
     const begun = performance.now();
-    const draft = `${this.#path}.new`;
+    const draft = draftOf(this.#path);
     let comma = '';
     try {
       writeFileSync(draft, '[', { mode: 0o600 });
@@ -80,12 +83,21 @@ export class AbsentMailboxes {
         comma = ',';
       });
       appendFileSync(draft, ']');
-      renameSync(draft, this.#path);
-      this.#written = changes;
+      this.saving = this.#replace(this.#path, changes);
     } catch {
       // The disk may be full. The next write tries again.
     }
     this.#dueAt = now + Math.max(INTERVAL, (performance.now() - begun) / MAX_TIME_SHARE);
+  }
+
+  async #replace(path: string, changes: number): Promise<void> {
+    try {
+      await replaceByDraft(path);
+      this.#written = changes;
+    } catch {
+      // The next write tries again.
+    }
+    this.saving = null;
   }
 
   /** Leaves out copies, which matter only to their home. */

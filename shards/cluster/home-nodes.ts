@@ -89,6 +89,8 @@ export interface StatusSettings {
   readonly announce?: string | undefined;
   readonly site: Site;
   readonly replicas: number;
+  /** See `NodeStatus.adopts`. */
+  readonly adopts?: boolean;
   /** Undefined if the node keeps no journal. */
   readonly dataDir: string | undefined;
   /** A function, because the rights file may change. */
@@ -125,6 +127,7 @@ export class OwnStatus {
     return {
       version,
       replicas,
+      ...(this.#settings.adopts && { adopts: true }),
       journal,
       retiring: isRetiringIn(this.round),
       ...sum,

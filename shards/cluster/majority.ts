@@ -14,7 +14,7 @@ import type { Logger } from '../../lib/telemetry/log.js';
 import { encodeControlMessage } from '../control/messages.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
-import { readNames, saveNames } from './name-file.js';
+import { NameFile } from './name-file.js';
 
 const FILE = 'voters';
 const FORGET_AFTER = 3_600_000;
@@ -28,7 +28,7 @@ export class Majority {
   readonly #exchange: Exchange;
   readonly #log: Pick<Logger, 'warn'>;
   readonly #knownSince: (node: string) => number | undefined;
-  readonly #path: string | null;
+  readonly #file: NameFile | null;
   /** The other voters, each with the time from which `FORGET_AFTER` runs (monotonic ms). */
   readonly #voters = new Map<string, number>();
   /** The nodes that are alive or suspect. */
@@ -41,7 +41,6 @@ export class Majority {
   /** See the control message `majority`. */
   #awaited: string[] | null = null;
   #hasWarned = false;
-  #isSaved = true;
 
   /** `knownSince` gives the start of the connection on which a node has listed its mailboxes, if it has. */
   constructor(
@@ -53,9 +52,9 @@ export class Majority {
     this.#exchange = exchange;
     this.#log = log;
     this.#knownSince = knownSince;
-    this.#path = dataDir === undefined ? null : join(dataDir, FILE);
+    this.#file = dataDir === undefined ? null : new NameFile(join(dataDir, FILE));
     this.#since = exchange.clock;
-    if (this.#path !== null) for (const node of readNames(this.#path)) this.#voters.set(node, exchange.clock);
+    for (const node of this.#file?.read() ?? []) this.#voters.set(node, exchange.clock);
   }
 
   onNode(node: string, state: NodeState): void {
@@ -73,7 +72,7 @@ export class Majority {
     if (!isVoter) this.forget(node);
     else if (!this.#voters.has(node)) {
       this.#voters.set(node, this.#exchange.clock);
-      this.#isSaved = false;
+      this.#save();
       // A new voter replaces a lost one.
       const lost = [...this.#voters.keys()].find((voter) => !this.#present.has(voter));
       if (lost !== undefined && this.#hearsMajority()) this.forget(lost);
@@ -85,7 +84,7 @@ export class Majority {
   check(copies: number): void {
     const { clock } = this.#exchange;
     this.#update();
-    if (this.#path !== null) this.#isSaved ||= saveNames(this.#path, [...this.#voters.keys()]);
+    if (this.#file?.isOutdated) this.#save();
     if (this.#hasMajority || this.#hasWarned || copies === 0 || clock - this.#since < SETTLING) return;
     this.#hasWarned = true;
     this.#log.warn(
@@ -93,6 +92,10 @@ export class Majority {
       'this node hears no majority of the nodes with a data directory, so mailboxes may wait: ' +
         'bring those nodes back, or see "flowbus cluster" if they are gone for good',
     );
+  }
+
+  #save(): void {
+    void this.#file?.save([...this.#voters.keys()]);
   }
 
   /** Whether every voter has listed its mailboxes on its present connection. */
@@ -135,6 +138,6 @@ export class Majority {
   }
 
   forget(node: string): void {
-    if (this.#voters.delete(node)) this.#isSaved = false;
+    if (this.#voters.delete(node)) this.#save();
   }
 }

@@ -1,25 +1,33 @@
 /** A list of names in a file of the data directory. */
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
+import { replacerOf } from '../../lib/flush.js';
 import { list, text } from '../control/shape.js';
 
-/** An unreadable file counts as empty. */
-export function readNames(path: string): string[] {
-  try {
-    const names: unknown = JSON.parse(readFileSync(path, 'utf8'));
-    return list(text)(names) ? (names as string[]) : [];
-  } catch {
-    return [];
-  }
-}
+export class NameFile {
+  /** The file lacks a change, or the disk has refused the last `save`. */
+  isOutdated = false;
+  readonly #path: string;
+  readonly #replace: (text: string) => Promise<void>;
 
-/** Returns false if the disk has refused. */
-export function saveNames(path: string, names: readonly string[]): boolean {
-  const draft = `${path}.new`;
-  try {
-    writeFileSync(draft, JSON.stringify(names), { mode: 0o600, flush: true });
-    renameSync(draft, path);
-    return true;
-  } catch {
-    return false;
+  constructor(path: string) {
+    this.#path = path;
+    this.#replace = replacerOf(path);
+  }
+
+  /** An unreadable file counts as empty. */
+  read(): string[] {
+    try {
+      const names: unknown = JSON.parse(readFileSync(this.#path, 'utf8'));
+      return list(text)(names) ? (names as string[]) : [];
+    } catch {
+      return [];
+    }
+  }
+
+  async save(names: readonly string[]): Promise<void> {
+    this.isOutdated = false;
+    await this.#replace(JSON.stringify(names)).catch(() => {
+      this.isOutdated = true;
+    });
   }
 }

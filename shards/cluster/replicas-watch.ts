@@ -3,7 +3,7 @@
  * changes the setting node by node. Nodes without a data directory keep no mailboxes, so they do not count.
  */
 import type { NodeStatus } from '../../lib/mesh.js';
-import { differenceOfReplicas } from '../../lib/telemetry/cluster-problems.js';
+import { differenceOfReplicas, NODES_FOR_FAILOVER } from '../../lib/telemetry/cluster-problems.js';
 import type { Logger } from '../../lib/telemetry/log.js';
 
 type Connected = ReadonlyMap<string, { readonly status: NodeStatus | null }>;
@@ -16,14 +16,17 @@ function othersIn(connected: Connected): (NodeStatus & { node: string })[] {
 }
 
 /**
- * Whether a node without a setting of its own changes to `replicas: 2` now. That restarts its workers. So a running
- * node does it only if it has no mailbox, and all others agree: one new node must not restart a whole cluster.
+ * Whether this node changes to `replicas: 2` now, which restarts its workers. All nodes do so once they can form a
+ * majority, unless one of them is told to keep 1. Otherwise a node follows the others only while a restart costs little.
  */
 export function shouldAdoptReplicas(own: NodeStatus, connected: Connected, isStarting: boolean): boolean {
-  if (!own.journal || own.replicas > 1) return false;
+  if (!own.journal || !own.adopts) return false;
   const others = othersIn(connected);
-  if (!others.some(({ replicas }) => replicas > 1)) return false;
-  return isStarting || (own.mailboxes === 0 && !own.retiring && others.every(({ replicas }) => replicas > 1));
+  if (isStarting && others.some(({ replicas }) => replicas > 1)) return true;
+  if (own.retiring || !others.every(({ replicas, adopts }) => replicas > 1 || adopts)) return false;
+  const staying = others.filter(({ retiring }) => !retiring).length + 1;
+  if (staying >= NODES_FOR_FAILOVER) return true;
+  return own.mailboxes === 0 && others.length > 0 && others.every(({ replicas }) => replicas > 1);
 }
 
 /**

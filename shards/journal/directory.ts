@@ -1,17 +1,8 @@
 /** The layout of a node's data directory: one directory of journal files for each slot. */
 import { randomUUID } from 'node:crypto';
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
-import { open, rename } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { flushSync } from '../../lib/flush.js';
 
 const DISK = 'disk';
 
@@ -71,32 +62,6 @@ function numbersIn(dir: string, pattern: RegExp): number[] {
     .sort((a, b) => a - b);
 }
 
-/** Flushes the file names in `dir` to the disk. Windows and some network file systems cannot do this. */
-export function flushDirectory(dir: string): void {
-  if (process.platform === 'win32') return;
-  const fd = openSync(dir, 'r');
-  try {
-    fsyncSync(fd);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
-  } finally {
-    closeSync(fd);
-  }
-}
-
-/** Like `flushDirectory`, without blocking the process. */
-export async function flushDirectoryAsync(dir: string): Promise<void> {
-  if (process.platform === 'win32') return;
-  const file = await open(dir, 'r');
-  try {
-    await file.sync();
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
-  } finally {
-    await file.close();
-  }
-}
-
 /**
  * Returns the id of the data directory. Other nodes use it to notice that a node came back without its
  * journals. The first call creates the id. The primary makes that call, because its shards start all at once.
@@ -109,24 +74,10 @@ export function diskOf(dataDir: string): string {
     const known = existsSync(path) ? readFileSync(path, 'utf8') : '';
     if (known !== '') return known;
     writeFileSync(path, id, { mode: 0o600, flush: true });
-    flushDirectory(dataDir);
+    flushSync(dataDir);
   } catch {
     // While the disk is full, each start gets a new id. Copies then take over and merge with the mailboxes
     // here.
   }
   return id;
-}
-
-/** After a power cut, the file has either its old text or the new one. */
-export async function replaceFile(path: string, text: string): Promise<void> {
-  const draft = `${path}.new`;
-  const file = await open(draft, 'w', 0o600);
-  try {
-    await file.writeFile(text);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
-  await rename(draft, path);
-  flushDirectory(dirname(path));
 }

@@ -71,7 +71,7 @@ class OpenFile {
 
   /** Throws if the write fails. */
   writeAgain(write: typeof writeSync): void {
-    // A descriptor in append mode cannot write at a position.
+    // The descriptor of the current file cannot read.
     const fd = openSync(this.path, 'r+');
     try {
       if (this.#isFound) copyInPlace(fd, this.size, write);
@@ -130,6 +130,7 @@ export class Flusher {
     // A found file that is continued keeps its entry. A failed flush drops old and new bytes alike.
     closeSync(last.fd);
     last.fd = fd;
+    last.size = size;
   }
 
   /** Adds a file of an earlier process. Its `size` bytes may not all be on the disk. */
@@ -198,7 +199,7 @@ export class Flusher {
     this.#covered = this.#waiting;
     this.#waiting = [];
     this.#isUnderWay = true;
-    this.#flushFrom(0, (safe) => {
+    this.#flushAll((safe) => {
       this.#isUnderWay = false;
       if (safe) this.#remove(removals);
       this.#notify(safe);
@@ -238,42 +239,49 @@ export class Flusher {
     for (const { parts } of this.#files) for (const { start, end } of parts) this.bytes += end - start;
   }
 
-  #flushFrom(index: number, done: (safe: boolean) => void): void {
-    const file = this.#files[index];
-    if (file === undefined) {
-      const last = this.#files.at(-1);
-      this.#files = this.#files.filter((one) => {
-        const isOver = one !== last && one.flushed === one.size;
-        if (isOver) closeSync(one.fd);
-        return !isOver;
-      });
-      this.#count();
-      done(true);
-      return;
-    }
-    const { size } = file;
-    const flushed = (error: Error | null): void => {
-      // The file was closed meanwhile.
-      if (!this.#files.includes(file)) return;
-      if (error !== null) {
-        file.fails();
-        done(false);
-        return;
-      }
-      file.has(size);
-      this.#flushFrom(index + 1, done);
+  /** Flushes the files at the same time, so that a new segment adds no wait. */
+  #flushAll(done: (safe: boolean) => void): void {
+    let left = 1;
+    let safe = true;
+    const ended = (): void => {
+      if (--left > 0) return;
+      this.#closeFinished();
+      done(safe);
     };
-    if (file.flushed === size) {
-      this.#flushFrom(index + 1, done);
-      return;
+    for (const file of this.#files) {
+      const { size } = file;
+      if (file.flushed === size) continue;
+      left++;
+      this.#flushFile(file, (error) => {
+        // The file was closed meanwhile.
+        if (!this.#files.includes(file)) return;
+        if (error === null) file.has(size);
+        else file.fails();
+        safe &&= error === null;
+        ended();
+      });
     }
+    ended();
+  }
+
+  #flushFile(file: OpenFile, done: (error: Error | null) => void): void {
     try {
       if (file.hasFailed) file.writeAgain(this.#write);
     } catch (error) {
-      setImmediate(flushed, error as Error);
+      setImmediate(done, error as Error);
       return;
     }
-    this.#sync(file.fd, flushed);
+    this.#sync(file.fd, done);
+  }
+
+  #closeFinished(): void {
+    const last = this.#files.at(-1);
+    this.#files = this.#files.filter((one) => {
+      const isOver = one !== last && one.flushed === one.size;
+      if (isOver) closeSync(one.fd);
+      return !isOver;
+    });
+    this.#count();
   }
 
   /**

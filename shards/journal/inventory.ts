@@ -10,16 +10,8 @@
 import { existsSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { basename, join, relative } from 'node:path';
-import {
-  flushDirectory,
-  flushDirectoryAsync,
-  journalDir,
-  journalsOf,
-  replaceFile,
-  segmentPath,
-  segmentsIn,
-  slotsIn,
-} from './directory.js';
+import { flush, flushSync, replaceFile } from '../../lib/flush.js';
+import { journalDir, journalsOf, segmentPath, segmentsIn, slotsIn } from './directory.js';
 
 const INVENTORY_FILE = 'inventory';
 /** No line crosses a sector of the disk, so a power cut tears none. */
@@ -81,7 +73,7 @@ export function doubtfulSlots(dataDir: string): string[] {
 export async function writeInventory(dataDir: string, shards: number): Promise<void> {
   const journals = journalsOf(Array.from({ length: shards }, (_, slot) => slot));
   for (const journal of journals) mkdirSync(join(dataDir, journal), { recursive: true, mode: 0o700 });
-  await Promise.all(['.', ...journals].map((dir) => flushDirectoryAsync(join(dataDir, dir))));
+  await Promise.all(['.', ...journals].map((dir) => flush(join(dataDir, dir))));
   const lines = journals.map((journal) => {
     const numbers = segmentsIn(join(dataDir, journal));
     // A gap that an operator has accepted must not stop the next start.
@@ -96,7 +88,7 @@ export function removeInventory(dataDir: string): void {
   const path = join(dataDir, INVENTORY_FILE);
   if (!existsSync(path)) return;
   rmSync(path, { force: true });
-  flushDirectory(dataDir);
+  flushSync(dataDir);
 }
 
 /** Keeps the lines of a shard's journals current, without blocking the shard. Changes happen in order. */
@@ -114,7 +106,7 @@ export class Inventory {
   /** Lists the newest file of the journal in `dir`. */
   add(dir: string, number: number): void {
     void this.#change(dir, async (line) => {
-      await flushDirectoryAsync(dir);
+      await flush(dir);
       return { ...line, last: Math.max(line.last, number) };
     });
   }

@@ -4,8 +4,8 @@
  */
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { flush, replaceFile } from '../../lib/flush.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
-import { replaceFile } from '../journal/directory.js';
 
 /** Only its presence counts. */
 const FILE = 'replicated';
@@ -18,8 +18,9 @@ export function keptReplicas(dataDir: string): number {
 export async function keepReplicas(dataDir: string, replicas: number, log: NodeLog): Promise<void> {
   if (replicas === keptReplicas(dataDir)) return;
   try {
-    if (replicas === 1) rmSync(join(dataDir, FILE));
-    else await replaceFile(join(dataDir, FILE), '');
+    if (replicas === 2) return await replaceFile(join(dataDir, FILE), '');
+    rmSync(join(dataDir, FILE));
+    await flush(dataDir);
   } catch (error) {
     log.warn(
       { err: error },

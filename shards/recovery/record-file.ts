@@ -1,11 +1,11 @@
 /** Keeps the record in the data directory. A node runs on without the file, because other nodes have the record too. */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { replaceFile } from '../../lib/flush.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import type { KeptEntry } from '../control/queries/recovery.js';
 import { keptEntries } from '../control/queries/recovery.js';
-import { replaceFile } from '../journal/directory.js';
 import type { RecoveryRecord } from './record.js';
 
 export class RecordFile {

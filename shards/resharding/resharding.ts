@@ -15,8 +15,9 @@ import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { FlowbusError } from '../../lib/errors.js';
+import { flushSync } from '../../lib/flush.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
-import { flushDirectory, journalDir, slotsIn } from '../journal/directory.js';
+import { journalDir, slotsIn } from '../journal/directory.js';
 import { removeInventory } from '../journal/inventory.js';
 import type { Rewrite } from './rewrite.js';
 
@@ -42,8 +43,8 @@ export async function reshard(
     mkdirSync(join(work, 'old'), { recursive: true, mode: 0o700 });
     const to = mkdtempSync(join(work, 'writing-'));
     await rewrite({ from: dataDir, to, shards });
-    flushDirectory(work);
-    flushDirectory(dataDir);
+    flushSync(work);
+    flushSync(dataDir);
     removeInventory(dataDir);
     moveJournals(dataDir, join(work, 'old'));
     renameSync(to, join(work, 'new'));
@@ -86,11 +87,11 @@ export function finishResharding(dataDir: string): void {
   const work = join(dataDir, WORK);
   if (!existsSync(work)) return;
   const [old, fresh] = [join(work, 'old'), join(work, 'new')];
-  flushDirectory(work);
+  flushSync(work);
   moveJournals(existsSync(fresh) ? fresh : old, dataDir);
   // `new` must outlast `old`, or the next start would bring old journals back.
   rmSync(old, { recursive: true, force: true });
-  flushDirectory(work);
+  flushSync(work);
   rmSync(work, { recursive: true });
 }
 
@@ -98,6 +99,6 @@ export function finishResharding(dataDir: string): void {
 function moveJournals(from: string, to: string): void {
   if (!existsSync(from)) return;
   for (const slot of slotsIn(from)) renameSync(journalDir(from, slot), journalDir(to, slot));
-  flushDirectory(to);
-  flushDirectory(from);
+  flushSync(to);
+  flushSync(from);
 }

@@ -6,19 +6,13 @@
  * attempts and consumers stay the same.
  */
 import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } from 'node:fs';
+import { flushSync } from '../../lib/flush.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { nameOfCopy } from '../control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
 import type { DeadLetter } from '../dead-letters/dead-letter.js';
 import { LETTER_SEGMENT_BYTES, positionOf, readLetters, recordsOf } from '../dead-letters/dead-letters.js';
-import {
-  flushDirectory,
-  journalDir,
-  lettersDir,
-  segmentPath,
-  segmentsIn,
-  slotsIn,
-} from '../journal/directory.js';
+import { journalDir, lettersDir, segmentPath, segmentsIn, slotsIn } from '../journal/directory.js';
 import {
   BLOCK_HEADER,
   crc32,
@@ -56,7 +50,7 @@ export function rewriteJournals({ from, to, shards }: Rewrite, onDamage: OnDamag
   for (const dir of targets) mkdirSync(lettersDir(dir), { recursive: true, mode: 0o700 });
   copyMailboxes(reader, sources, targets);
   copyLetters(reader, sources.map(lettersDir), targets.map(lettersDir));
-  flushDirectory(to);
+  flushSync(to);
 }
 
 function copyMailboxes(reader: JournalReader, sources: readonly string[], targets: readonly string[]): void {
@@ -160,9 +154,8 @@ class JournalReader {
       const fd = openSync(path, 'r');
       const file = readInto(fd, this.#memory);
       closeSync(fd);
-      const { end, damaged } = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop));
-      const lost = damaged + file.length - end;
-      if (lost > 0) onDamage(path, lost);
+      const { damaged, torn } = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop));
+      if (damaged + torn > 0) onDamage(path, damaged + torn);
     }
   }
 }
@@ -192,7 +185,7 @@ class JournalWriter {
   close(): void {
     this.#writeBlock();
     if (this.#fd >= 0) this.#closeFile();
-    flushDirectory(this.#dir);
+    flushSync(this.#dir);
   }
 
   #writeBlock(): void {

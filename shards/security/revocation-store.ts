@@ -2,6 +2,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, FlowbusError } from '../../lib/errors.js';
+import { replaceFile } from '../../lib/flush.js';
 import {
   MAX_REVOCATIONS,
   parseRevocations,
@@ -10,7 +11,6 @@ import {
 } from '../../lib/security/revocations.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { textOfFile } from '../../lib/wire/text.js';
-import { replaceFile } from '../journal/directory.js';
 
 const FILE = 'revocations.json';
 

@@ -34,7 +34,7 @@ export type HistogramName = (typeof HISTOGRAM_NAMES)[number];
 export const ERROR_CODES = Object.keys(ERRORS) as ErrorCode[];
 const ERROR_CELL = new Map<ErrorCode, number>(ERROR_CODES.map((code, cell) => [code, cell]));
 /** Leaves spare cells, so that a new error code does not move the layout. */
-export const ERROR_CELLS = 128;
+export const ERROR_CELLS = 192;
 
 const PAGE = 4096;
 const COUNTERS_OFFSET = 64;

@@ -15,6 +15,7 @@ const HELP = `npm run simulate -- [options]
                     SCENARIOS
   --nodes 2         the number of nodes (default: drawn from the seed)
   --shards 4        the number of shards per node (default: drawn from the seed)
+  --fsync interval  the setting of all nodes (default: that of the product)
   --actions 3,17    run only these actions of the seed, counted from 0
   --without part    leave out these kinds of actions (comma-separated); part is a partition
   --except crash    ignore these kinds of findings (comma-separated)
@@ -36,6 +37,7 @@ const OPTIONS = {
   scenario: { type: 'string' },
   nodes: { type: 'string' },
   shards: { type: 'string' },
+  fsync: { type: 'string' },
   actions: { type: 'string' },
   without: { type: 'string' },
   except: { type: 'string' },
@@ -87,6 +89,7 @@ async function main(): Promise<number> {
       scenario: oneOf('scenario', values.scenario, SCENARIO_NAMES) ?? fault?.scenario,
       nodes: number('nodes', values.nodes),
       shards: number('shards', values.shards),
+      fsync: oneOf('fsync', values.fsync, ['always', 'interval', 'never'] as const),
       without: values.without?.split(',').map((name) => oneOf('without', name, ACTION_NAMES)!),
     },
     actions: values.actions?.split(',').map((action) => number('actions', action)!),

@@ -15,6 +15,7 @@ import type { MoveMessage } from '../../shards/connections/moved-socket.js';
 import { History, historyName } from '../../shards/history/history.js';
 import { Retained } from '../../shards/history/retained.js';
 import { hasRecords, journalDir } from '../../shards/journal/directory.js';
+import { PADDING } from '../../shards/journal/padding.js';
 import { segmentBytes } from '../../shards/memory/layout.js';
 import { AttachedSegment } from '../../shards/memory/segment.js';
 import { openConnections } from '../../shards/open-connections.js';
@@ -27,6 +28,7 @@ import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../shards/tele
 import { SimulatedDisk } from './disk.js';
 import { type LinkSettings, NodeLinks } from './links.js';
 import type { SimulatedMesh } from './mesh.js';
+import { onFlushesIn } from './open-files.js';
 import type { DiskFault } from './plan.js';
 import { Random } from './random.js';
 import type { End } from './sockets.js';
@@ -73,6 +75,8 @@ export class SimulatedNode {
    */
   segmentBytes?: number;
   retainedBytes = STORE_BYTES;
+  /** The least and the most time of a flush (ms). */
+  flushTime: readonly [number, number] = [0.1, 3];
   readonly #world: World;
   readonly #config: BrokerConfig;
   readonly #linkSettings: LinkSettings;
@@ -97,6 +101,8 @@ export class SimulatedNode {
   #segment: AttachedSegment;
   readonly #disk: SimulatedDisk;
   hasFailedFlush = false;
+  /** Each is called when a flush begins. */
+  readonly #flushListeners: (() => void)[] = [];
   #diskFault: DiskFault | null;
   /** When the disk became full (ms). Infinity while it has room. */
   fullSince: number;
@@ -112,8 +118,7 @@ export class SimulatedNode {
     this.name = name;
     this.port = port;
     this.#world = world;
-    // Acked messages must survive a power cut.
-    this.#config = makeConfig({ minShards: MAX_SHARDS, ...config, node: name, fsync: 'always' });
+    this.#config = makeConfig({ minShards: MAX_SHARDS, ...config, node: name });
     this.#linkSettings = links;
     this.#mesh = mesh;
     this.#delays = new Random(world.seed, `delays of ${name}`);
@@ -125,6 +130,7 @@ export class SimulatedNode {
     this.#links = new NodeLinks(world, name, workers, links);
     this.#segment = this.#newSegment();
     this.#disk = new SimulatedDisk(this.#config.dataDir!, new Random(world.seed, `disk of ${name}`));
+    onFlushesIn(this.#config.dataDir!, (fd, done) => this.#flush(fd, done));
     this.#diskFault = null;
     this.fullSince = Number.POSITIVE_INFINITY;
   }
@@ -205,6 +211,31 @@ export class SimulatedNode {
     await this.#world.sleep(time);
     if (losesDisk) this.#disk.replace();
     await this.start();
+  }
+
+  /** Resolves within `flushTime` of the start of the next flush: during it, or just after its answers have left. */
+  async nearFlush(): Promise<void> {
+    await new Promise<void>((resolve) => this.#flushListeners.push(resolve));
+    await this.#world.sleep(this.#delays.between(0, this.flushTime[1]));
+  }
+
+  /** Without `done`, the flush is synchronous. */
+  #flush(fd: number, done?: (error: Error | null) => void): void {
+    const { process } = this.#world;
+    if (process.isDead) return;
+    const end = this.#disk.flush(fd);
+    if (done === undefined) {
+      end(false);
+      return;
+    }
+    const error = this.#diskFault === 'broken' ? new Error('the disk is broken') : null;
+    this.hasFailedFlush ||= error !== null;
+    for (const listener of this.#flushListeners.splice(0)) this.#world.after(0, listener, this.#world.test);
+    const finish = (): void => {
+      end(error !== null);
+      done(error);
+    };
+    this.#world.after(this.#delays.between(...this.flushTime), finish, process);
   }
 
   /** Kills a process like `kill -9`. The other workers are notified, and a new process replaces it. */
@@ -473,31 +504,24 @@ export class SimulatedNode {
       fsync,
       segmentBytes: this.segmentBytes,
       maxBytes: journalSize,
-      write: ((fd: number, bytes: Uint8Array, at: number, length: number, position?: number) => {
+      write: ((fd: number, bytes: Uint8Array, at: number, length: number, position: number) => {
         if (process.isDead) throw new Error('a dead process writes nothing');
         if (this.#diskFault === 'full') throw Object.assign(new Error('no space left'), { code: 'ENOSPC' });
         const written = writeSync(fd, bytes, at, length, position);
-        if (position !== undefined) this.#disk.rewrote(fd, position, written);
+        if (bytes !== PADDING) this.#disk.wrote(fd, position, written);
         return written;
       }) as typeof writeSync,
-      sync: (fd: number, done: (error: Error | null) => void): void => {
-        const error = this.#diskFault === 'broken' ? new Error('the disk is broken') : null;
-        this.hasFailedFlush ||= error !== null;
-        const end = this.#disk.flush(fd);
-        const finish = (): void => {
-          end(error !== null);
-          done(error);
-        };
-        this.#world.after(this.#delays.between(0.1, 3), finish, process);
-      },
     };
     const store = new Store({ dataDir: dataDir!, flushes: false });
     const runner: Runner = (call) =>
       new Promise((resolve) => {
-        const isRefused = this.#diskFault !== null && (call[0] === 'add' || call[0] === 'import');
-        const outcome =
-          isRefused || process.isDead ? { error: 'the disk has refused' } : carryOut(store, call);
-        this.#world.after(2, () => resolve(outcome), process);
+        const commit = (): void => {
+          const isRefused = this.#diskFault !== null && (call[0] === 'add' || call[0] === 'import');
+          const outcome = isRefused ? { error: 'the disk has refused' } : carryOut(store, call);
+          this.#world.after(1, () => resolve(outcome), process);
+        };
+        // SQLite flushes each commit. So a power cut finds a call either undone, or done and not yet answered.
+        this.#world.after(this.flushTime[1] / 3, commit, process);
       });
     shard.archive.open({ dataDir: dataDir!, log: { warn() {} }, runner });
     shard.recover(settings);

@@ -1,4 +1,7 @@
-/** Records the files that simulated nodes hold open. Only Linux could tell the path of a descriptor afterwards. */
+/**
+ * Records the files that simulated nodes hold open, and passes their flushes to the simulated disks. Only Linux could
+ * tell the path of a descriptor afterwards.
+ */
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 
@@ -21,7 +24,25 @@ fs.close = ((fd, done) => {
   paths.delete(fd);
   close(fd, done);
 }) as typeof close;
+
+type Flush = (fd: number, done?: (error: Error | null) => void) => void;
+
+/** By data directory. */
+const disks = new Map<string, Flush>();
+
+for (const name of ['fsync', 'fdatasync', 'fsyncSync', 'fdatasyncSync'] as const) {
+  const real = fs[name] as Flush;
+  const flush: Flush = (fd, done) => {
+    const path = `${paths.get(fd)}/`;
+    ([...disks].find(([dir]) => path.startsWith(`${dir}/`))?.[1] ?? real)(fd, done);
+  };
+  Object.assign(fs, { [name]: flush });
+}
 syncBuiltinESMExports();
+
+export function onFlushesIn(dataDir: string, flush: Flush): void {
+  disks.set(dataDir, flush);
+}
 
 export function pathOf(fd: number): string {
   const path = paths.get(fd);
@@ -32,4 +53,5 @@ export function pathOf(fd: number): string {
 /** The system would close the files of a killed process. A simulated process leaves them open. */
 export function closeFiles(dataDir: string): void {
   for (const [fd, path] of paths) if (path.startsWith(dataDir)) fs.closeSync(fd);
+  for (const dir of disks.keys()) if (dir.startsWith(dataDir)) disks.delete(dir);
 }

@@ -101,6 +101,8 @@ export type NodeAction =
   | { readonly do: 'pause'; readonly slot: number; readonly time: number }
   /** The machine loses power, and restarts after `time` ms. */
   | { readonly do: 'fall'; readonly time: number }
+  /** Like `fall`, near the node's flush number `flushes` from now. With `isTotal`, all nodes lose power then. */
+  | { readonly do: 'blackout'; readonly flushes: number; readonly isTotal: boolean; readonly time: number }
   /** For `time` ms, writes fail (`full`) or flushes fail (`broken`). */
   | { readonly do: 'disk'; readonly fault: DiskFault; readonly time: number }
   /** Two nodes are partitioned for `time` ms. */
@@ -133,6 +135,7 @@ export interface Choice {
   readonly scenario?: ScenarioName;
   readonly nodes?: number;
   readonly shards?: number;
+  readonly fsync?: BrokerConfig['fsync'];
   /** Kinds of actions to leave out. The other actions of the seed stay as they are. */
   readonly without?: readonly ActionName[];
 }
@@ -142,7 +145,9 @@ export function draw(seed: number, choice: Choice = {}): Plan {
   const shape: Scenario = SCENARIOS[scenario];
   const random = new Random(seed, `plan ${scenario}`);
   const shards = random.integer(...shape.shards);
-  const nodes = random.integer(...shape.nodes);
+  const drawn = random.integer(...shape.nodes);
+  // Two nodes with copies have no majority while one is down.
+  const nodes = 'blackout' in shape.weights && drawn === 2 ? 3 : drawn;
   const config = {
     shards: choice.shards ?? shards,
     backlog: random.pick(shape.backlog) * 1024,
@@ -172,6 +177,7 @@ export function draw(seed: number, choice: Choice = {}): Plan {
     config: {
       ...config,
       lease,
+      ...(choice.fsync && { fsync: choice.fsync }),
       ...((choice.nodes ?? nodes) > 1 && random.chance(shape.copyShare) && { replicas: 2 }),
     },
     links,
@@ -335,6 +341,10 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'freeze':
     case 'wipe':
       return { at, node, do: name, time: random.magnitude(...shape.outages) };
+    case 'blackout': {
+      const time = random.magnitude(...shape.outages);
+      return { at, node, do: name, flushes: random.integer(1, 8), isTotal: random.chance(0.5), time };
+    }
     case 'disk': {
       const fault = random.pick(DISK_FAULTS);
       return { at, node, do: name, fault, time: random.magnitude(...shape.outages) };

@@ -67,6 +67,8 @@ function describeNode(plan: Plan, action: Extract<Action, { node: number }>): st
       return `${processOf(action.slot)} is killed and restarts`;
     case 'pause':
       return `${processOf(action.slot)} is paused for ${action.time.toFixed(0)} ms`;
+    case 'blackout':
+      return `${action.isTotal ? 'all nodes lose' : `${node} loses`} power for ${action.time.toFixed(0)} ms, near flush ${action.flushes} of ${node}`;
     case 'fall':
       return `${node} loses power, and restarts after ${action.time.toFixed(0)} ms`;
     case 'disk':

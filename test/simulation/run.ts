@@ -53,6 +53,12 @@ export interface Result {
   readonly heard: number;
 }
 
+/** Slow flushes leave more to lose, and small segments bring new files and compactions. */
+function slowDown(node: SimulatedNode): void {
+  node.flushTime = [1, 40];
+  node.segmentBytes = 16 * 1024;
+}
+
 class Run {
   readonly #plan: Plan;
   readonly #stage: Stage;
@@ -82,6 +88,7 @@ class Run {
       // Only a node with a mesh port may keep copies. The simulated mesh does not use it.
       const config = { ...plan.config, dataDir: join(dataDir, name), meshPort: 0, zone };
       const node = new SimulatedNode(world, name, PORT + i, config, plan.links, plan.nodes > 1 ? mesh : null);
+      if ('blackout' in SCENARIOS[plan.scenario].weights) slowDown(node);
       network.listen(node.port, (end) => node.accept(end));
       return node;
     });
@@ -151,6 +158,7 @@ class Run {
   }
 
   async #beginOn(node: SimulatedNode, action: NodeAction): Promise<void> {
+    if (action.do === 'blackout') return this.#blackout(node, action);
     if (!ORDERLY.has(action.do)) {
       this.#stage.model.work.onBreak();
       this.#stage.model.priorities.onFault('time' in action ? action.time : 0);
@@ -193,6 +201,15 @@ class Run {
         if (other !== node) await this.#stage.mesh.part(node.name, other.name, action.time);
       }
     }
+  }
+
+  async #blackout(first: SimulatedNode, action: Extract<NodeAction, { do: 'blackout' }>): Promise<void> {
+    const { world, nodes } = this.#stage;
+    for (let i = 0; i < action.flushes; i++) await Promise.race([first.nearFlush(), world.sleep(QUIET)]);
+    world.trace('the power fails');
+    const fall = (node: SimulatedNode): Promise<void> =>
+      this.#beginOn(node, { do: 'fall', time: action.time });
+    await Promise.all((action.isTotal ? nodes : [first]).map(fall));
   }
 
   async #isolate(

@@ -257,6 +257,29 @@ export const SCENARIOS = {
     outages: [2000, 30_000],
     copyShare: 1,
   },
+  /** Durable tasks on one node or on three, while the power fails around their flushes. */
+  power: {
+    ...TASKS,
+    isDurable: true,
+    nodes: [1, 2],
+    actions: [20, 35],
+    weights: { task: 20, blackout: 5, die: 0.3 },
+    outages: [100, 8000],
+    copyShare: 1,
+  },
+  /** The same with jobs, which their workers may still have when the power is back. */
+  'power-jobs': {
+    ...JOBS,
+    nodes: [1, 2],
+    shards: [1, 2],
+    actions: [20, 40],
+    pace: [50, 1000],
+    weights: { order: 20, blackout: 4, die: 0.3 },
+    times: [10, 10_000],
+    jobs: { waits: 10, renews: 1, fails: 0.5 },
+    outages: [100, 3000],
+    copyShare: 1,
+  },
   /** Nodes retire one after another, while workers are busy with jobs that mostly have keys. */
   retirements: {
     ...JOBS,
@@ -354,7 +377,7 @@ export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
 export const DRAWN = SCENARIO_NAMES.filter(
-  (name) => !['crew', 'tasks', 'payloads', 'durable', 'partitions'].includes(name),
+  (name) => !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'power', 'power-jobs'].includes(name),
 );
 
 /** The kinds of actions that some scenario draws. */

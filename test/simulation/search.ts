@@ -94,7 +94,8 @@ async function printShortest(
   const actions = shortest.actions.map(({ at }) => times.indexOf(at)).join(',');
   const put = relapse === undefined ? '' : ` --relapse ${relapse}`;
   const without = choice.without === undefined ? '' : ` --without ${choice.without.join(',')}`;
+  const fsync = choice.fsync === undefined ? '' : ` --fsync ${choice.fsync}`;
   console.log(
-    `\nTo repeat it: npm run simulate -- --seed ${seed} --scenario ${scenario} --nodes ${nodes} --shards ${config.shards}${without} --actions ${actions}${put}`,
+    `\nTo repeat it: npm run simulate -- --seed ${seed} --scenario ${scenario} --nodes ${nodes} --shards ${config.shards}${without}${fsync} --actions ${actions}${put}`,
   );
 }

@@ -84,10 +84,9 @@ describe('the manual', () => {
 
   it('lists all its pages in its index', () => {
     const index = read('docs/README.md');
-    // docs/protocol.md only redirects old links.
     assert.deepEqual(
       pages.filter((page) => !index.includes(`](${posix.relative('docs', page)})`)),
-      ['docs/README.md', 'docs/protocol.md'],
+      ['docs/README.md'],
     );
   });
 

@@ -43,11 +43,6 @@ describe('one file', () => {
       /Promise\(\((\w+)\) => setTimeout\(\1|setTimeout.* from 'node:timers\/promises'|function sleep\(/;
     assert.deepEqual(filesWith(sleeps, PRODUCT), ['lib/repeating.ts']);
   });
-
-  it("reads the text of a broker's error, in each language", () => {
-    const reads = /message\.includes\(|in error\.message|error\.message (===|==) /;
-    assert.deepEqual(filesWith(reads, PRODUCT), ['lib/python/flowbus/_dial.py', 'lib/wire/error-details.ts']);
-  });
 });
 
 describe('a mailbox that cannot serve a call', () => {

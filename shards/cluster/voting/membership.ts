@@ -30,7 +30,7 @@ import type { Exchange } from '../../routing/exchange.js';
 import type { Peer } from '../../routing/peer.js';
 import type { ForeignMailboxes } from '../foreign-mailboxes.js';
 import type { Majority } from '../majority.js';
-import { readNames, saveNames } from '../name-file.js';
+import { NameFile } from '../name-file.js';
 import type { NodeMessage } from '../node-messages.js';
 import type { RemoteNode } from '../remote-node.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
@@ -62,15 +62,16 @@ export class Membership {
   reach: Reach = NO_REACH;
   /** The node shuts down, so the end of its connections is no trouble. */
   isLeaving = false;
+  /** Resolves when the disk has the list of lost members. */
+  saving = Promise.resolve();
   /** How many mailboxes wait for each absent member, as of the last review. */
   #waiting: ReadonlyMap<Member, number> = new Map();
   /** By node: the member that it was on its latest connection. */
   readonly #lastSeen = new Map<string, Member>();
   readonly #self: Member;
   readonly #parts: Parts;
-  readonly #lostPath: string;
+  readonly #lostFile: NameFile;
   #lost: readonly Member[];
-  #isLostSaved = true;
   /** When the placements must be reviewed (monotonic ms). Null if nothing has changed. */
   #reviewAt: number | null = null;
 
@@ -79,8 +80,8 @@ export class Membership {
     const { node } = exchange.settings;
     this.#parts = parts;
     this.#self = memberOf(node, diskOf(dataDir));
-    this.#lostPath = join(dataDir, LOST_FILE);
-    this.#lost = readNames(this.#lostPath);
+    this.#lostFile = new NameFile(join(dataDir, LOST_FILE));
+    this.#lost = this.#lostFile.read();
     this.watch = new ReachWatch(node, this.#self, parts, exchange.settings.failoverAfter, exchange.clock);
     this.voter = new Voter(exchange, this.#self, dataDir, (to, message) => {
       for (const other of connected.values())
@@ -133,7 +134,7 @@ export class Membership {
     for (const member of members) {
       if (isAmong(member, this.#lost)) continue;
       this.#lost = [...this.#lost, member];
-      this.#isLostSaved = false;
+      this.#lostFile.isOutdated = true;
       this.#parts.log.warn({ peer: nodeOf(member) }, `node ${nodeOf(member)} was declared lost`);
       if (!this.isReplaced(member)) this.#parts.majority.forget(nodeOf(member));
     }
@@ -142,7 +143,7 @@ export class Membership {
   /** Tells the shards what has changed. Call this when a connection or a node has changed. */
   update(): void {
     const { exchange, log } = this.#parts;
-    this.#isLostSaved ||= saveNames(this.#lostPath, this.#lost);
+    if (this.#lostFile.isOutdated) this.saving = this.#lostFile.save(this.#lost);
     if (this.isLeaving) return;
     const reach = { ...this.watch.look(exchange.clock, this.#lost), sites: this.#sites() };
     if (isDeepStrictEqual(reach, this.reach)) return;

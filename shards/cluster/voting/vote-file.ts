@@ -4,9 +4,9 @@
  */
 import { appendFileSync, existsSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { draftOf, flush } from '../../../lib/flush.js';
 import { LargeMap } from '../../../lib/large-map.js';
 import type { Placement } from '../../control/placement.js';
-import { flushDirectory } from '../../journal/directory.js';
 import { inPieces, type Steps } from '../../queues/chores.js';
 import { isVote } from '../node-messages.js';
 import type { Vote, Votes } from './ballots.js';
@@ -21,11 +21,14 @@ export class VoteFile implements Votes {
   readonly #dataDir: string;
   readonly #path: string;
   readonly #votes = new LargeMap<string, Vote>();
-  readonly #unwritten = new Map<string, Vote>();
+  /** The ids of the votes that the next flush writes. */
+  readonly #unwritten = new Set<string>();
   #lines = 0;
   #rewriteAt = LEAST_GROWTH;
   /** During a rewrite: the votes that have changed since it began. */
   #changed: Map<string, Vote> | null = null;
+  /** The rewritten file waits for the next flush, which puts it in place. */
+  #hasDraft = false;
   #isNameFlushed = false;
 
   /** Throws if the file exists and cannot be read. */
@@ -46,54 +49,76 @@ export class VoteFile implements Votes {
 
   set(id: string, vote: Vote): void {
     this.#votes.set(id, vote);
-    this.#unwritten.set(id, vote);
+    this.#unwritten.add(id);
     this.#changed?.set(id, vote);
   }
 
-  /** Returns whether the disk has all votes. */
-  flush(): boolean {
+  /** Resolves with whether the disk has all votes that were set before the call. Calls must not overlap. */
+  async flush(): Promise<boolean> {
+    const ids = [...this.#unwritten];
+    this.#unwritten.clear();
     try {
-      if (this.#unwritten.size > 0) append(this.#path, this.#unwritten.values(), true);
-      if (!this.#isNameFlushed) flushDirectory(this.#dataDir);
+      if (this.#hasDraft) await this.#takeDraft();
+      if (ids.length === 0 && this.#isNameFlushed) return true;
+      append(
+        this.#path,
+        ids.flatMap((id) => this.#votes.get(id) ?? []),
+      );
+      await Promise.all([flush(this.#path), this.#isNameFlushed || flush(this.#dataDir)]);
     } catch {
+      for (const id of ids) this.#unwritten.add(id);
       return false;
     }
     this.#isNameFlushed = true;
-    this.#lines += this.#unwritten.size;
-    this.#unwritten.clear();
+    this.#lines += ids.length;
     return true;
   }
 
-  /** Rewrites the file if that is due. `exists` says whether a mailbox is still known. */
-  *compact(exists: (placement: Placement) => boolean): Steps {
-    if (this.#lines < this.#rewriteAt) return;
-    const obsolete: string[] = [];
-    for (const { placement } of this.#votes.values()) {
-      if (!exists(placement)) obsolete.push(placement.id);
-      yield;
-    }
-    for (const id of obsolete.sort().slice(0, -MAX_OBSOLETE)) this.#votes.delete(id);
-    const draft = `${this.#path}.new`;
-    this.#changed = new Map();
+  async #takeDraft(): Promise<void> {
+    const draft = draftOf(this.#path);
     try {
-      rmSync(draft, { force: true });
-      yield* inPieces(this.#votes.values(), (some) => append(draft, some, false));
-      append(draft, this.#changed.values(), true);
+      append(draft, this.#changed!.values());
+      await flush(draft);
       renameSync(draft, this.#path);
       this.#isNameFlushed = false;
       this.#lines = this.#votes.size;
     } catch {
       // The disk may be full. The old file is still whole.
     }
+    this.#endRewrite();
+  }
+
+  #endRewrite(): void {
     this.#changed = null;
+    this.#hasDraft = false;
     this.#rewriteAt = Math.max(this.#lines + LEAST_GROWTH, 4 * this.#votes.size);
+  }
+
+  /** Rewrites the file if that is due. `exists` says whether a mailbox is still known. */
+  *compact(exists: (placement: Placement) => boolean): Steps {
+    if (this.#lines < this.#rewriteAt || this.#hasDraft) return;
+    const obsolete: string[] = [];
+    for (const { placement } of this.#votes.values()) {
+      if (!exists(placement)) obsolete.push(placement.id);
+      yield;
+    }
+    for (const id of obsolete.sort().slice(0, -MAX_OBSOLETE)) this.#votes.delete(id);
+    const draft = draftOf(this.#path);
+    this.#changed = new Map();
+    try {
+      rmSync(draft, { force: true });
+      yield* inPieces(this.#votes.values(), (some) => append(draft, some));
+      this.#hasDraft = true;
+    } catch {
+      this.#endRewrite();
+    }
   }
 }
 
 /** Each line begins with its line break, so a torn write spoils no later one. */
-function append(path: string, votes: Iterable<Vote>, flush: boolean): void {
+function append(path: string, votes: Iterable<Vote>): void {
   const lines = Array.from(votes, (vote) => `\n${JSON.stringify({ ...vote, wish: undefined })}`);
-  appendFileSync(path, lines.join(''), { mode: 0o600, flush });
+  appendFileSync(path, lines.join(''), { mode: 0o600 });
 }
 
 function readVote(line: string): Vote | null {

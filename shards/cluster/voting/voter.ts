@@ -7,6 +7,8 @@ import type { VoterMessage } from '../node-messages.js';
 import { type BallotListener, type BallotMessage, Ballots } from './ballots.js';
 import { VoteFile } from './vote-file.js';
 
+const MAX_WAITING = 1_000_000;
+
 /** Drops the message if the member has no connection. */
 type Tell = (to: Member, message: VoterMessage) => void;
 
@@ -15,8 +17,9 @@ export class Voter implements BallotListener {
   readonly #exchange: Exchange;
   readonly #ballots: Ballots;
   readonly #tell: Tell;
-  /** The messages that wait for the flush at the end of this turn. */
+  /** The messages that wait for the next flush. */
   #outbox: (() => void)[] = [];
+  #isFlushing = false;
 
   constructor(exchange: Exchange, self: Member, dataDir: string, tell: Tell) {
     this.file = new VoteFile(dataDir);
@@ -73,15 +76,21 @@ export class Voter implements BallotListener {
   }
 
   #afterFlush(send: () => void): void {
-    this.#outbox.push(send);
+    // Proposers repeat their messages, so a hung disk may drop them.
+    if (this.#outbox.length < MAX_WAITING) this.#outbox.push(send);
     this.#exchange.turn.unsettle();
   }
 
   /** Called at the end of a turn. A node whose disk refuses its votes stays silent. */
   flush(): void {
     const outbox = this.#outbox;
-    if (outbox.length === 0) return;
+    if (outbox.length === 0 || this.#isFlushing) return;
     this.#outbox = [];
-    if (this.file.flush()) for (const send of outbox) send();
+    this.#isFlushing = true;
+    void this.file.flush().then((isSafe) => {
+      this.#isFlushing = false;
+      if (isSafe) for (const send of outbox) send();
+      this.#exchange.tick();
+    });
   }
 }

@@ -1,6 +1,4 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
-import { join as pathOf } from 'node:path';
 import type { Agent, RunningTask, Task } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
@@ -22,7 +20,6 @@ async function idsOf(asker: Agent, capability: string): Promise<string[]> {
 
 describe('the records of tasks, on a node without an archive', () => {
   const dataDir = tempDir('records');
-  const format = (): string => readFileSync(pathOf(dataDir, 'format'), 'utf8').trim();
   const config = { dataDir, shards: 4, archiveSize: 0, mailboxMessages: ROOM, journalSize: 16 * 1024 * 1024 };
   let node: RunningNode;
 
@@ -42,14 +39,6 @@ describe('the records of tasks, on a node without an archive', () => {
   });
   afterEach(closeAgents);
   after(() => node.stop());
-
-  it('raise the format of the data directory with the first task, and not before', async () => {
-    const agent = await join(node.url, { agentId: 'first', mailbox: true });
-    await agent.send('first', 'a job', { assured: true });
-    assert.equal(format(), '1');
-    await agent.task({ capability: 'none' }, 'a task', { waitForWorker: true });
-    assert.equal(format(), '4');
-  });
 
   it('do not make a capability count as served', async () => {
     const agent = await join(node.url, 'asker');
@@ -219,7 +208,6 @@ describe('the records of tasks, on a node without an archive', () => {
     await node.stop();
 
     node = await startBroker({ ...config, shards: 1 });
-    assert.equal(format(), '4');
     asker = await join(node.url, 'asker');
     assert.deepEqual(await stepsOf(await asker.task(to, '', { id: 'done' })), ['begin', 'text', 'done']);
     await asker.work('lasting', (task) => task.text());

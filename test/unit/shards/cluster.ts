@@ -287,6 +287,7 @@ export class Node implements Mesh {
   readonly warnings: unknown[] = [];
   readonly #cluster: Cluster;
   readonly #config: BrokerConfig;
+  readonly #adoptsReplicas: boolean;
   /** Stands in for shared memory. */
   readonly #segment: AttachedSegment;
   readonly #clockOffset: number;
@@ -308,6 +309,7 @@ export class Node implements Mesh {
     this.#journalBytes = journalBytes;
     this.name = name;
     this.#config = makeConfig({ shards, ...settings });
+    this.#adoptsReplicas = settings.replicas === undefined;
     if (settings.dataDir !== undefined) mkdirSync(settings.dataDir, { recursive: true });
     this.wires = new NodeWires(shards + 1);
     this.#segment = segmentFor(shards + 1, this.#config.history.length === 0 ? 0 : 65_536);
@@ -337,7 +339,14 @@ export class Node implements Mesh {
   #makeGateway(): Gateway {
     const slot = this.shards.length;
     const config = this.#config;
-    const boot = { slot, workers: slot + 1, incarnation: ++this.#gateways, node: this.name, config };
+    const boot = {
+      slot,
+      workers: slot + 1,
+      incarnation: ++this.#gateways,
+      node: this.name,
+      config,
+      adoptsReplicas: this.#adoptsReplicas,
+    };
     const log = { info: () => {}, warn: (_: unknown, line?: string) => void this.warnings.push(line) };
     const history = this.#history(slot);
     const retained = new Retained(slot, this.#segment, this.#clockOffset, true);
@@ -356,9 +365,9 @@ export class Node implements Mesh {
   #recover(shard: Shard): void {
     const { dataDir } = this.#config;
     if (dataDir === undefined) return;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (this.isFull) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const dir = journalDir(dataDir, shard.exchange.settings.slot);
     shard.recover({ dir, fsync: 'never', maxBytes: this.#journalBytes, write });

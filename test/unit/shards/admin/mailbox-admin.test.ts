@@ -58,10 +58,10 @@ describe('MailboxAdmin on two shards', () => {
   });
 
   it('keeps a mailbox until the disk has room for its dead letters', async () => {
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (Buffer.from(b.buffer, b.byteOffset + at, length).includes('"cause"'))
         throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     await restart({ write });
     const { session, subscriber } = open(0, 'c');

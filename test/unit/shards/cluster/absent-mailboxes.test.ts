@@ -24,6 +24,11 @@ describe('AbsentMailboxes', () => {
     return new AbsentMailboxes(table as unknown as MailboxTable, foreign, dataDir);
   }
 
+  async function keep(absent: AbsentMailboxes, now: number): Promise<void> {
+    atOnce(absent.keep(now));
+    await absent.saving;
+  }
+
   function learn(node: string, handle: number, kind: MailboxNotice['kind'] = 'group'): number {
     const notice = foreign.learn(node, { handle, name: `${kind}:g:x`, kind, pattern: 'x', epoch: 1, node });
     notices.set(notice.handle, notice);
@@ -39,43 +44,43 @@ describe('AbsentMailboxes', () => {
     assert.equal(absent.notice(copy, 400), null);
   });
 
-  it('saves all remote mailboxes and reads them at the next start', () => {
+  it('saves all remote mailboxes and reads them at the next start', async () => {
     const absent = make();
     const here = learn('b', 7);
     learn('b', 8, 'copy');
-    atOnce(absent.keep(0));
+    await keep(absent, 0);
     assert.deepEqual(absent.read(), []);
     absent.changed();
-    atOnce(absent.keep(0));
+    await keep(absent, 0);
     assert.deepEqual(make().read(), [{ ...notices.get(here), handle: 7, away: 0 }]);
     learn('c', 9);
     absent.changed();
-    atOnce(absent.keep(1));
+    await keep(absent, 1);
     assert.equal(make().read().length, 1);
-    atOnce(absent.keep(Number.POSITIVE_INFINITY));
+    await keep(absent, Number.POSITIVE_INFINITY);
     assert.equal(make().read().length, 2);
     assert.deepEqual(readdirSync(dir), ['mailboxes']);
   });
 
-  it('ignores a damaged file, and saves nothing without a data directory', () => {
+  it('ignores a damaged file, and saves nothing without a data directory', async () => {
     writeFileSync(join(dir, 'mailboxes'), '[{"node":1}]');
     assert.deepEqual(make().read(), []);
     writeFileSync(join(dir, 'mailboxes'), '[{');
     assert.deepEqual(make().read(), []);
     const nowhere = new AbsentMailboxes({} as MailboxTable, foreign, undefined);
     nowhere.changed();
-    atOnce(nowhere.keep(0));
+    await keep(nowhere, 0);
     assert.deepEqual(nowhere.read(), []);
   });
 
-  it('retries a write that failed on a full disk', () => {
+  it('retries a write that failed on a full disk', async () => {
     const later = join(dir, 'later');
     const absent = make(later);
     learn('b', 7);
     absent.changed();
-    atOnce(absent.keep(0));
+    await keep(absent, 0);
     mkdirSync(later);
-    atOnce(absent.keep(Number.POSITIVE_INFINITY));
+    await keep(absent, Number.POSITIVE_INFINITY);
     assert.equal(absent.read().length, 1);
   });
 });

@@ -97,7 +97,7 @@ describe('the file of votes', () => {
   const voteOf = (id: string, promised: number): Vote => ({ placement: { ...BASE, id }, promised });
   let dir: string;
   let file: VoteFile;
-  const store = (id: string, promised: number): boolean => {
+  const store = (id: string, promised: number): Promise<boolean> => {
     file.set(id, voteOf(id, promised));
     return file.flush();
   };
@@ -107,28 +107,29 @@ describe('the file of votes', () => {
     file = new VoteFile(dir);
   });
 
-  it('keeps the last vote, also behind a torn write', () => {
-    store('x', 1);
+  it('keeps the last vote, also behind a torn write', async () => {
+    await store('x', 1);
     appendFileSync(join(dir, 'votes'), '\n{"placem');
-    store('x', 2);
+    await store('x', 2);
     assert.deepEqual(new VoteFile(dir).get('x'), voteOf('x', 2));
   });
 
-  it('reports a failed write, and repeats it', () => {
+  it('reports a failed write, and repeats it', async () => {
     mkdirSync(join(dir, 'votes'));
-    assert.equal(store('x', 1), false);
+    assert.equal(await store('x', 1), false);
     rmdirSync(join(dir, 'votes'));
-    assert.equal(file.flush(), true);
+    assert.equal(await file.flush(), true);
     assert.deepEqual(new VoteFile(dir).get('x'), voteOf('x', 1));
   });
 
-  it('drops the oldest votes on removed mailboxes, and keeps one that is cast meanwhile', () => {
+  it('drops the oldest votes on removed mailboxes, and keeps one that is cast meanwhile', async () => {
     for (let id = 10_000; id < 22_000; id++) file.set(`${id}`, voteOf(`${id}`, 1));
-    file.flush();
+    await file.flush();
     const steps = file.compact(({ id }) => id === '10000');
     while ((statSync(join(dir, 'votes.new'), { throwIfNoEntry: false })?.size ?? 0) === 0) steps.next();
-    store('10000', 2);
+    await store('10000', 2);
     atOnce(steps);
+    await file.flush();
     const again = new VoteFile(dir);
     assert.deepEqual(
       ['10000', '10001', '21999'].map((id) => again.get(id)?.promised),

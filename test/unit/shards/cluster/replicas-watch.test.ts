@@ -18,11 +18,15 @@ import {
 describe('nodes whose replicas differ', () => {
   eachWithCluster();
 
-  /** Links the nodes a, b and so on. 0 stands for a node without a data directory. */
+  /** Links the nodes a, b and so on. 0 stands for a node without a data directory, and 3 for one that is told 1. */
   async function begin(...replicas: number[]): Promise<Node[]> {
     for (const [i, count] of replicas.entries()) {
       const name = 'abcd'[i];
-      await cluster.add(name, 1, [{}, settingsOf(name), copiedSettingsOf(name)][count]);
+      await cluster.add(
+        name,
+        1,
+        [{}, settingsOf(name), copiedSettingsOf(name), { ...settingsOf(name), replicas: 1 }][count],
+      );
       for (const other of 'abcd'.slice(0, i)) cluster.link(name, other);
     }
     await cluster.run();
@@ -33,7 +37,12 @@ describe('nodes whose replicas differ', () => {
     [[1], false, false],
     [[1, 1], false, false],
     [[1, 2, 0], true, true],
-    [[1, 2, 1], true, false],
+    [[1, 2, 3], true, false],
+    [[1, 1, 0], false, false],
+    [[1, 1, 1], true, true],
+    [[1, 2, 1], true, true],
+    [[1, 1, 1, 3], false, false],
+    [[3, 2, 2], false, false],
     [[0, 2], false, false],
     [[2, 2], false, false],
   ] as const)
@@ -50,7 +59,7 @@ describe('nodes whose replicas differ', () => {
     assert.equal(a.shards[0].cluster.replicas, 2);
   });
 
-  it('a node with mailboxes adopts only at its start', async () => {
+  it('a node with mailboxes and one peer adopts only at its start', async () => {
     const [a] = await begin(1, 2);
     await groupOn('a', open(a, 0, 'consumer'));
     await checkAfter(250);

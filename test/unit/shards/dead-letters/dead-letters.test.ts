@@ -219,9 +219,9 @@ describe('DeadLetters', () => {
 
   it('releases messages only after a full disk has taken their letters', () => {
     let full = true;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (full) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const letters = begin({}, { write });
     const done: string[] = [];
@@ -244,13 +244,13 @@ describe('DeadLetters', () => {
     let full = true;
     let writes = 0;
     let refused = 0;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       // A turn writes the new letter, and then only half of the rewritten ones.
       if (full && ++writes > 2) {
         refused++;
         throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
       }
-      return writeSync(fd, b, at, full && writes === 2 ? length >> 1 : length);
+      return writeSync(fd, b, at, full && writes === 2 ? length >> 1 : length, position);
     }) as typeof writeSync;
     const letters = begin({}, { write });
     const stay = ['first', 'second', 'third'];
@@ -306,10 +306,10 @@ describe('DeadLetters', () => {
 
   it('drops the oldest letters when the disk stays full', () => {
     let room = 100_000;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (length > room) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
       room -= length;
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const letters = begin({}, { write });
     const done: string[] = [];
@@ -376,9 +376,9 @@ describe('DeadLetters', () => {
 
   it('compacts in small steps while letters come and go', async () => {
     let written = 0;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       written += length;
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const letters = begin({ maxBytes: 20_000_000 }, { write });
     for (let i = 0; i < 2000; i++) die(letters, `${i}`);
@@ -471,9 +471,9 @@ describe('DeadLetters', () => {
 
     it('writes the parts again that a full disk has refused, and only then lets the message go', () => {
       let isFull = true;
-      const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+      const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
         if (isFull) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-        return writeSync(fd, b, at, length);
+        return writeSync(fd, b, at, length, position);
       }) as typeof writeSync;
       const letters = begin({}, { write });
       let done = 0;

@@ -435,11 +435,11 @@ describe('Journal', () => {
   it('refuses writes on a full disk, then continues after the last whole block', () => {
     // Bytes left on the disk. The last write may end inside a block.
     let room = 0;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       const size = Math.min(length, room);
       if (size === 0) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
       room -= size;
-      return writeSync(fd, b, at, size);
+      return writeSync(fd, b, at, size, position);
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, write });
     open.push(journal);
@@ -467,11 +467,11 @@ describe('Journal', () => {
     let full = false;
     // The space of the reserve is the only free space.
     let left = RESERVE_BYTES;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (full && (existsSync(reserve) || left < length))
         throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
       if (full) left -= length;
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, write });
     open.push(journal);
@@ -497,10 +497,10 @@ describe('Journal', () => {
   it('releases the reserve to compact a segment that fills the disk', () => {
     const reserve = join(dir, 'reserve');
     let left = Number.POSITIVE_INFINITY;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (left < length) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
       left -= length;
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 10_000_000, write });
     open.push(journal);
@@ -539,9 +539,9 @@ describe('Journal', () => {
 
   it('writes refused gone records when the disk has room again', () => {
     let full = false;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (full) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, write });
     open.push(journal);

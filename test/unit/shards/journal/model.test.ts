@@ -43,12 +43,12 @@ class Life {
   }
 
   #open(): Journal {
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
-      if (!this.isFull) return writeSync(fd, b, at, length);
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
+      if (!this.isFull) return writeSync(fd, b, at, length, position);
       const size = Math.min(this.rest, length);
       this.rest -= size;
       if (size === 0) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, size);
+      return writeSync(fd, b, at, size, position);
     }) as typeof writeSync;
     const journal = new Journal({
       dir: this.dir,

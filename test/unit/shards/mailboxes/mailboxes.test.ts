@@ -388,9 +388,9 @@ describe('mailboxes of two shards', () => {
 
   it('refuse messages and new mailboxes only while the disk is full', async () => {
     let full = false;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (full) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     await restart({ write });
     const publisher = open(0, 'p');
@@ -423,7 +423,7 @@ describe('mailboxes of two shards', () => {
     let full = false;
     let torn = false;
     let refused = 0;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (torn) {
         torn = false;
         refused++;
@@ -431,7 +431,7 @@ describe('mailboxes of two shards', () => {
       }
       // Only compaction writes these messages while the disk is full.
       torn = full && length > 1000 && Buffer.from(b.subarray(at, at + length)).includes('work.x');
-      return writeSync(fd, b, at, torn ? length >> 1 : length);
+      return writeSync(fd, b, at, torn ? length >> 1 : length, position);
     }) as typeof writeSync;
     await restart({ write, segmentBytes: 50_000, maxBytes: 10_000_000 });
     const publisher = open(0, 'p');

@@ -289,9 +289,9 @@ describe('shards with many mailboxes or messages', () => {
 
   it('purge and compact in small steps, while a consumer works', async () => {
     let largest = 0;
-    const write = ((fd: number, bytes: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, bytes: Uint8Array, at: number, length: number, position: number): number => {
       largest = Math.max(largest, length);
-      return writeSync(fd, bytes, at, length);
+      return writeSync(fd, bytes, at, length, position);
     }) as typeof writeSync;
     await restart({ ...ROOMY, write, segmentBytes: 300_000 }, CONFIG);
     const { group, mailbox, ids } = await backlog('work', 4000);
