@@ -4,7 +4,6 @@ import { nearest } from '../../lib/config/nearest.js';
 import { addAgents } from './agents.js';
 import { addAttach } from './attach.js';
 import { addBackup } from './backup.js';
-import { addBench } from './bench.js';
 import { addBridge } from './bridge.js';
 import { addCan } from './can.js';
 import { addCluster } from './cluster.js';
@@ -135,7 +134,6 @@ export async function createProgram(
   addToken(program, output, done);
   addCan(program, output, done);
   addRevoke(program, output, done);
-  addBench(program, done);
   const others = program.commands.filter((command) => command !== start);
   if (words.includes('start') || !others.some((command) => words.includes(command.name()))) {
     // The options of `start` need the configuration parsers, which would double any command's load time.

@@ -62,6 +62,12 @@ describe('the package', function () {
     project.assertExchanges('main.mjs', broker.url);
   });
 
+  it('leaves out the demo, which only a checkout can start', () => {
+    const installed = readdirSync(join(project.path, 'node_modules/flowbus/dist/ops'));
+    assert.ok(installed.includes('cli'));
+    assert.ok(!installed.includes('demo'));
+  });
+
   it('lists the tools of flowbus mcp, whose library is no dependency', async () => {
     const client = new Client({ name: 'test', version: '1' });
     const command = join(project.path, 'node_modules/.bin/flowbus');

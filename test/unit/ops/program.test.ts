@@ -55,7 +55,6 @@ const COMMANDS = [
   'token',
   'can',
   'revoke',
-  'bench',
   'help',
 ];
 
@@ -75,6 +74,7 @@ describe('cli program', () => {
         /unknown option '--cuont' \(BAD_OPTION\): did you mean --count\? see --help$/,
       ],
       [['bus'], /unknown command 'bus' \(BAD_OPTION\): did you mean sub\?|unknown command 'bus'/],
+      [['bench'], /unknown command 'bench'/],
       [['help', 'nope'], /^flowbus: unknown command 'nope' \(BAD_OPTION\): see --help$/],
       [['help', 'pubb'], /unknown command 'pubb' \(BAD_OPTION\): did you mean pub\? see --help$/],
       [['pub', 'a', 'b', '--priority', 'urgent'], /Allowed choices are critical, high/],
