@@ -13,6 +13,7 @@ const TESTING = 'ops/testing/index';
 const FOR_NODE = { platform: 'node', target: 'node20.19' };
 
 const read = (path) => readFileSync(path, 'utf8');
+const licence = (name) => `/*! ${name}\n${read(`node_modules/${name}/LICENSE`)}*/`;
 
 async function bundle(path, options) {
   const { outputFiles } = await build({ ...FOR_NODE, bundle: true, write: false, ...options });
@@ -48,10 +49,26 @@ function bundleDependency(name, exported, entry = name) {
     format: 'esm',
     minifyWhitespace: true,
     minifySyntax: true,
-    banner: { js: `/*! ${name}\n${read(`node_modules/${name}/LICENSE`)}*/` },
+    banner: { js: licence(name) },
     // A bundle cannot hold the optional native add-ons of `ws`.
     define: { 'process.env.WS_NO_BUFFER_UTIL': 'true', 'process.env.WS_NO_UTF_8_VALIDATE': 'true' },
     plugins: [{ name: 'import-builtins', setup: importBuiltins }],
+  });
+}
+
+/** Writes the module that lib/wire/decode.d.ts declares. The library's build for browsers is tiny, and suits Node too. */
+function bundleDecode() {
+  return bundle('dist/lib/wire/decode.js', {
+    stdin: {
+      contents: "export { legacyHookDecode } from '@exodus/bytes/encoding-browser.js';",
+      resolveDir: '.',
+    },
+    platform: 'browser',
+    format: 'esm',
+    minify: true,
+    // The library takes TextDecoder from `globalThis`, which would bypass HIDDEN_GLOBALS.
+    define: { globalThis: 'globals' },
+    banner: { js: `${licence('@exodus/bytes')}\nconst globals = { TextDecoder };` },
   });
 }
 
@@ -60,7 +77,6 @@ function bundleNoble(path, exported, packages) {
   const lines = Object.entries(exported).map(
     ([from, name]) => `export { ${name} } from '@noble/${from}.js';`,
   );
-  const licence = (name) => `/*! ${name}\n${read(`node_modules/${name}/LICENSE`)}*/`;
   return bundle(`dist/lib/client/${path}.js`, {
     stdin: { contents: lines.join('\n'), resolveDir: '.' },
     platform: 'browser',
@@ -179,8 +195,9 @@ function bundleTesting() {
 
 embedSchemas();
 copyDeclarations();
-// The CommonJS build of the browser entry includes the bundles of @noble.
+// The CommonJS build includes the bundles of @exodus and @noble.
 await Promise.all([
+  bundleDecode(),
   bundleNoble('signing/noble', { 'curves/ed25519': 'ed25519' }, ['@noble/curves', '@noble/hashes']),
   bundleNoble(
     'encryption/noble-ciphers',

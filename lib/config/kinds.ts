@@ -8,7 +8,6 @@ import { isReserved, patternProblem } from '../topics/topic.js';
 import { MAX_URL_LENGTH, parseAddress } from '../wire/addresses.js';
 import { LANE_COUNT } from '../wire/frame.js';
 import { isLoopback } from './loopback.js';
-import { withoutWindowsMark } from './secrets.js';
 import { formatCount, formatDuration, formatSize, parseDuration, parseSize } from './units.js';
 
 export interface Kind<T> {
@@ -210,7 +209,7 @@ export function secret(min: number): Kind<string> {
   return text(
     `a text of ${min} to 1,024 bytes`,
     'text',
-    z.string().refine((value) => byteLength(withoutWindowsMark(value)) >= min && byteLength(value) <= 1024),
+    z.string().refine((value) => byteLength(value) >= min && byteLength(value) <= 1024),
   );
 }
 

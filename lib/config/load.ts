@@ -226,7 +226,7 @@ function readSecret(
   if (other !== undefined) throw bad(`${spelled} ${show(path)}: must not be given together with ${other}`);
   values.delete(file);
   if (isOld(name) && !existsSync(path)) return;
-  const text = readBytes(path, spelled).toString();
+  const text = textOfFile(readBytes(path, spelled));
   if (!isOld(name) || text !== '') values.set(name, parseSecret(name, text, `${spelled} ${show(path)}`));
 }
 

@@ -3,6 +3,7 @@
  * in a new file, which file watchers miss on some systems. So this compares the contents instead.
  */
 import { readFile, stat } from 'node:fs/promises';
+import { textOfFile } from '../wire/text.js';
 import { MAX_FILE, parseSecret, reasonOf } from './load.js';
 import { isOld, SECRET_NAMES, type SecretName, type SecretPaths, type Secrets } from './secrets.js';
 
@@ -68,7 +69,7 @@ export class SecretFiles {
       // A pipe, such as a shell's <(command), can be read only once.
       if (!file.isFile()) return current;
       if (file.size > MAX_FILE) throw new Error('it is too large');
-      const secret = parseSecret(name, await readFile(path, 'utf8'), path);
+      const secret = parseSecret(name, textOfFile(await readFile(path)), path);
       if (this.#missingSince.delete(name)) this.#log.info({ path }, `${path} holds a secret now`);
       return secret;
     } catch (error) {

@@ -16,25 +16,13 @@ export type SecretPaths = Readonly<Partial<Record<SecretName, string>>>;
 /** HS256 needs a key at least as long as its hash (RFC 7518, 3.2). */
 export const MIN_SECRET_BYTES = 32;
 
-/** Matches a UTF-8 byte order mark, or a UTF-16 one that was decoded as UTF-8. */
-const WINDOWS_MARK = /^(?:\uFEFF|\uFFFD\uFFFD)/;
-
-export function withoutWindowsMark(secret: string): string {
-  return WINDOWS_MARK.test(secret) ? secret.replace(WINDOWS_MARK, '').replaceAll('\0', '').trimEnd() : secret;
-}
-
-/**
- * Returns the accepted spellings of a secret, the cleaned one first. Editors add blank lines, spaces or a
- * byte order mark, or save as UTF-16. The first release treats all of that as part of the secret, so its
- * nodes and tokens need the raw spelling too.
- */
-function spellingsOf(secret: string): string[] {
-  const plain = withoutWindowsMark(secret).trim();
-  return plain === secret || Buffer.byteLength(plain) < MIN_SECRET_BYTES ? [secret] : [plain, secret];
+/** Editors add blank lines and spaces. They are part of a secret only if it would be too short without them. */
+function trimmed(secret: string): string {
+  return Buffer.byteLength(secret.trim()) < MIN_SECRET_BYTES ? secret : secret.trim();
 }
 
 function accepted(...secrets: readonly (string | undefined)[]): string[] {
-  return [...new Set(secrets.flatMap((secret) => (secret === undefined ? [] : spellingsOf(secret))))];
+  return [...new Set(secrets.filter((secret) => secret !== undefined).map(trimmed))];
 }
 
 export function hasPublicKeys({ issuer, jwksFile, jwksUrl }: BrokerConfig): boolean {

@@ -36,8 +36,8 @@ const MIN_RSA_BITS = 2048;
 const PRIVATE = 'it holds a private or secret key; give the broker only public keys';
 export const KEY_KINDS = `Ed25519, P-256, P-384, P-521, or RSA with at least ${MIN_RSA_BITS} bits`;
 export const NO_USABLE_KEY = `it has no key for ${KEY_KINDS}`;
-/** `>>` can append a key in another encoding. UTF-16 read as UTF-8 has zeros, and "--" read as UTF-16 is U+2D2D. */
-const MIXED_ENCODINGS = ['\0', '\u2d2d'];
+/** PEM is ASCII. Any other line may be a key that `>>` has appended in another encoding, unless it is a comment. */
+const READABLE_LINE = /^(?:#|[\t -~]*$)/;
 
 /** The algorithms for a public or private key. There are none for a key of another kind. */
 function algorithmsOf({
@@ -96,8 +96,9 @@ function fromKeySet(text: string): PublicKey[] {
 /** A person lists these keys, so each must be usable. A skipped key would show only when its tokens are refused. */
 function fromPem(text: string): PublicKey[] {
   if (text.includes('PRIVATE KEY')) throw new Error(PRIVATE);
-  if (MIXED_ENCODINGS.some((sign) => text.includes(sign)))
-    throw new Error('it mixes UTF-16 with UTF-8; save all keys in one encoding');
+  const unreadable = text.split(/\r\n?|\n/).findIndex((line) => !READABLE_LINE.test(line.trim()));
+  if (unreadable >= 0)
+    throw new Error(`line ${unreadable + 1} is not ASCII; save all keys as UTF-8, and begin comments with #`);
   const blocks = pemBlocks(text, '');
   if (blocks.length === 0) throw new Error(NO_USABLE_KEY);
   if (blocks.length > MAX_TRIED_KEYS)

@@ -1,7 +1,8 @@
 /**
- * UTF-8, hexadecimal, base64 and byte order marks. Browsers load this file, so it must work without Buffer.
+ * UTF-8, hexadecimal, base64 and users' files. Browsers load this file, so it must work without Buffer.
  */
 import { FlowbusError } from '../errors.js';
+import { legacyHookDecode } from './decode.js';
 import { copyOf } from './frame.js';
 
 // Without ignoreBOM, a leading U+FEFF would be dropped, and the text would not round-trip.
@@ -151,20 +152,12 @@ export function fromBase64(text: string): Uint8Array | null {
   return bytes;
 }
 
-/** Strips a UTF-8 byte order mark. Returns the same array when there is none. */
-export function withoutBom(b: Uint8Array): Uint8Array {
-  return b[0] === 0xef && b[1] === 0xbb && b[2] === 0xbf ? b.subarray(3) : b;
-}
-
-/** Detects UTF-16 by its byte order mark, or returns null. PowerShell writes such files. */
-export function utf16Of(b: Uint8Array): 'utf-16le' | 'utf-16be' | null {
-  if (b[0] === 0xff && b[1] === 0xfe) return 'utf-16le';
-  return b[0] === 0xfe && b[1] === 0xff ? 'utf-16be' : null;
-}
-
-/** The text of a file in UTF-8, or in UTF-16 with a byte order mark. The mark is dropped. */
+/**
+ * The text of a user's file or payload: UTF-8, or UTF-16 with a byte order mark. The mark is dropped, and
+ * malformed bytes become U+FFFD. No other code looks for an encoding.
+ */
 export function textOfFile(b: Uint8Array): string {
-  return new TextDecoder(utf16Of(b) ?? 'utf-8').decode(b);
+  return legacyHookDecode(b);
 }
 
 /** Also true for a Uint8Array of another realm, which fails `instanceof`: under jest with jsdom, every Buffer is one. */

@@ -1,21 +1,15 @@
 /** Windows programs begin text with a byte order mark, and often save it as UTF-16. Receivers expect plain UTF-8. */
-import { isUtf8, utf8, utf16Of, withoutBom } from './text.js';
+import { isUtf8 } from 'node:buffer';
+import { textOfFile } from './text.js';
 
-/** Matches the control characters that text lacks: all but white space, ESC, and the Ctrl-Z that ends old files. */
+/** Matches malformed bytes, and all control characters but white space, ESC, and the Ctrl-Z that ends old files. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: it looks for them
-const BINARY = /[\0-\x08\x0e-\x19\x1c-\x1f]/;
+const BINARY = /[\0-\x08\x0e-\x19\x1c-\x1f\ufffd]/;
 
-/** Turns text with a byte order mark into plain UTF-8. Binary data that begins alike stays as it is. */
+/** Returns text as plain UTF-8, and binary data as it is. */
 export function plainText(bytes: Uint8Array): Uint8Array {
-  const utf16 = utf16Of(bytes);
-  if (utf16 === null) {
-    const rest = withoutBom(bytes);
-    return rest !== bytes && isUtf8(rest, 0, rest.length) ? rest : bytes;
-  }
-  try {
-    const text = new TextDecoder(utf16, { fatal: true }).decode(bytes);
-    return BINARY.test(text) ? bytes : utf8(text);
-  } catch {
-    return bytes;
-  }
+  const text = textOfFile(bytes);
+  // UTF-8 can only have lost its mark, so it needs no copy.
+  if (isUtf8(bytes)) return bytes.subarray(bytes.length - Buffer.byteLength(text));
+  return BINARY.test(text) ? bytes : Buffer.from(text);
 }

@@ -1,4 +1,4 @@
-import { text } from 'node:stream/consumers';
+import { buffer } from 'node:stream/consumers';
 import type { Command } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
 import type { Explanation, Finding, Question } from '../../lib/security/explain.js';
@@ -6,6 +6,7 @@ import type { Identity } from '../../lib/security/identity.js';
 import { namesIn } from '../../lib/security/name-offer.js';
 import type { TokenClaims } from '../../lib/security/token.js';
 import { CAPABILITY_PREFIX } from '../../lib/topics/topic.js';
+import { textOfFile } from '../../lib/wire/text.js';
 import { timeOf } from './cluster-query.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -63,7 +64,7 @@ async function identityIn(given: string, agent: string, rightsClaim?: string): P
     import('jose'),
     import('../../lib/security/identity.js'),
   ]);
-  const token = given === '-' ? await text(process.stdin) : given;
+  const token = given === '-' ? textOfFile(await buffer(process.stdin)) : given;
   try {
     const claims = decodeJwt(token.trim()) as TokenClaims;
     // The broker's settings are unknown, so each name of the subject counts.

@@ -4,6 +4,7 @@
 import { spawnSync } from 'node:child_process';
 import { accessSync, closeSync, constants, existsSync, openSync, readSync, statSync } from 'node:fs';
 import { basename } from 'node:path';
+import { textOfFile } from '../../lib/wire/text.js';
 import { CommandError, Exit } from './exit.js';
 
 export interface ShellCommand {
@@ -18,7 +19,6 @@ const FIRST_WORD =
   /^\s*(?:[A-Za-z_]\w*=(?:[^\s'"`$|&;<>()\\]|'[^']*'|"[^"`$]*")*\s+)*((?:[^\s'"`$|&;<>()\\]|\\.|'[^']*'|"(?:[^"`$\\]|\\.|\$(?!\())*"|\$(?!\())+)(?=$|[\s|&;<>])/;
 /** The first line of a script fits in this many bytes. */
 const HEAD_BYTES = 512;
-const BYTE_ORDER_MARK = '\xef\xbb\xbf';
 /** The shell did not find the command, or could not run it. Scripts may exit with these codes, too. */
 const NOT_RUN: ReadonlySet<number | null> = new Set([126, 127]);
 
@@ -90,7 +90,7 @@ function fileProblem(path: string): Problem | null {
     return null;
   }
   if (line.endsWith('\r')) return lineEndsProblem(path);
-  if (line.startsWith(`${BYTE_ORDER_MARK}#!`)) {
+  if (!line.startsWith('#!') && textOfFile(Buffer.from(line, 'latin1')).startsWith('#!')) {
     const what = `${path} begins with a byte order mark, so the system does not see its first line`;
     return { what, remedy: `Remove it: sed -i '1s/^\\xef\\xbb\\xbf//' ${path}` };
   }

@@ -6,7 +6,7 @@ import { EncodedPayload } from '../../lib/client/payload.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { LARGEST_MESSAGE } from '../../lib/wire/stand-in.js';
-import { utf16Of, withoutBom } from '../../lib/wire/text.js';
+import { textOfFile } from '../../lib/wire/text.js';
 import { plainText } from '../../lib/wire/windows-text.js';
 import { oneLineJson } from './text.js';
 
@@ -21,8 +21,8 @@ function tooLarge(what: string, most: number): FlowbusError {
 }
 
 /**
- * Yields the lines of a text in UTF-8 or UTF-16. Empty lines at the end are ignored, unless there are no
- * others: `echo | flowbus pub` publishes one empty message. Throws PAYLOAD_TOO_LARGE with the line's number.
+ * Yields the lines of a stream. Empty lines at the end are ignored, unless there are no others:
+ * `echo | flowbus pub` publishes one empty message. Throws PAYLOAD_TOO_LARGE with the line's number, or BAD_OPTION.
  */
 export async function* readLines(
   stream: AsyncIterable<Uint8Array>,
@@ -31,28 +31,22 @@ export async function* readLines(
 ): AsyncGenerator<Uint8Array> {
   let empty = 0;
   let hasText = false;
-  for await (const line of splitLines(choice === 'bytes' ? stream : asUtf8(stream), most)) {
+  for await (const line of splitLines(stream, most)) {
     if (line.length === 0) {
       empty++;
       continue;
     }
+    // Lines are cut at a byte, which garbles a text that does not decode as UTF-8 would.
+    if (!hasText && choice !== 'bytes' && !Buffer.from(line).toString().endsWith(textOfFile(line)))
+      throw new FlowbusError(
+        'BAD_OPTION',
+        'standard input is UTF-16, which cannot be read line by line; save it as UTF-8, or add --whole',
+      );
     for (; empty > 0; empty--) yield new Uint8Array(0);
     hasText = true;
     yield line;
   }
   if (!hasText && empty > 0) yield new Uint8Array(0);
-}
-
-/** Drops a byte order mark, and turns UTF-16 into UTF-8. */
-async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  let decoder: TextDecoder | null | undefined;
-  for await (const chunk of stream) {
-    const isFirst = decoder === undefined;
-    const utf16 = utf16Of(chunk);
-    if (isFirst) decoder = utf16 && new TextDecoder(utf16);
-    if (decoder) yield Buffer.from(decoder.decode(chunk, { stream: true }));
-    else yield isFirst ? withoutBom(chunk) : chunk;
-  }
 }
 
 /** Lines end with LF or CRLF. */

@@ -11,6 +11,10 @@ const LIBRARIES = ['preact', 'uplot', ...TANSTACK.map((name) => `@tanstack/${nam
 const licence = (name) =>
   `/*! ${name}\n${readFileSync(`node_modules/${name}/LICENSE`, 'utf8').replaceAll('\r', '')}*/`;
 
+/** This module has no source, because build-sdk.js writes it. The page imports its neighbours, but does not use it. */
+const withoutDecode = ({ onResolve }) =>
+  onResolve({ filter: /^\.\/decode\.js$/ }, () => ({ external: true, sideEffects: false }));
+
 const { outputFiles } = await build({
   entryPoints: ['ops/dashboard/page/main.tsx', 'ops/dashboard/page/style.css'],
   outdir: 'dist',
@@ -20,6 +24,7 @@ const { outputFiles } = await build({
   format: 'esm',
   target: ['chrome120', 'firefox124', 'safari17.5'],
   banner: { js: LIBRARIES.map(licence).join('\n') },
+  plugins: [{ name: 'without-decode', setup: withoutDecode }],
 });
 const literal = (ending) => JSON.stringify(outputFiles.find(({ path }) => path.endsWith(ending)).text);
 

@@ -38,7 +38,7 @@ const SPKI = /^302a300506032b6570032100(.{64})$/;
 const PEM = /-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----/gs;
 
 const NO_KEY =
-  'is not a key. Pass the content of a PEM, DER or JWK file, a JWK, a KeyObject or a CryptoKey, but not a file name';
+  'is not a key. Pass the content of a PEM, DER or JWK file, a JWK, a KeyObject or a CryptoKey, but not a file name. Pass a file in UTF-16 as bytes';
 const OTHER_KIND =
   'is not an Ed25519 key in PKCS #8, SPKI or JWK format. Make one with "openssl genpkey -algorithm ed25519"';
 const DAMAGED = 'is damaged or incomplete. Copy the key again';
@@ -68,8 +68,7 @@ async function parse(value: unknown): Promise<Parsed> {
 }
 
 function fromText(file: string): Parsed {
-  // A UTF-16 file that was read as UTF-8 has a broken byte order mark, and a zero beside each character.
-  const text = file.replaceAll('\0', '').replaceAll('\ufffd', '').trim();
+  const text = file.trim();
   if (!text.startsWith('{')) return fromPem(text);
   try {
     return fromJwk(JSON.parse(text));

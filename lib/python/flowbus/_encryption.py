@@ -138,12 +138,13 @@ def step_context(sender: str, kind: str, address: str) -> str:
 def _parse(key: object) -> bytes:
     if isinstance(key, str):
         with contextlib.suppress(ValueError):
-            key = base64.b64decode(key.removeprefix("\ufeff").strip(), validate=True)
+            key = base64.b64decode(key.strip(), validate=True)
     if isinstance(key, bytes | bytearray) and len(key) == 32:
         return bytes(key)
     # The message does not quote the value, which may be nearly a key.
     rule = "encryption_key must be 32 bytes, their base64 as a string, or a list of such keys."
-    raise FlowbusError("BAD_OPTION", f"{rule} Make one with: openssl rand -base64 32")
+    mark = 'Read a file that has a byte order mark with encoding="utf-8-sig".'
+    raise FlowbusError("BAD_OPTION", f"{rule} {mark} Make a key with: openssl rand -base64 32")
 
 
 def _mac(key: bytes, text: bytes) -> bytes:

@@ -39,11 +39,16 @@ def test_a_wrong_key_is_refused_and_not_quoted(key):
     assert OLD[8:20] not in str(caught.value)
 
 
+def test_a_key_with_a_byte_order_mark_is_refused_with_the_remedy():
+    with pytest.raises(flowbus.FlowbusError, match=r"BAD_OPTION.*byte order mark.*utf-8-sig"):
+        flowbus.connect(encryption_key=f"\ufeff{OLD}")
+
+
 async def test_only_holders_of_the_key_read_a_message(url, name):
     async with (
         flowbus.connect(url, encryption_key=OLD) as old,
         flowbus.connect(url, encryption_key=[NEW, base64.b64decode(OLD)]) as new,
-        flowbus.connect(url, encryption_key=["plain", f"\ufeff{OLD}\r\n"]) as moving,
+        flowbus.connect(url, encryption_key=["plain", f"{OLD}\r\n"]) as moving,
         flowbus.connect(url) as keyless,
     ):
         await old.publish(name, "secret", retain=True)

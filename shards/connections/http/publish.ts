@@ -232,10 +232,10 @@ function textOf(payload: Uint8Array): string {
   return Buffer.from(payload.buffer, payload.byteOffset, payload.byteLength).toString();
 }
 
-/** The encoding for a content type: JSON, text, or bytes for all other types. */
-function encodingOf(type: string, payload: Uint8Array): Encoding {
+/** The encoding for a content type: JSON, text, or bytes for all other types. Null if the body decides. */
+function encodingOf(type: string): Encoding | null {
   if (type === 'application/json' || /^application\/.+\+json$/.test(type)) return Encoding.json;
-  if (type === FORM) return guessed(payload);
+  if (type === FORM) return null;
   return type.startsWith('text/') ? Encoding.text : Encoding.bytes;
 }
 
@@ -249,10 +249,12 @@ export interface Posted {
 /** The payload in a body. Throws BAD_UTF8 or BAD_JSON if the body does not match its content type. */
 export function payloadOf(contentType: string | undefined, body: Uint8Array): Posted {
   const type = (contentType ?? '').split(';', 1)[0].trim().toLowerCase();
+  const declared = encodingOf(type);
+  if (declared === Encoding.bytes) return { payload: body, encoding: declared };
   const plain = plainText(body);
   // The limits were checked for the body's size, so it must not grow. UTF-16 would if it is mostly in an Asian script.
   const unmarked = plain.length > body.length ? body : plain;
-  const encoding = encodingOf(type, unmarked);
+  const encoding = declared ?? guessed(unmarked);
   if (encoding === Encoding.bytes) return { payload: body, encoding };
   if (!isUtf8(unmarked)) throw new FlowbusError('BAD_UTF8', 'The body is not valid UTF-8.');
   if (unmarked.length > MAX_PARSED) return { payload: unmarked, encoding };

@@ -26,12 +26,34 @@ describe('cli input', () => {
     assert.deepEqual(await linesOf('a\rb\n'), ['a\rb']);
   });
 
-  it('drops empty lines at the end, and byte order marks', async () => {
+  it('drops empty lines at the end', async () => {
     assert.deepEqual(await linesOf('a\r\n\r\nb\r\n\r\n', '\n'), ['a', '', 'b']);
-    assert.deepEqual(await linesOf('\uFEFFa\r\n'), ['a']);
-    const utf16 = Buffer.from('\uFEFFä\r\nb\r\n', 'utf16le');
-    assert.deepEqual(await linesOf(utf16.subarray(0, 5), utf16.subarray(5)), ['ä', 'b']);
-    assert.deepEqual(await linesOf(Buffer.from(utf16).swap16()), ['ä', 'b']);
+  });
+
+  it('makes plain text of lines with a byte order mark, and bytes of binary lines', async () => {
+    const payloads: [Encoding, string][] = [];
+    for (const input of ['\uFEFFa\r\nb', Uint8Array.of(0xff, 0, 10, 0xe9)])
+      for await (const line of readLines(chunks(input))) {
+        const { encoding, bytes } = encodeInput(line, 'auto');
+        payloads.push([encoding, Buffer.from(bytes).toString('hex')]);
+      }
+    assert.deepEqual(payloads, [
+      [Encoding.text, '61'],
+      [Encoding.text, '62'],
+      [Encoding.bytes, 'ff00'],
+      [Encoding.bytes, 'e9'],
+    ]);
+  });
+
+  it('refuses to cut UTF-16 into lines, and says what to do', async () => {
+    for (const text of ['ä\r\nb\r\n', '\nb', '日本語']) {
+      const utf16 = Buffer.from(`\uFEFF${text}`, 'utf16le');
+      for (const saved of [utf16, Buffer.from(utf16).swap16()])
+        await assert.rejects(linesOf(saved.subarray(0, 1), saved.subarray(1)), {
+          code: 'BAD_OPTION',
+          message: /is UTF-16.*save it as UTF-8/,
+        });
+    }
   });
 
   it('leaves lines of bytes as they are, whatever they begin with', async () => {
@@ -54,6 +76,11 @@ describe('cli input', () => {
       }
       assert.equal(encodeInput(saved, 'bytes').bytes, saved);
     }
+  });
+
+  it('drops the mark of UTF-8, whatever characters follow', () => {
+    const { bytes } = encodeInput(Buffer.from('\uFEFF\uFFFD\0'), 'text');
+    assert.equal(Buffer.from(bytes).toString(), '\uFFFD\0');
   });
 
   it('leaves binary data unchanged that begins like a byte order mark', () => {
@@ -119,7 +146,7 @@ describe('cli input', () => {
       const bytes = Buffer.from(input);
       const payload = encodeInput(bytes, 'auto');
       assert.equal(payload.encoding, encoding, String(input));
-      assert.equal(payload.bytes, bytes);
+      assert.deepEqual(payload.bytes, bytes);
     }
   });
 

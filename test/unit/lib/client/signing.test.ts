@@ -51,7 +51,6 @@ describe('the options signingKey and trustedKeys', () => {
     bytes: (text) => Buffer.from(text),
     'text with a byte order mark and CRLF': (text) => `\ufeff${text.replaceAll('\n', '\r\n')}`,
     'bytes of UTF-16': (text) => Buffer.from(`\ufeff${text}`, 'utf16le'),
-    'UTF-16 that was read as UTF-8': (text) => Buffer.from(`\ufeff${text}`, 'utf16le').toString(),
   };
   for (const [form, save] of Object.entries(SAVED)) {
     it(`accept PEM and JWK files as ${form}`, async () => {
@@ -60,6 +59,14 @@ describe('the options signingKey and trustedKeys', () => {
       await assertReads(save(secret), save(open));
     });
   }
+
+  it('name the cause if a file in UTF-16 was read as UTF-8', async () => {
+    const misread = Buffer.from(`\ufeff${PEM.privateKey}`, 'utf16le').toString();
+    await assert.rejects(assertReads(misread, PEM.publicKey), {
+      code: 'BAD_OPTION',
+      message: /UTF-16 as bytes/,
+    });
+  });
 
   it('accept PEM on one line, as in an environment variable', async () => {
     for (const gap of ['\\n', ' '])

@@ -45,9 +45,14 @@ describe('configuration', () => {
     assert.equal(loadConfig({ flags: { logLevel: 'Warning' } }).logLevel, 'warn');
   });
 
-  it('accepts a secret both trimmed and untrimmed, as the first release read it', () => {
-    const config = loadConfig({ flags: { authSecretFile: file(`\r\n${SECRET} \r\n\r\n`, 'padded') } });
-    assert.deepEqual(authSecretsOf(config), [SECRET, `\r\n${SECRET} \r\n`]);
+  it('finds one secret in a file, however an editor has saved it', () => {
+    const windows = `\uFEFF${SECRET}\r\n`;
+    const utf16 = Buffer.from(windows, 'utf16le');
+    const path = join(dir, 'saved');
+    for (const saved of [`\r\n${SECRET} \r\n\r\n`, windows, utf16, Buffer.from(utf16).swap16()]) {
+      writeFileSync(path, saved);
+      assert.deepEqual(authSecretsOf(loadConfig({ flags: { authSecretFile: path } })), [SECRET]);
+    }
   });
 
   it('keeps the spaces of a secret that would be too short without them', () => {

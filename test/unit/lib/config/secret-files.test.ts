@@ -65,8 +65,6 @@ describe('secret files', () => {
       writeFileSync(secret, bytes);
       await files.check(0);
       assert.equal(accepted[0], TWO);
-      // The first release took the mark for a part of the secret.
-      assert.equal(accepted[1], bytes.toString().replace(/\r\n$/, ''));
     }
   });
 

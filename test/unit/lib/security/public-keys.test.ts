@@ -111,7 +111,7 @@ describe('public keys', () => {
   });
 
   it('may have comments between them in PEM', () => {
-    const text = `# old\n${pemOf(PAIRS.EdDSA.publicKey)}# new\n\uFEFF${pemOf(PAIRS.ES256.publicKey)}# end`;
+    const text = `# Zoë's\n${pemOf(PAIRS.EdDSA.publicKey)}# new\n\uFEFF${pemOf(PAIRS.ES256.publicKey)}# end`;
     assert.equal(parsePublicKeys(text).length, 2);
   });
 
@@ -122,8 +122,8 @@ describe('public keys', () => {
       [pem.slice(0, 50), /key 2 is damaged/],
       [otherCurve, /key 2 is damaged, or is no key for Ed25519/],
       [pem.repeat(64), /more than 64 keys/],
-      [Buffer.from(pem, 'utf16le').toString(), /mixes UTF-16 with UTF-8/],
-      [Buffer.from(pem).toString('utf16le'), /mixes UTF-16 with UTF-8/],
+      [Buffer.from(pem, 'utf16le').toString(), /line 4 is not ASCII/],
+      [Buffer.from(pem).toString('utf16le'), /line 4 is not ASCII/],
     ] as const)
       assert.throws(() => parsePublicKeys(pem + appended), expected);
   });
