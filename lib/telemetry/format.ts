@@ -1,5 +1,5 @@
 /**
- * Writes measured figures for people. The command line and the dashboard share
+ * Writes measured figures and users' text for people. The command line and the dashboard share
  * these functions, so the file imports nothing. Settings need exact values, and use `lib/config/units.ts`.
  */
 
@@ -108,4 +108,12 @@ export function showMissing(missing: Iterable<string>): string {
     name === '*' ? 'the other nodes' : `${/^\d+(@|$)/.test(name) ? 'shard' : 'node'} ${name}`,
   );
   return names.join(', ');
+}
+
+const CONTROL = /[\p{Cc}\u2028\u2029]/gu;
+const NAMED: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
+
+/** Escapes control characters as `\n` or `\u001b`, so that the text stays on one line and moves no cursor. */
+export function escapeControl(text: string): string {
+  return text.replace(CONTROL, (c) => NAMED[c] ?? `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }

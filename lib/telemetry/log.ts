@@ -3,9 +3,11 @@
  * standard output to the results of a command. Writes are synchronous, so a dying process still logs its
  * reason.
  */
+import { styleText } from 'node:util';
 import pino, { type DestinationStream, type Logger } from 'pino';
 import type { BrokerConfig } from '../config/index.js';
 import { SECRET_NAMES } from '../config/secrets.js';
+import { escapeControl } from './format.js';
 
 export type { Logger };
 
@@ -20,19 +22,12 @@ const LEVELS: Readonly<Record<number, string>> = {
   50: 'error',
   60: 'fatal',
 };
-const COLOURS: Readonly<Record<number, string>> = { 40: '\x1b[33m', 50: '\x1b[31m', 60: '\x1b[31;1m' };
-const DIM = '\x1b[2m';
-const RESET = '\x1b[0m';
+type Style = Parameters<typeof styleText>[0];
+const COLOURS: Readonly<Record<number, Style>> = { 40: 'yellow', 50: 'red', 60: ['red', 'bold'] };
 
 /** The readable format cuts field values at this many characters. */
 const MAX_VALUE = 400;
 const PLAIN = /^[\w.:/@+-]+$/;
-const CONTROL = /[\p{Cc}\u2028\u2029]/gu;
-
-/** Escapes control characters, so that text from agents cannot move the cursor of the reader's terminal. */
-function escapeControl(text: string): string {
-  return text.replace(CONTROL, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`);
-}
 
 function formatValue(value: unknown): string {
   const json =
@@ -74,9 +69,10 @@ export function formatLine(line: string, colour: boolean): string {
   }
   const name = LEVELS[number] ?? String(number);
   const message = typeof msg === 'string' ? escapeControl(msg) : '';
-  const tail = rest.length === 0 ? '' : ` ${colour ? DIM : ''}${rest.join(' ')}${colour ? RESET : ''}`;
-  const painted = colour && COLOURS[number] !== undefined ? `${COLOURS[number]}${name}${RESET}` : name;
-  return `${clock} ${painted} ${message}${tail}\n`;
+  const styled = (style: Style | undefined, text: string): string =>
+    colour && style ? styleText(style, text, { validateStream: false }) : text;
+  const tail = rest.length === 0 ? '' : ` ${styled('dim', rest.join(' '))}`;
+  return `${clock} ${styled(COLOURS[number], name)} ${message}${tail}\n`;
 }
 
 class LineStream implements DestinationStream {

@@ -6,6 +6,7 @@ import { accessSync, closeSync, constants, existsSync, openSync, readSync, statS
 import { basename } from 'node:path';
 import { textOfFile } from '../../lib/wire/text.js';
 import { CommandError, Exit } from './exit.js';
+import { shellWord } from './text.js';
 
 export interface ShellCommand {
   /** A command line for the shell. */
@@ -40,10 +41,6 @@ function lookUp(word: string): { name: string; place: string } {
     );
   const [name, place = ''] = stdout.split('\0');
   return { name, place };
-}
-
-function quoted(text: string): string {
-  return `'${text.replaceAll("'", "'\\''")}'`;
 }
 
 /** Returns the first line of a file, one character per byte. Returns '' for a binary file. */
@@ -96,7 +93,7 @@ function fileProblem(path: string): Problem | null {
   }
   if (!line.startsWith('#!')) return null;
   const interpreter = interpreterOf(line);
-  if (lookUp(quoted(interpreter)).place !== '') return null;
+  if (lookUp(shellWord(interpreter)).place !== '') return null;
   return {
     what: `${path} needs ${interpreter}, which is not installed`,
     remedy: 'Install it, or correct the first line of the script.',
@@ -135,7 +132,7 @@ function problemOf({ line, args }: ShellCommand): Problem | null {
 
 /** The first word is a line for the shell or the path of a file. The other words are its arguments. */
 export function shellCommand([first, ...args]: readonly string[]): ShellCommand {
-  return { line: existsSync(first) ? quoted(first) : first, args };
+  return { line: existsSync(first) ? shellWord(first) : first, args };
 }
 
 /** Throws a CommandError when the command cannot run. */
@@ -147,7 +144,7 @@ export function checkCommand(command: ShellCommand): void {
 
 /** Throws a CommandError when the program cannot run. `name` is not a line for the shell. */
 export function checkProgram(name: string): void {
-  const problem = problemOf({ line: quoted(name), args: [] });
+  const problem = problemOf({ line: shellWord(name), args: [] });
   if (problem !== null) throw new CommandError(Exit.usage, 'BAD_OPTION', problem.what, problem.remedy);
 }
 

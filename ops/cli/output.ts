@@ -1,4 +1,5 @@
 /** Where commands write: results to standard output, notices and errors to standard error. */
+import { styleText } from 'node:util';
 import { columns, escapeControl } from './text.js';
 
 /**
@@ -6,13 +7,6 @@ import { columns, escapeControl } from './text.js';
  * size at a time, so small writes reveal that a slow reader is making progress.
  */
 const MAX_PENDING = 4 * 1024;
-
-const DIM = '\x1b[2m';
-const CYAN = '\x1b[36m';
-const RED = '\x1b[31m';
-const YELLOW = '\x1b[33m';
-const BOLD = '\x1b[1m';
-const RESET = '\x1b[0m';
 
 /** The part of `process.stdout` that Output uses. */
 export interface OutputStream {
@@ -122,23 +116,27 @@ export class Output {
     this.#err.write(text, taken);
   }
 
+  #styled(style: Parameters<typeof styleText>[0], text: string): string {
+    return this.#colour ? styleText(style, text, { validateStream: false }) : text;
+  }
+
   bold(text: string): string {
-    return this.#colour ? `${BOLD}${text}${RESET}` : text;
+    return this.#styled('bold', text);
   }
 
   dim(text: string): string {
-    return this.#colour ? `${DIM}${text}${RESET}` : text;
+    return this.#styled('dim', text);
   }
 
   red(text: string): string {
-    return this.#colour ? `${RED}${text}${RESET}` : text;
+    return this.#styled('red', text);
   }
 
   yellow(text: string): string {
-    return this.#colour ? `${YELLOW}${text}${RESET}` : text;
+    return this.#styled('yellow', text);
   }
 
   cyan(text: string): string {
-    return this.#colour ? `${CYAN}${text}${RESET}` : text;
+    return this.#styled('cyan', text);
   }
 }

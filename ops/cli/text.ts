@@ -1,15 +1,10 @@
 /** How values become text on a terminal. */
 import { isUtf8 } from 'node:buffer';
 import type { Message } from '../../lib/client/index.js';
+import { escapeControl } from '../../lib/telemetry/format.js';
 import { JsonText, writeJson } from '../../lib/wire/json-text.js';
 
-const CONTROL = /[\p{Cc}\u2028\u2029]/gu;
-const NAMED: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
-
-/** Escapes control characters as `\n` or `\u001b`, so that the text stays on one line and moves no cursor. */
-export function escapeControl(text: string): string {
-  return text.replace(CONTROL, (c) => NAMED[c] ?? `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`);
-}
+export { escapeControl };
 
 /** Like `escapeControl`, for text of several lines. It keeps line ends and tabs. */
 export function escapeLines(text: string): string {

@@ -54,7 +54,7 @@ def test_pip_installs_a_typed_package_that_needs_only_websockets(source, tmp_pat
 
     [installed] = distributions(path=[str(site)])
     assert installed.version == VERSION
-    assert installed.requires == ["websockets>=14", "cryptography>=42; extra == 'encryption'"]
+    assert installed.requires == ["websockets>=15", "cryptography>=42; extra == 'encryption'"]
     assert installed.metadata["Requires-Python"] == ">=3.10"
     assert {path.name for path in site.iterdir()} == {"flowbus", f"flowbus-{installed.version}.dist-info"}
     assert (site / "flowbus/py.typed").exists()
