@@ -36,8 +36,7 @@ export async function* readLines(
       empty++;
       continue;
     }
-    // Lines are cut at a byte, which garbles a text that does not decode as UTF-8 would.
-    if (!hasText && choice !== 'bytes' && !Buffer.from(line).toString().endsWith(textOfFile(line)))
+    if (!hasText && choice !== 'bytes' && !canSplit(line))
       throw new FlowbusError(
         'BAD_OPTION',
         'standard input is UTF-16, which cannot be read line by line; save it as UTF-8, or add --whole',
@@ -47,6 +46,11 @@ export async function* readLines(
     yield line;
   }
   if (!hasText && empty > 0) yield new Uint8Array(0);
+}
+
+/** Lines are cut at a byte. That garbles a text whose first line the decoder does not read as UTF-8. */
+function canSplit(firstLine: Uint8Array): boolean {
+  return textOfFile(firstLine).trim() === Buffer.from(firstLine).toString().trim();
 }
 
 /** Lines end with LF or CRLF. */

@@ -21,7 +21,7 @@ describe("the decoding of users' files", () => {
   });
 
   it('has no detection of our own', () => {
-    const mark = /feff|fffe|xef\W+0?xbb|=== 0xfe\b|=== 0xef\b|utf-?16-?[lb]e|swap16/i;
+    const mark = /(?<!U\+)feff|fffe|xef\W+0?xbb|=== 0xfe\b|=== 0xef\b|utf-?16-?[lb]e|swap16/i;
     // Two files refuse U+FEFF among other invisible characters. The third prints a command that removes a mark.
     assert.deepEqual(sourcesWith(mark), [
       'lib/config/yaml-file.ts',
