@@ -193,14 +193,21 @@ describe('import arrows', () => {
   it('a shard starts with few packages: none for the configuration, for tokens that nobody asks for, for all of metrics', () => {
     const { packages } = reached('shards/worker.ts', loadedBy);
     const fromNpm = [...packages].filter((name) => !name.startsWith('node:')).sort();
-    assert.deepEqual(fromNpm, ['avsc', 'hashring', 'pino', 'prom-client/lib/registry.js', 'ws']);
+    assert.deepEqual(fromNpm, [
+      'avsc',
+      'damerau-levenshtein',
+      'hashring',
+      'pino',
+      'prom-client/lib/registry.js',
+      'ws',
+    ]);
   });
 
-  it('the command line begins with the parser alone: what a command needs is loaded for it', () => {
+  it('the command line begins with the parser and its suggestions alone: what a command needs is loaded for it', () => {
     const { packages } = reached('ops/cli/bundle-entry.ts', loadedBy);
     assert.deepEqual(
       [...packages].filter((name) => !name.startsWith('node:')),
-      ['commander'],
+      ['commander', 'damerau-levenshtein'],
     );
   });
 
