@@ -97,6 +97,9 @@ function show(value: unknown): string {
 }
 
 function parseValue({ key, value, spelled }: Found): unknown {
+  // Node puts U+FFFD for malformed bytes. A secret garbled like this would match that of no other node.
+  if (key.secret && String(value).startsWith('\ufffd\ufffd'))
+    throw bad(`${spelled}: is not UTF-8 text; if it comes from a file in UTF-16, save that file as UTF-8`);
   const result = key.kind.schema.safeParse(value);
   if (result.success) return result.data;
   // YAML reads `node: 12` as a number. If the setting needs text, suggest quotes.

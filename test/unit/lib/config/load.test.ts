@@ -444,6 +444,11 @@ describe('configuration', () => {
     assert.equal(secretFilesOf({ flags: { authSecret: SECRET } }).authSecret, undefined);
   });
 
+  it('names the cause if a shell has put a file in UTF-16 into the variable of a secret', () => {
+    const misread = Buffer.from(`\uFEFF${SECRET}`, 'utf16le').toString().replaceAll('\0', '');
+    assert.match(refused({ env: { FLOWBUS_AUTH_SECRET: misread } }), /^FLOWBUS_AUTH_SECRET: .*UTF-16/);
+  });
+
   it('never prints a secret', () => {
     assert.equal(
       refused({ env: { FLOWBUS_AUTH_SECRET: 'hunter2' } }),
@@ -590,6 +595,7 @@ describe('configuration', () => {
     assert.equal(nearest('shrads', words), 'shards');
     assert.equal(nearest('SHARDS', words), 'shards');
     assert.equal(nearest('prt', words), 'port');
+    assert.equal(nearest('prot', words), 'port');
     assert.equal(nearest('colour', words), undefined);
     assert.equal(nearest('', words), undefined);
     assert.equal(nearest('x'.repeat(10_000), words), undefined);
