@@ -1,7 +1,10 @@
 /**
  * Writes measured figures and users' text for people. The command line and the dashboard share
- * these functions, so the file imports nothing. Settings need exact values, and use `lib/config/units.ts`.
+ * these functions, so the file needs nothing of Node. Settings need exact values, and use `lib/config/units.ts`.
  */
+import { formatCount as exactly } from '../config/units.js';
+
+export { exactly };
 
 /** A figure that is null or undefined was not measured. It is shown as `-`. */
 type Figure = number | null | undefined;
@@ -67,11 +70,6 @@ export function showPercent(fraction: Figure): string {
   if (fraction > 0 && fraction < 0.001) return '<0.1 %';
   if (fraction > 0.999 && fraction < 1) return '>99.9 %';
   return `${Number((fraction * 100).toFixed(fraction < 1 ? 1 : 0))} %`;
-}
-
-/** `12,345` */
-export function exactly(count: number): string {
-  return String(count).replace(/\B(?=(\d{3})+$)/g, ',');
 }
 
 /** `12,345`, or `12,345 + ?` if it lacks the share of a shard or node that did not answer. */

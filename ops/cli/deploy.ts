@@ -7,7 +7,7 @@ import type { Rotatable } from '../deploy/rotate.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { parseWait, refuseClientOptions } from './options.js';
 import type { Output } from './output.js';
-import { escapeControl } from './text.js';
+import { escapeControl, shellWord } from './text.js';
 
 const DEFAULT_DIR = 'flowbus-cluster';
 const DEFAULT_TIMEOUT = 120_000;
@@ -33,11 +33,10 @@ Certificates keep their authority. Replace the files of your own certificates, a
 
 async function init(hosts: string[], { dir }: Options, output: Output): Promise<void> {
   const { Folder } = await import('../deploy/folder.js');
-  const { quoted } = await import('../deploy/ssh.js');
   const { path } = await Folder.create(dir, hosts);
   if (output.isJson) output.line(JSON.stringify({ event: 'created', path }));
   else {
-    const next = `flowbus deploy apply${dir === DEFAULT_DIR ? '' : ` --dir ${quoted(dir)}`}`;
+    const next = `flowbus deploy apply${dir === DEFAULT_DIR ? '' : ` --dir ${shellWord(dir)}`}`;
     output.line(escapeControl(`created ${path}. Keep a copy of its folder secrets/, which git ignores`));
     output.line(escapeControl(`Look at its cluster.yaml, and then run: ${next}`));
   }

@@ -1,12 +1,13 @@
 /** `flowbus deploy apply`. It keeps no state of its own, and reads all from the hosts. So any run can be repeated. */
 import { join } from 'node:path';
 import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import { shellWord } from '../cli/text.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
 import { describePlan, type HostPlan, planFor } from './plan.js';
 import { Release } from './release.js';
 import { restartSafely } from './rolling.js';
 import { checkComplete, checkCopies, Lack, lackAfter, viewOf } from './safe-stop.js';
-import { onHost, quoted } from './ssh.js';
+import { onHost } from './ssh.js';
 
 export async function apply(deployment: Deployment, isDryRun: boolean): Promise<void> {
   const { folder, say } = deployment;
@@ -41,7 +42,7 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   if (needsRebalance && hosts.length > 1) await deployment.runCommand(hosts[0], 'cluster', 'rebalance');
   await warnOfProblems(deployment, nodes);
   const who = hosts.length === 1 ? 'the node runs' : `all ${hosts.length} nodes run`;
-  say(`${who} ${release.name}. To reach the cluster, run: . ${quoted(join(folder.path, 'env'))}`);
+  say(`${who} ${release.name}. To reach the cluster, run: . ${shellWord(join(folder.path, 'env'))}`);
 }
 
 /** The hosts match the file by now, so these problems do not fail the command. */

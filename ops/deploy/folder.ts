@@ -14,9 +14,9 @@ import { reasonOf } from '../../lib/config/load.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { issueToken } from '../../lib/security/token.js';
 import { textOfFile } from '../../lib/wire/text.js';
+import { shellWord } from '../cli/text.js';
 import { newAuthority, newCertificate } from './certificates.js';
 import { type ClusterFile, draftClusterFile, type Host, readClusterFile } from './cluster-file.js';
-import { quoted } from './ssh.js';
 
 export const SECRETS = ['auth-secret', 'mesh-secret'] as const;
 export type Secret = (typeof SECRETS)[number];
@@ -158,7 +158,7 @@ export class Folder {
   async writeEnvironment(): Promise<void> {
     this.#writeSecret('operator.token', await this.token(TOKEN_LIFE));
     const urls = this.file.hosts.map((host) => this.urlOf(host)).join();
-    const at = (name: string): string => quoted(join(this.path, name));
+    const at = (name: string): string => shellWord(join(this.path, name));
     const forAgents = `export FLOWBUS_URL=${urls}\nexport FLOWBUS_CA_FILE=${at('ca.pem')}\n`;
     writeFileSync(
       join(this.path, 'agents.env'),

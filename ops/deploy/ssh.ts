@@ -4,16 +4,11 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { text } from 'node:stream/consumers';
 import { CommandError, Exit } from '../cli/exit.js';
-import { escapeControl } from '../cli/text.js';
+import { escapeControl, shellWord } from '../cli/text.js';
 import type { Host } from './cluster-file.js';
 import type { requests } from './on-host.js';
 
 type Requests = typeof requests;
-
-/** Quotes a text for a POSIX shell. */
-export function quoted(word: string): string {
-  return `'${word.replaceAll("'", `'"'"'`)}'`;
-}
 
 const SshExit = { noNode: 90, oldNode: 91, noSudo: 92, ssh: 255 } as const;
 /** A login script may print other lines. */
@@ -30,12 +25,12 @@ require("stream/consumers").json(process.stdin).then(async ({ program, name, req
 }).catch((error) => { console.error(error.message); process.exitCode = 1; });`;
 
 /** The same for all hosts and requests. It is one line, because the login shell may be no POSIX shell. */
-const COMMAND = `sh -c ${quoted(
+const COMMAND = `sh -c ${shellWord(
   [
     `node=$(command -v node) || exit ${SshExit.noNode}`,
     'sudo=',
     `[ "$(id -u)" = 0 ] || { sudo="sudo -n"; $sudo true || exit ${SshExit.noSudo}; }`,
-    `exec $sudo env PATH="$PATH:/usr/sbin:/sbin" "$node" -e ${quoted(LOADER.replace(/\n */g, ' '))}`,
+    `exec $sudo env PATH="$PATH:/usr/sbin:/sbin" "$node" -e ${shellWord(LOADER.replace(/\n */g, ' '))}`,
   ].join('; '),
 )}`;
 

@@ -369,7 +369,7 @@ describe('cli program', () => {
     const filed = banner(there, secured, "/etc/my bus's/secret", output, 'npx flowbus');
     assert.equal(
       filed.at(-1),
-      "  FLOWBUS_TOKEN=$(npx flowbus token visitor-1 --auth-secret-file '/etc/my bus'\\''s/secret') " +
+      "  FLOWBUS_TOKEN=$(npx flowbus token visitor-1 --auth-secret-file '/etc/my bus'\"'\"'s/secret') " +
         'npx flowbus agents --url ws://127.0.0.1:9',
     );
     const agents = filed.flatMap((line) => / token (\S+)/.exec(line)?.[1] ?? []);
