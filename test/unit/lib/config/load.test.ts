@@ -45,9 +45,14 @@ describe('configuration', () => {
     assert.equal(loadConfig({ flags: { logLevel: 'Warning' } }).logLevel, 'warn');
   });
 
-  it('accepts a secret both trimmed and untrimmed, as the first release read it', () => {
-    const config = loadConfig({ flags: { authSecretFile: file(`\r\n${SECRET} \r\n\r\n`, 'padded') } });
-    assert.deepEqual(authSecretsOf(config), [SECRET, `\r\n${SECRET} \r\n`]);
+  it('finds one secret in a file, however an editor has saved it', () => {
+    const windows = `\uFEFF${SECRET}\r\n`;
+    const utf16 = Buffer.from(windows, 'utf16le');
+    const path = join(dir, 'saved');
+    for (const saved of [`\r\n${SECRET} \r\n\r\n`, windows, utf16, Buffer.from(utf16).swap16()]) {
+      writeFileSync(path, saved);
+      assert.deepEqual(authSecretsOf(loadConfig({ flags: { authSecretFile: path } })), [SECRET]);
+    }
   });
 
   it('keeps the spaces of a secret that would be too short without them', () => {
@@ -439,6 +444,11 @@ describe('configuration', () => {
     assert.equal(secretFilesOf({ flags: { authSecret: SECRET } }).authSecret, undefined);
   });
 
+  it('names the cause if a shell has put a file in UTF-16 into the variable of a secret', () => {
+    const misread = Buffer.from(`\uFEFF${SECRET}`, 'utf16le').toString().replaceAll('\0', '');
+    assert.match(refused({ env: { FLOWBUS_AUTH_SECRET: misread } }), /^FLOWBUS_AUTH_SECRET: .*UTF-16/);
+  });
+
   it('never prints a secret', () => {
     assert.equal(
       refused({ env: { FLOWBUS_AUTH_SECRET: 'hunter2' } }),
@@ -585,6 +595,7 @@ describe('configuration', () => {
     assert.equal(nearest('shrads', words), 'shards');
     assert.equal(nearest('SHARDS', words), 'shards');
     assert.equal(nearest('prt', words), 'port');
+    assert.equal(nearest('prot', words), 'port');
     assert.equal(nearest('colour', words), undefined);
     assert.equal(nearest('', words), undefined);
     assert.equal(nearest('x'.repeat(10_000), words), undefined);
