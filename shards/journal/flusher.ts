@@ -101,6 +101,8 @@ function copyInPlace(fd: number, size: number, write: typeof writeSync): void {
   }
 }
 
+export type FlushGate = Pick<Flusher, 'hold' | 'release'>;
+
 export class Flusher {
   /** Unflushed bytes, which stay in memory to be written again. */
   bytes = 0;
@@ -109,6 +111,7 @@ export class Flusher {
   /** Oldest first. Only the last file is written to. The others are closed once they are flushed. */
   #files: OpenFile[] = [];
   #isUnderWay = false;
+  #isHeld = false;
   /** Callbacks for the running flush, and for the next flush. */
   #covered: ((safe: boolean) => void)[] = [];
   #waiting: ((safe: boolean) => void)[] = [];
@@ -166,7 +169,17 @@ export class Flusher {
   /** Calls back when all committed bytes are flushed. `safe` is false if the flush failed. */
   settled(done: (safe: boolean) => void): void {
     this.#waiting.push(done);
-    this.flush();
+    if (!this.#isHeld) this.flush();
+  }
+
+  /** Until `release`, `settled` starts no flush. So one flush covers all that a turn writes. */
+  hold(): void {
+    this.#isHeld = true;
+  }
+
+  release(): void {
+    this.#isHeld = false;
+    if (this.#waiting.length > 0) this.flush();
   }
 
   /**

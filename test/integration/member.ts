@@ -18,6 +18,7 @@ export class Member {
   run: Run | null = null;
   /** The program of another release. Undefined selects this release. */
   program: string | undefined;
+  env: NodeJS.ProcessEnv = {};
 
   /** Works in `dir`. Each run is added to `runs`, so that the caller can end it. */
   constructor(dir: string, runs: Run[], name: string, ...flags: string[]) {
@@ -30,7 +31,12 @@ export class Member {
   async start(): Promise<void> {
     const port = this.#ready?.port ?? (await freePort());
     const flags = ['--node', this.name, '--port', String(port), '--resume-window', '300ms', ...this.#flags];
-    const run = new Run(['start', '--json', '--log-level', 'warn', ...flags], {}, this.#dir, this.program);
+    const run = new Run(
+      ['start', '--json', '--log-level', 'warn', ...flags],
+      this.env,
+      this.#dir,
+      this.program,
+    );
     this.run = run;
     this.#runs.push(run);
     await run.until('ready line', () => run.out.includes('\n'));

@@ -43,6 +43,8 @@ export interface LinkSettings {
   /** The share of slow wake-ups, and their longest delay (ms). */
   slowShare: number;
   slowest: number;
+  /** A reader takes all records at once, as it does unless it is busy. */
+  readsAll?: boolean;
 }
 
 export class NodeLinks {
@@ -142,11 +144,11 @@ export class NodeLinks {
     const reading = this.#readings[path.to];
     if (path.isRung || path.flushed === 0 || reading === null) return;
     path.isRung = true;
-    const { slowShare, slowest } = this.#settings;
+    const { slowShare, slowest, readsAll } = this.#settings;
     const delay = path.pace.between(0.002, path.pace.chance(slowShare) ? slowest : 0.1);
     const read = (): void => {
       path.isRung = false;
-      this.#read(path, 1 + path.pace.below(MAX_PER_TURN));
+      this.#read(path, readsAll ? MAX_PER_TURN : 1 + path.pace.below(MAX_PER_TURN));
       this.#ring(path);
     };
     this.#world.after(delay, read, reading.process);

@@ -25,6 +25,7 @@ const HELP = `npm run simulate -- [options]
   --relapse NAME    put a fixed bug back and look only for it, one of:
                     RELAPSES
   --turns           look for turns whose cost grows with the amount of stored data
+  --flushes         count the flushes in a row that a task, a checkpoint, a job and a request wait for
   --help
 
 Exit status: 0 if nothing was found, 1 for a fault, 2 for invalid options.`;
@@ -46,6 +47,7 @@ const OPTIONS = {
   trace: { type: 'boolean', default: false },
   relapse: { type: 'string' },
   turns: { type: 'boolean', default: false },
+  flushes: { type: 'boolean', default: false },
   help: { type: 'boolean', default: false },
 } as const;
 
@@ -71,6 +73,10 @@ async function main(): Promise<number> {
     countSteps();
     const { compareTurns } = await import('./turns.js');
     return compareTurns();
+  }
+  if (values.flushes) {
+    const { countFlushes } = await import('./flushes.js');
+    return countFlushes(number('nodes', values.nodes) ?? 1, number('shards', values.shards) ?? 2);
   }
   // These imports load flowbus, so they must come after `putBack`.
   const { RIGHT } = await import('./findings.js');

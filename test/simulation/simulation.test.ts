@@ -11,6 +11,30 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  for (const nodes of ['1', '3']) {
+    it(`counts two flushes in a row for a task on ${nodes} nodes, one for a checkpoint, and none for a request`, async () => {
+      const { text } = await simulate('--flushes', '--nodes', nodes);
+      assert.deepEqual(JSON.parse(text), { task: 2, checkpoint: 1, job: 1, request: 0 });
+    });
+
+    for (const [scenario, loss] of [
+      ['power', /step-runs-again|has no record/],
+      ['power-jobs', /work-lost/],
+    ] as const) {
+      const seeds = ['--scenario', scenario, '--nodes', nodes, '--from', '1', '--runs', '5', '--shrink', '0'];
+
+      it(`finds no loss in the scenario ${scenario} on ${nodes} nodes (long)`, async () => {
+        const { status, text } = await simulate(...seeds);
+        assert.equal(status, 0, text);
+      });
+
+      it(`finds a loss in the scenario ${scenario} on ${nodes} nodes with fsync: interval (long)`, async () => {
+        const { text } = await simulate(...seeds, '--fsync', 'interval', '--keep-going');
+        assert.match(text, loss);
+      });
+    }
+  }
+
   it('finds nothing in a run of tasks on three nodes with copies (long)', async () => {
     const { status, text } = await simulate('--scenario', 'tasks', '--seed', '1028', '--nodes', '3');
     assert.equal(status, 0, text);

@@ -1,7 +1,8 @@
 /** Nodes without processes. Each has shards and a gateway, and the test drives their links and the mesh. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, writeSync } from 'node:fs';
+import fs, { mkdirSync, writeSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
 import type { ClusterNode, Mesh, NodeConnection, NodeState } from '../../../lib/mesh.js';
 import { BatchReader, Step } from '../../../lib/wire/batch.js';
@@ -31,6 +32,10 @@ import { budgetInMemory } from '../../../shards/runtime/budget.js';
 import { Shard } from '../../../shards/shard.js';
 import type { TelemetryBlock } from '../../../shards/telemetry/block.js';
 import { HELLO, makeBlock } from './wires.js';
+
+// `Cluster.run` ends when no traffic is in flight, so a vote must not wait for a thread and the real disk.
+fs.fsync = ((_fd, done) => queueMicrotask(() => done(null))) as typeof fs.fsync;
+syncBuiltinESMExports();
 
 interface Item {
   from: number;

@@ -629,8 +629,7 @@ describe('Journal', () => {
     const path = join(dir, segments()[0]);
     const whole = readFileSync(path);
     // The flush fails, and the system forgets the unwritten bytes.
-    truncateSync(path, whole.length - 20);
-    appendFileSync(path, Buffer.alloc(20));
+    writeFileSync(path, Buffer.from(whole).fill(0, journal.fileBytes - 20, journal.fileBytes));
     syncs.shift()!(new Error('input/output error'));
     assert.deepEqual(settled.splice(0), ['second false', 'repeat of it false']);
     assert.match(journal.trouble ?? '', /cannot flush/);
@@ -653,8 +652,8 @@ describe('Journal', () => {
         fsync: 'always',
         maxBytes: 1_000_000,
         sync: (_fd, done) => done(error),
-        write: ((fd: number, bytes: Uint8Array, at: number, length: number, position?: number) => {
-          if (position !== undefined) rewrittenUpTo = Math.max(rewrittenUpTo, position + length);
+        write: ((fd: number, bytes: Uint8Array, at: number, length: number, position: number) => {
+          rewrittenUpTo = Math.max(rewrittenUpTo, position + length);
           return writeSync(fd, bytes, at, length, position);
         }) as typeof writeSync,
       });
@@ -669,10 +668,11 @@ describe('Journal', () => {
     const journal = start();
     put(journal, 2, 'm2');
     journal.flush();
+    rewrittenUpTo = 0;
     const results: boolean[] = [];
     for (error of [new Error('input/output error'), null]) journal.settled((safe) => results.push(safe));
     assert.deepEqual(results, [false, true]);
-    assert.equal(rewrittenUpTo, readFileSync(join(dir, segments()[0])).length);
+    assert.equal(rewrittenUpTo, journal.fileBytes);
   });
 
   it('rewrites the unflushed file of an earlier process before it reports a duplicate safe', () => {
@@ -684,8 +684,8 @@ describe('Journal', () => {
       fsync: 'always' as const,
       maxBytes: 1_000_000,
       sync: (_fd: number, done: (error: Error | null) => void) => done(error),
-      write: ((fd: number, bytes: Uint8Array, at: number, length: number, position?: number) => {
-        if (position !== undefined) rewritten += length;
+      write: ((fd: number, bytes: Uint8Array, at: number, length: number, position: number) => {
+        rewritten += length;
         return writeSync(fd, bytes, at, length, position);
       }) as typeof writeSync,
     };
@@ -709,8 +709,9 @@ describe('Journal', () => {
     const whole = readFileSync(join(dir, segments()[0]));
     // The first process is killed, and the disk works again.
     error = null;
+    rewritten = 0;
     assert.ok(restart().isSafe());
-    assert.equal(rewritten, whole.length);
+    assert.equal(rewritten, first.journal.fileBytes);
     assert.deepEqual(readFileSync(join(dir, segments()[0])), whole);
     rewritten = 0;
     assert.ok(restart().isSafe());
@@ -721,7 +722,7 @@ describe('Journal', () => {
     assert.ok(!last.isSafe());
     error = null;
     assert.ok(last.isSafe());
-    assert.equal(rewritten, whole.length);
+    assert.equal(rewritten, first.journal.fileBytes);
   });
 
   it('removes old files in order, and only after a good flush', () => {

@@ -1,9 +1,11 @@
 /** A power cut may end a file at any unflushed byte. With `fsync: always` no acked message may be lost. */
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
+import { segmentPath } from '../../../../shards/journal/directory.js';
 import { Journal } from '../../../../shards/journal/journal.js';
+import { PADDING } from '../../../../shards/journal/padding.js';
 import { readSegment } from '../../../../shards/journal/records.js';
 import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { Recovery } from '../../../../shards/mailboxes/recovery.js';
@@ -98,6 +100,10 @@ class Scene {
     done(null);
   }
 
+  get written(): number {
+    return this.#journal.fileBytes;
+  }
+
   close(): void {
     this.#journal.close();
   }
@@ -122,7 +128,7 @@ describe('Journal at a loss of power', () => {
   /** Cuts the file at each byte after the last flush, and checks the recovered messages. */
   function cutEverywhere(scene: Scene): number {
     const name = readdirSync(scene.dir).find((file) => file.endsWith('.journal'))!;
-    const file = readFileSync(join(scene.dir, name));
+    const file = readFileSync(join(scene.dir, name)).subarray(0, scene.written);
     for (let cut = scene.flushed; cut <= file.length; cut++) {
       const found = recovered(file.subarray(0, cut));
       for (const offset of scene.acked)
@@ -136,6 +142,35 @@ describe('Journal at a loss of power', () => {
     }
     return file.length - scene.flushed;
   }
+
+  describe('with padding', () => {
+    /** A file of three blocks, of which the second holds the sector from 1024 on. */
+    function written(): Buffer {
+      const scene = new Scene(root);
+      for (const size of [600, 1500, 100]) {
+        scene.publish(size);
+        scene.turn();
+      }
+      const file = readFileSync(segmentPath(root, 1));
+      assert.ok(file.length > scene.written + 100_000);
+      scene.close();
+      assert.equal(statSync(segmentPath(root, 1)).size, scene.written);
+      return file;
+    }
+
+    it('reports no loss for the padding behind the last block', () => {
+      const { damaged, torn } = readSegment(written(), new Recovery());
+      assert.deepEqual([damaged, torn], [0, 0]);
+    });
+
+    it('ends at a sector that the disk never got', () => {
+      assert.deepEqual([...recovered(written().fill(PADDING[0], 1024, 1536)).keys()], [1]);
+    });
+
+    it('reads on behind a sector that the disk has lost', () => {
+      assert.ok(recovered(written().fill(0, 1024, 1536)).has(3));
+    });
+  });
 
   it('keeps every acked message with fsync always, wherever the file ends', () => {
     const step = fc.oneof(
