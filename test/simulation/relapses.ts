@@ -39,6 +39,15 @@ export const RELAPSES: Record<string, Relapse> = {
         this.#turn.announced.add(topic.id);
 `,
   },
+  /** After a power cut, a new job gets the offset of a lost one that a worker still runs. */
+  'reused-offset': {
+    finding: 'work-lost',
+    scenario: 'power-jobs',
+    seed: 115,
+    file: 'shards/mailboxes/mailboxes.js',
+    right: 'pastLostOffsets(record.nextOffset)',
+    wrong: 'record.nextOffset',
+  },
   /**
    * A new agent reuses the sender number of one that left, while the old agent's messages are still queued.
    */

@@ -67,7 +67,8 @@ export class Work {
   readonly #breaks: number[];
   /** When a process of a node was killed, and since when its disk had been full (ms). */
   readonly #kills: { time: number; fullSince: number }[];
-  #hasLostPower: boolean;
+  /** When a node lost power (ms). */
+  readonly #powerCuts: number[] = [];
 
   constructor(world: World, mesh: SimulatedMesh, lease: number, resumeWindow: number, judge: Judge) {
     this.#orders = [];
@@ -79,7 +80,6 @@ export class Work {
     this.#judge = judge;
     this.#breaks = [];
     this.#kills = [];
-    this.#hasLostPower = false;
   }
 
   get size(): number {
@@ -130,7 +130,7 @@ export class Work {
   }
 
   onPowerLost(): void {
-    this.#hasLostPower = true;
+    this.#powerCuts.push(this.#world.now);
   }
 
   /** Acks may have been lost. */
@@ -164,7 +164,8 @@ export class Work {
     // Partitioned nodes may each have the mailbox, and each may store a retried message. After a power cut, a
     // node forgets the messages that it had not acked.
     const mayComeTwice =
-      (this.#mesh.hasLost || this.#hasLostPower) && (order.attempts > 1 || order.publisher.wasCut);
+      (this.#mesh.hasLost && (order.attempts > 1 || order.publisher.wasCut)) ||
+      this.#powerCuts.some((time) => order.sentAt <= time && time <= order.storedAt);
     if (redelivered === 0 && order.firsts++ > 0 && !mayComeTwice)
       this.#judge.found(
         'repeat-unmarked',

@@ -1,5 +1,14 @@
 import assert from 'node:assert/strict';
-import { closeSync, cpSync, openSync, readdirSync, rmSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  cpSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { NOT_BEGUN, nackPayload } from '../../../../lib/wire/delivery.js';
@@ -9,7 +18,7 @@ import {
   numberOfHandle,
   slotOfHandle,
 } from '../../../../shards/control/mailbox-notice.js';
-import { journalDir } from '../../../../shards/journal/directory.js';
+import { journalDir, segmentPath } from '../../../../shards/journal/directory.js';
 import { Journal } from '../../../../shards/journal/journal.js';
 import { Recovery } from '../../../../shards/mailboxes/recovery.js';
 import { C } from '../../../../shards/telemetry/counters.js';
@@ -96,6 +105,23 @@ describe('mailboxes of two shards', () => {
         ['d', false],
       ],
     );
+  });
+
+  it('give no new job the offset of one that a power cut has taken', async () => {
+    const [publisher, consumer] = [open(0, 'p'), open(0, 'c')];
+    await groupOn(1, 0, consumer.session);
+    const path = segmentPath(journalDir(pair.dataDir, 1), 1);
+    const flushed = readFileSync(path);
+    assured(0, publisher.session, 'work.x', 'lost');
+    run();
+    lose(1);
+    writeFileSync(path, flushed);
+    await revive(1);
+    assured(0, publisher.session, 'work.x', 'new');
+    run();
+    const [lost, next] = consumer.subscriber.got;
+    assert.deepEqual([lost.text, next.text], ['lost', 'new']);
+    assert.ok(next.offset > lost.offset);
   });
 
   it('keep running jobs for twice resumeWindow when the shard of their consumer is killed', async () => {
