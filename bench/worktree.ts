@@ -1,7 +1,7 @@
 /** Checks out and builds a commit of this repository in a temporary folder. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync, symlinkSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -54,8 +54,6 @@ export async function runToEnd(
 }
 
 const LOCK = 'package-lock.json';
-/** Older commits have their lock file under this name, which npm 12 does not read. */
-const OLD_LOCK = 'npm-shrinkwrap.json';
 
 /** The full hash of a commit, or null if there is no such commit. */
 export async function commitOf(root: string, name: string): Promise<string | null> {
@@ -107,7 +105,6 @@ export class Worktree {
     // Git hooks must not run for this temporary checkout.
     const git = ['-c', 'core.hooksPath=/dev/null', 'worktree', 'add', '--detach', this.path, commit];
     await run(this.#root, 'git', ...git);
-    if (existsSync(join(this.path, OLD_LOCK))) renameSync(join(this.path, OLD_LOCK), join(this.path, LOCK));
     const modules = join(this.#root, 'node_modules');
     if (existsSync(modules) && sameLock(this.#root, this.path))
       symlinkSync(modules, join(this.path, 'node_modules'));

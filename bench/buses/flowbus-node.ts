@@ -50,6 +50,8 @@ export async function start({
     logLevel: 'warn',
     drainTimeout: DRAIN_TIMEOUT,
     links,
+    // Both sides of the gate must flush alike, whatever their defaults. Redis flushes every second too.
+    fsync: 'interval',
     ...(shards === null ? {} : { shards }),
     ...(minShards === null ? {} : { minShards }),
     ...(data === null

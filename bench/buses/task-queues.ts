@@ -83,11 +83,10 @@ async function flowbusQueue({ url, checkout, durable, ca }: QueueOptions): Promi
     return resultOf(task.json());
   };
   return {
-    // The SDK of every release knows `atOnce`, the earlier name of `concurrency`.
-    work: (atOnce, resultOf) =>
+    work: (concurrency, resultOf) =>
       durable
-        ? agent.work(NAME, (task) => inSteps(task, resultOf), { atOnce, durable })
-        : agent.work(NAME, (task) => resultOf(task.json()), { atOnce }),
+        ? agent.work(NAME, (task) => inSteps(task, resultOf), { concurrency, durable })
+        : agent.work(NAME, (task) => resultOf(task.json()), { concurrency }),
     asker: async () => ask,
   };
 }

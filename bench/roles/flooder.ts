@@ -20,9 +20,9 @@ const TINY = new Uint8Array(1);
 /** A flood runs until `end`, a time of `now()`. It resolves with the number of its attempts. */
 type Flood = (url: string, token: string, end: number) => Promise<number>;
 
-/** Repeats `attempt` until `end`, `atOnce` at a time. */
+/** Repeats `attempt` until `end`, `concurrency` at a time. */
 async function repeat(
-  atOnce: number,
+  concurrency: number,
   end: number,
   attempt: (count: number) => Promise<unknown>,
 ): Promise<number> {
@@ -30,7 +30,7 @@ async function repeat(
   const loop = async (): Promise<void> => {
     while (now() < end) await attempt(count++);
   };
-  await Promise.all(Array.from({ length: atOnce }, loop));
+  await Promise.all(Array.from({ length: concurrency }, loop));
   return count;
 }
 

@@ -22,11 +22,11 @@ describe('a worktree (long)', function () {
     return execFileSync('git', [...as, ...args], { cwd: root, encoding: 'utf8' }).trim();
   }
 
-  function commit(content: string, build: string, lock = 'package-lock.json', locked = '{}'): string {
+  function commit(content: string, build: string, locked = '{}'): string {
     writeFileSync(join(root, 'package.json'), JSON.stringify({ scripts: { build } }));
-    writeFileSync(join(root, lock), locked);
+    writeFileSync(join(root, 'package-lock.json'), locked);
     writeFileSync(join(root, 'content'), content);
-    git('add', '--force', 'package.json', lock, 'content');
+    git('add', '--force', 'package.json', 'package-lock.json', 'content');
     git('commit', '--quiet', '--message', content);
     return git('rev-parse', 'HEAD');
   }
@@ -68,21 +68,12 @@ describe('a worktree (long)', function () {
   });
 
   it('installs the packages of a commit that has another lock file', async () => {
-    const old = commit('old', BUILD, 'package-lock.json', '{"lockfileVersion":3,"packages":{}}');
+    const old = commit('old', BUILD, '{"lockfileVersion":3,"packages":{}}');
     commit('new', BUILD);
     const worktree = await Worktree.build(root, old, NEVER, () => {});
     const has = ['built', 'node_modules/installed'].map((file) => existsSync(join(worktree.path, file)));
     await worktree.remove();
     assert.deepEqual(has, [true, false]);
-  });
-
-  it('gives the lock file of an older commit the name that npm 12 reads', async () => {
-    const old = commit('old', BUILD, 'npm-shrinkwrap.json');
-    commit('new', BUILD);
-    const worktree = await Worktree.build(root, old, NEVER, () => {});
-    const locks = readdirSync(worktree.path).filter((name) => /lock|shrinkwrap/.test(name));
-    await worktree.remove();
-    assert.deepEqual(locks, ['package-lock.json']);
   });
 
   it('leaves nothing when the build fails, or is interrupted', async () => {
