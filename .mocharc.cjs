@@ -8,6 +8,7 @@ const FOR_CHAOS = [...PRECOMPILED, 'chaos/precompiled-helpers'];
 // Mocha starts the files in this order, so the slowest come first.
 const QUICK = [
   'simulation/*.test',
+  'data-dirs/*.test',
   'integration/**/*.test',
   'unit/shards/**/*.test',
   'unit/!(shards)/**/*.test',
@@ -39,7 +40,7 @@ const WIRE = 'unit/discovery/network/*.test';
 // The files whose long tests every change must pass: copies, votes, majorities, retiring, and the wire between nodes.
 const CLUSTER = ['simulation/*.test', 'unit/shards/cluster/**/*.test', 'integration/tasks/cost.test', WIRE];
 
-// What depends most on the system and on the version of Node.js. A release runs all of `quick` in place of this sample.
+// What depends most on the system and on the version of Node.js.
 const SYSTEMS = [
   'integration/broker/history.test',
   'integration/broker/retained.test',

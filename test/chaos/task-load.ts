@@ -44,8 +44,6 @@ const RECIPES = {
 
 export type Kind = keyof typeof RECIPES;
 export const ALL_KINDS = Object.keys(RECIPES) as Kind[];
-/** The kinds that the first release with tasks can ask for. */
-export const FIRST_KINDS: readonly Kind[] = ['plain', 'retried', 'writing', 'asking', 'parent'];
 
 interface Input {
   readonly kind: Kind;

@@ -5,10 +5,12 @@ import type { Agent } from '../../lib/client/index.js';
 import type { LetterCount, LetterDetail, LetterPage } from '../../lib/dead-letter.js';
 import type { Member } from '../integration/member.js';
 import { until } from '../support/until.js';
+import { call } from './upgrading.js';
 
 /** Random bytes are no valid text and do not compress, so the archived task needs several pieces too. */
 const LARGE = randomBytes(300_000);
 const SMALL = randomBytes(1000);
+const LETTERS = '/v1/dead-letters';
 
 const reversed = (bytes: Uint8Array): Buffer => Buffer.from(bytes).reverse();
 
@@ -67,10 +69,10 @@ export class Cargo {
     const [schedule] = await agent.schedules();
     assertSame((await (await schedule.run()).result()).payload, reversed(SMALL), "the schedule's payload");
 
-    const list = async () => (await call<LetterPage>(node, 'GET', '')).letters;
+    const list = async () => (await call<LetterPage>(node, LETTERS)).letters;
     await until('two dead letters', async () => (await list()).length === 2);
     for (const { id, size } of await list()) {
-      const { data, payload } = await call<LetterDetail>(node, 'GET', `/${id}`);
+      const { data, payload } = await call<LetterDetail>(node, `${LETTERS}/${id}`);
       if (size < LARGE.length)
         assertSame(Buffer.from(data as string, 'base64'), SMALL, 'the small dead letter');
       else {
@@ -83,7 +85,7 @@ export class Cargo {
   /** Replays the dead letters. Their consumer must get them unchanged. */
   async assertReplayed(node: Member): Promise<void> {
     this.#isMended = true;
-    const { done, refused } = await call<LetterCount>(node, 'POST', '/replay?all=true');
+    const { done, refused } = await call<LetterCount>(node, `${LETTERS}/replay?all=true`, { method: 'POST' });
     assert.deepEqual([done, refused], [2, []]);
     await until('the replayed jobs', () => this.#replayed.length === 2);
     const [small, large] = this.#replayed.sort((a, b) => a.length - b.length);
@@ -93,10 +95,3 @@ export class Cargo {
 }
 
 const httpOf = ({ url }: Member): string => url.replace('ws', 'http');
-
-async function call<T>(node: Member, method: string, path: string): Promise<T> {
-  const response = await fetch(`${httpOf(node)}/v1/dead-letters${path}`, { method });
-  const body = await response.text();
-  assert.ok(response.ok, body);
-  return JSON.parse(body);
-}

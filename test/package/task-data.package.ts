@@ -1,104 +1,118 @@
-/** Each release with tasks is killed with tasks in every state, and this release takes its data directory over. */
+/** The last release is killed with tasks in every state, and this release takes its data directory over. */
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { ALL_KINDS, FIRST_KINDS, TaskLoad } from '../chaos/task-load.js';
-import { endAll, type Run } from '../integration/cli/run.js';
+import { ALL_KINDS, TaskLoad } from '../chaos/task-load.js';
+import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
-import { firstReleaseWithArchive, firstReleaseWithTasks, lastRelease } from './first-release.js';
+import { LAST_VERSION, lastRelease } from './last-release.js';
 import { TaskStock } from './task-stock.js';
-import { Agents, assertNoWayBack, formatOf, restart, TASK_FORMAT, TODAY, upgrade } from './upgrading.js';
+import { Agents, formatOf, TODAY, upgrade } from './upgrading.js';
 
 const TARGET = { plain: 'render', durable: 'review', idle: 'print' };
 
-for (const { name, build, format, kinds } of [
-  { name: 'the first release with tasks', build: firstReleaseWithTasks, format: 2, kinds: FIRST_KINDS },
-  { name: 'release 0.2.0', build: firstReleaseWithArchive, format: 3, kinds: ALL_KINDS },
-  { name: 'release 0.3.0', build: lastRelease, format: 4, kinds: ALL_KINDS },
-])
-  describe(`a data directory of ${name}`, function () {
-    this.timeout(180_000);
-    const old = build();
-    /** Durable tasks and the archive came with the same format. */
-    const hasArchive = format >= 3;
-    const isOlderFormat = format < TASK_FORMAT;
-    const runs: Run[] = [];
-    const agents = new Agents();
-    let broker: Member;
-    let dataDir: string;
+describe(`a data directory of ${LAST_VERSION}`, function () {
+  this.timeout(180_000);
+  const old = lastRelease();
+  const runs: Run[] = [];
+  const agents = new Agents();
+  let broker: Member;
+  let dataDir: string;
 
-    async function start(resumeWindow: string): Promise<void> {
-      const dir = tempDir('task-data');
-      dataDir = join(dir, 'data');
-      broker = new Member(
-        dir,
-        runs,
-        'node',
-        '--shards=2',
-        '--data-dir=data',
-        `--resume-window=${resumeWindow}`,
-      );
-      broker.program = old.program;
-      await broker.start();
-    }
+  async function start(resumeWindow: string): Promise<void> {
+    const dir = tempDir('task-data');
+    dataDir = join(dir, 'data');
+    broker = new Member(
+      dir,
+      runs,
+      'node',
+      '--shards=2',
+      '--data-dir=data',
+      `--resume-window=${resumeWindow}`,
+    );
+    broker.program = old.program;
+    await broker.start();
+  }
 
-    afterEach(async () => {
-      await agents.close();
-      await endAll(runs.splice(0));
-    });
+  afterEach(async () => {
+    await agents.close();
+    await endAll(runs.splice(0));
+  });
 
-    const untilArchived = (count: number): Promise<void> =>
-      until(`${count} archived tasks`, async () => (await broker.metric('flowbus_archive_tasks')) === count);
+  /** Starts another broker on the directory, and resolves with the error text with which it ends. */
+  async function refusalOf(program: string | undefined): Promise<string> {
+    const run = new Run(['start', '--port=0', `--data-dir=${dataDir}`], {}, undefined, program);
+    runs.push(run);
+    assert.notEqual(await run.exit(), 0);
+    return run.err;
+  }
 
-    for (const worker of ['kept', 'lost'] as const)
-      it(`shows the same records and steps, and its tasks go on with their worker ${worker}`, async () => {
-        await start(worker === 'kept' ? '30s' : '300ms');
-        const stock = new TaskStock(TARGET, hasArchive);
-        await stock.serve(await agents.join(old, [broker], 'veteran'));
-        const oldAsker = await agents.join(old, [broker], 'asker');
-        const finished = await stock.addFinished(oldAsker, 'early');
-        if (hasArchive) await untilArchived(finished);
-        await stock.addOpen(oldAsker);
-        await stock.addFinished(oldAsker, 'late');
-        await stock.remember(broker);
-        await oldAsker.close();
-        await broker.kill();
-        if (worker === 'lost') await agents.close();
-        assert.equal(formatOf(dataDir), format);
+  const untilArchived = (count: number): Promise<void> =>
+    until(`${count} archived tasks`, async () => (await broker.metric('flowbus_archive_tasks')) === count);
 
-        broker.program = undefined;
-        await broker.start();
-        const asker = await agents.join(TODAY, [broker], 'asker');
-        await stock.assertUnchanged(broker, asker, worker);
-        await untilArchived(2 * finished);
-        await stock.assertUnchanged(broker, asker, worker);
-        const newcomer = await agents.join(TODAY, [broker], 'newcomer');
-        if (worker === 'lost') await stock.serve(newcomer);
-        await stock.finish(broker, asker, newcomer, worker);
-        // These tasks now have steps of both releases.
-        await upgrade(broker);
-        await stock.assertUnchanged(broker, asker);
-      });
-
-    it(`runs none of many ids again, and is ${isOlderFormat ? 'refused' : 'still read'} by that release after new tasks`, async () => {
-      await start('30s');
-      const load = new TaskLoad([TARGET]);
-      await load.serve(await agents.join(old, [broker]), kinds);
-      const asker = await agents.join(old, [broker], 'asker');
-      await load.runSome(asker, kinds, 600);
-      if (hasArchive) await untilArchived(load.stored);
-      await load.runSome(asker, kinds, 100);
+  for (const worker of ['kept', 'lost'] as const)
+    it(`shows the same records and steps, and its tasks go on with their worker ${worker}`, async () => {
+      await start(worker === 'kept' ? '30s' : '300ms');
+      const stock = new TaskStock(TARGET);
+      await stock.serve(await agents.join(old, [broker], 'veteran'));
+      const oldAsker = await agents.join(old, [broker], 'asker');
+      const finished = await stock.addFinished(oldAsker, 'early');
+      await untilArchived(finished);
+      await stock.addOpen(oldAsker);
+      await stock.addFinished(oldAsker, 'late');
+      await stock.remember(broker);
+      await oldAsker.close();
       await broker.kill();
+      if (worker === 'lost') await agents.close();
 
       broker.program = undefined;
       await broker.start();
-      await load.runSome(asker, ['plain'], 1);
-      assert.equal(formatOf(dataDir), TASK_FORMAT);
-      await load.runSome(asker, kinds, 600);
-      await load.check(asker);
-      if (isOlderFormat) return assertNoWayBack(broker, old.program);
-      await restart(broker, old.program);
-      await load.check(asker);
+      const asker = await agents.join(TODAY, [broker], 'asker');
+      await stock.assertUnchanged(broker, asker, worker);
+      await untilArchived(2 * finished);
+      await stock.assertUnchanged(broker, asker, worker);
+      const newcomer = await agents.join(TODAY, [broker], 'newcomer');
+      if (worker === 'lost') await stock.serve(newcomer);
+      await stock.finish(broker, asker, newcomer, worker);
+      // These tasks now have steps of both releases.
+      await upgrade(broker);
+      await stock.assertUnchanged(broker, asker);
     });
+
+  it('runs none of many ids again', async () => {
+    await start('30s');
+    const load = new TaskLoad([TARGET]);
+    await load.serve(await agents.join(old, [broker]));
+    const asker = await agents.join(old, [broker], 'asker');
+    await load.runSome(asker, ALL_KINDS, 600);
+    await untilArchived(load.stored);
+    await load.runSome(asker, ALL_KINDS, 100);
+    await broker.kill();
+
+    broker.program = undefined;
+    await broker.start();
+    await load.runSome(asker, ALL_KINDS, 600);
+    await load.check(asker);
   });
+
+  it('is never shared by the two releases', async () => {
+    await start('30s');
+    const inUse = /Another broker \(process \d+\) keeps its journals/;
+    assert.match(await refusalOf(TODAY.program), inUse);
+    await upgrade(broker);
+    assert.match(await refusalOf(old.program), inUse);
+  });
+
+  it('is refused by that release once it has a newer format', async () => {
+    await start('30s');
+    const oldFormat = formatOf(dataDir);
+    await upgrade(broker);
+    await endAll(runs);
+    // While both releases have the same format, this stands for the next one.
+    if (formatOf(dataDir) === oldFormat) writeFileSync(join(dataDir, 'format'), String(oldFormat + 1));
+    const tooNew = new RegExp(`has format ${formatOf(dataDir)}, and this release of flowbus reads`);
+    assert.match(await refusalOf(old.program), tooNew);
+  });
+});

@@ -5,6 +5,7 @@ import { hasEnded, type Step, type TaskRecord } from '../../lib/wire/task.js';
 import { assertEcho, echoOf, listOf, type Target } from '../chaos/task-load.js';
 import type { Member } from '../integration/member.js';
 import { until } from '../support/until.js';
+import { call } from './upgrading.js';
 
 /** Nobody serves `idle` until the tasks go on. */
 export interface StockTarget extends Target {
@@ -17,6 +18,14 @@ interface Story {
   readonly steps: readonly Step<unknown>[];
 }
 
+/** What a stock knows, as JSON, for another process to go on with. */
+export interface StockNotes {
+  readonly submitted: [string, { capability: string; input: string }][];
+  readonly stories: [string, Story][];
+  readonly calls: string[];
+  readonly drafts: string[];
+}
+
 const LARGE = 'large '.repeat(40_000);
 const LABELS = { user: 'ü-17' };
 /** These tasks have a handler that runs while the release changes. */
@@ -26,28 +35,47 @@ export class TaskStock {
   readonly #target: StockTarget;
   /** False for the first release with tasks, which has no durable handlers, labels or tenants. */
   readonly #isDurable: boolean;
-  readonly #submitted = new Map<string, { capability: string; input: string }>();
+  readonly #submitted: Map<string, { capability: string; input: string }>;
   /** The tasks as they were stored, with subtasks, by id. */
-  #stories = new Map<string, Story>();
+  #stories: Map<string, Story>;
   /** The ids of the tasks for each call of a handler, and for each call of a durable step. */
-  readonly #calls: string[] = [];
-  readonly #drafts: string[] = [];
+  readonly #calls: string[];
+  readonly #drafts: string[];
   #release = (): void => {};
   readonly #released = new Promise<void>((resolve) => {
     this.#release = resolve;
   });
   #isMended = false;
 
-  constructor(target: StockTarget, isDurable = true) {
+  constructor(target: StockTarget, isDurable = true, notes?: StockNotes) {
     this.#target = target;
     this.#isDurable = isDurable;
+    this.#submitted = new Map(notes?.submitted);
+    this.#stories = new Map(notes?.stories);
+    this.#calls = notes?.calls ?? [];
+    this.#drafts = notes?.drafts ?? [];
   }
 
-  async serve(worker: Agent): Promise<void> {
+  get notes(): StockNotes {
+    return {
+      submitted: [...this.#submitted],
+      stories: [...this.#stories],
+      calls: this.#calls,
+      drafts: this.#drafts,
+    };
+  }
+
+  /** The number of remembered tasks that have ended. */
+  get ended(): number {
+    return [...this.#stories.values()].filter(({ task }) => hasEnded(task.state)).length;
+  }
+
+  /** The first release with tasks has another name for `concurrency`, which `slots` can give. */
+  async serve(worker: Agent, slots: object = { concurrency: 16 }): Promise<void> {
     const handle = (task: RunningTask) => this.#handle(task);
-    await worker.work(this.#target.plain, handle, { atOnce: 16 });
+    await worker.work(this.#target.plain, handle, slots);
     if (this.#isDurable)
-      await worker.work(this.#target.durable, handle, { atOnce: 16, durable: true, suspendAfter: 0 });
+      await worker.work(this.#target.durable, handle, { ...slots, durable: true, suspendAfter: 0 });
   }
 
   /** Adds tasks that are done, failed and cancelled. Their ids end with `round`. Resolves with their number, subtasks included. */
@@ -126,7 +154,7 @@ export class TaskStock {
     const callsBefore = this.#calls.length;
     this.#isMended = true;
     this.#release();
-    await idleWorker.work(this.#target.idle, (task) => this.#handle(task), { atOnce: 16 });
+    await idleWorker.work(this.#target.idle, (task) => this.#handle(task), { concurrency: 16 });
     await Promise.all(
       Array.from(this.#submitted, async ([id, { capability, input }]) => {
         const before = this.#stories.get(id)!.task;
@@ -225,7 +253,10 @@ export class TaskStock {
   async #read(node: Member): Promise<Map<string, Story>> {
     const stories = new Map<string, Story>();
     for (const capability of Object.values(this.#target)) {
-      const { tasks } = await get<{ tasks: TaskRecord[] }>(node, `tasks?capability=${capability}&limit=100`);
+      const { tasks } = await call<{ tasks: TaskRecord[] }>(
+        node,
+        `/v1/tasks?capability=${capability}&limit=100`,
+      );
       for (const listed of tasks) {
         const story = await storyOf(node, listed.address);
         if (hasEnded(listed.state)) assert.deepEqual(listed, story.task);
@@ -245,27 +276,12 @@ function lastingOf(record: TaskRecord): unknown[] {
 async function storyOf(node: Member, address: string): Promise<Story> {
   const steps: Step<unknown>[] = [];
   for (let after = 0; ; ) {
-    const path = `tasks/${encodeURIComponent(address)}/steps?after=${after}`;
-    const page = await get<Story & { after: number }>(node, path);
+    const path = `/v1/tasks/${encodeURIComponent(address)}/steps?after=${after}`;
+    const page = await call<Story & { after: number }>(node, path);
     steps.push(...page.steps);
     after = page.after;
     // The reason to wait is not stored.
     const { waiting: _, ...task } = page.task;
     if (after === task.steps) return { task, steps };
   }
-}
-
-/** Asks again while a mailbox is on its way to another node. */
-async function get<T>({ url }: Member, path: string): Promise<T> {
-  let body: { missing?: string[] } = {};
-  await until(
-    () => `an answer to ${path}, not ${JSON.stringify(body)}`,
-    async () => {
-      const response = await fetch(`${url.replace('ws', 'http')}/v1/${path}`);
-      body = (await response.json()) as typeof body;
-      assert.ok(response.ok || response.status === 503, `${path}: ${JSON.stringify(body)}`);
-      return response.ok && !body.missing?.length;
-    },
-  );
-  return body as T;
 }

@@ -1,22 +1,22 @@
-/** A cluster of the last release is upgraded node by node while agents with the first SDK and with today's are at work. */
+/** A cluster of the last release is upgraded node by node while agents with its SDK and with today's are at work. */
 import assert from 'node:assert/strict';
 import { type Agent, connect } from '../../lib/client/index.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
-import { firstRelease, LAST_VERSION, lastRelease } from './first-release.js';
+import { LAST_VERSION, lastRelease } from './last-release.js';
 
 const NAMES = ['node-a', 'node-b', 'node-c'];
 const BURST = 2000;
 
-describe(`a cluster of ${LAST_VERSION} with agents of the first release`, function () {
+describe(`a cluster of ${LAST_VERSION} with agents of that release`, function () {
   this.timeout(300_000);
 
   const runs: Run[] = [];
   const agents: Agent[] = [];
   let dir: string;
-  const [old, previous] = [firstRelease(), lastRelease()];
+  const old = lastRelease();
   before(() => {
     dir = tempDir('upgrade');
   });
@@ -43,18 +43,18 @@ describe(`a cluster of ${LAST_VERSION} with agents of the first release`, functi
         '--data-dir',
         name,
       );
-      member.program = previous.program;
+      member.program = old.program;
       return member;
     });
     await Promise.all(members.map((member) => member.start()));
     await untilComplete(members);
 
     // Each node has one agent per SDK, and all agents hear each other.
-    const first = await import(old.sdk);
+    const last = await import(old.sdk);
     const heard = new Map<string, number[]>();
     for (const [i, { url }] of members.entries()) {
       for (const [sdk, open] of [
-        ['first', first.connect],
+        ['last', last.connect],
         ['today', connect],
       ] as const) {
         const agent: Agent = await open(url, {

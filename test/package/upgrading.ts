@@ -4,9 +4,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Agent, connect } from '../../lib/client/index.js';
 import type { Member } from '../integration/member.js';
-
-/** The format of a data directory in which this release has stored a task. */
-export const TASK_FORMAT = 4;
+import { until } from '../support/until.js';
 
 export const formatOf = (dataDir: string): number => Number(readFileSync(join(dataDir, 'format'), 'utf8'));
 
@@ -21,16 +19,7 @@ export async function restart(member: Member, program: string | undefined): Prom
   await member.start();
 }
 
-/** Stops the node. The `program` of an earlier release must then refuse its directory. */
-export async function assertNoWayBack(member: Member, program: string): Promise<void> {
-  member.run!.child.kill('SIGTERM');
-  await member.run!.ended;
-  member.program = program;
-  await assert.rejects(member.start());
-  assert.match(member.run!.err, new RegExp(`has format ${TASK_FORMAT}, and this release of flowbus reads`));
-}
-
-/** Stands for this release where an earlier one could. */
+/** Stands for this release where the last one could. */
 export const TODAY = { program: undefined, sdk: undefined };
 
 export class Agents {
@@ -54,4 +43,19 @@ export class Agents {
   async close(): Promise<void> {
     await Promise.all(this.#agents.splice(0).map((agent) => agent.close()));
   }
+}
+
+/** Calls the HTTP API. It asks again while a mailbox is on its way to another node. */
+export async function call<T>({ url }: Member, path: string, init?: RequestInit): Promise<T> {
+  let body = '';
+  await until(
+    () => `an answer to ${path}, not ${body}`,
+    async () => {
+      const response = await fetch(`${url.replace('ws', 'http')}${path}`, init);
+      body = (await response.text()) || '{}';
+      assert.ok(response.ok || response.status === 503, `${path}: ${body}`);
+      return response.ok && !JSON.parse(body).missing?.length;
+    },
+  );
+  return JSON.parse(body);
 }

@@ -1,16 +1,9 @@
-/** Earlier releases, built from the history of this checkout. */
+/** The last release, built from the history of this checkout. */
 import { execFileSync } from 'node:child_process';
-import {
-  existsSync,
-  mkdirSync,
-  readFileSync,
-  realpathSync,
-  renameSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { LAST_RELEASE } from '../../bench/gate.js';
 import { commitOf } from '../../bench/worktree.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
@@ -25,44 +18,22 @@ export interface Release {
   sdk: string;
 }
 
-/** The suites of all parallel workers share one build of each release. */
+/** The suites of all parallel workers share one build. */
 const builds = (): string => process.env.TEST_RUN_DIR ?? tempDir('releases');
 const BUILD_LIMIT = 600_000;
 
-export function firstRelease(): Release {
-  return release('9b5d3fc');
-}
+export const LAST_VERSION = '0.4.0';
 
-export function releaseBeforeTasks(): Release {
-  return release('4d430ded');
-}
-
-export function firstReleaseWithTasks(): Release {
-  return release('7578f53d');
-}
-
-/** Release 0.2.0. */
-export function firstReleaseWithArchive(): Release {
-  return release('77f58161');
-}
-
-/** The release before this one. A cluster can mix the two. */
+/** Builds it before the calling suite, and fills in its paths. Skips the suite in a shallow clone. */
 export function lastRelease(): Release {
-  return release('41d25c27');
-}
-
-export const LAST_VERSION = '0.3.0';
-
-/** Builds it before the calling suite, and fills in the paths of its program and SDK. Skips the suite in a shallow clone. */
-function release(commit: string): Release {
   const paths = { tree: '', program: '', sdk: '' };
   before(async function () {
     this.timeout(BUILD_LIMIT);
-    if ((await commitOf(ROOT, commit)) === null) {
-      console.log(`      The history of this checkout lacks ${commit}: git fetch --unshallow`);
+    if ((await commitOf(ROOT, LAST_RELEASE)) === null) {
+      console.log(`      The history of this checkout lacks ${LAST_RELEASE}: git fetch --unshallow`);
       this.skip();
     }
-    const tree = await built(commit);
+    const tree = await built(LAST_RELEASE);
     paths.tree = tree;
     paths.program = join(tree, 'dist/ops/cli/main.js');
     paths.sdk = join(tree, 'dist/lib/client/index.js');
@@ -94,9 +65,6 @@ function build(commit: string, folder: string): string {
   mkdirSync(tree);
   run(ROOT, 'git', 'archive', '--output', archive, commit, '.', ':!test');
   run(tree, 'tar', '-xf', archive);
-  // npm 12 does not read the old name of the lock file.
-  const oldLock = join(tree, 'npm-shrinkwrap.json');
-  if (existsSync(oldLock)) renameSync(oldLock, join(tree, 'package-lock.json'));
   if (hasSameLibraries(tree)) symlinkSync(join(ROOT, 'node_modules'), join(tree, 'node_modules'));
   else run(tree, 'npm', 'ci', '--ignore-scripts', '--prefer-offline');
   run(tree, 'npm', 'run', 'build', '--silent');
