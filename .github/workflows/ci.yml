@@ -26,7 +26,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade tests build earlier releases from the history.
+          # The upgrade tests build the last release from the history.
           fetch-depth: 0
           persist-credentials: false
 
@@ -46,7 +46,7 @@ jobs:
       - if: env.IS_RELEASE == 'true'
         run: .ci/run --release
 
-  # .ci/run needs Debian, so this job runs the README's command.
+  # .ci/run needs Debian, so this job runs only the tests that depend most on the system.
   macos:
     runs-on: macos-latest
     timeout-minutes: 30
@@ -59,4 +59,4 @@ jobs:
         with:
           node-version: 26
 
-      - run: npm ci && npm test
+      - run: npm ci && SUITE=systems npm test

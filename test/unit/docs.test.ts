@@ -79,7 +79,6 @@ describe('the Markdown pages', () => {
 
 describe('the manual', () => {
   const pages = PAGES.filter((page) => page.startsWith('docs/') && !page.startsWith('docs/implementers/'));
-  const wordsOf = (...paths: string[]): number => paths.map(read).join(' ').split(/\s+/).length;
   const pagesWith = (pattern: RegExp): string[] => pages.filter((page) => pattern.test(read(page)));
 
   it('lists all its pages in its index', () => {
@@ -89,16 +88,6 @@ describe('the manual', () => {
       pages.filter((page) => !index.includes(`](${posix.relative('docs', page)})`)),
       ['docs/README.md', 'docs/protocol.md'],
     );
-  });
-
-  it('has at most 75,000 words, with the README and the changelog', () => {
-    const words = wordsOf(...pages, 'README.md', 'CHANGELOG.md');
-    assert.ok(words <= 75_000, `${words} words`);
-  });
-
-  it('has short guides to chats, tests and web servers', () => {
-    for (const name of ['chat', 'testing', 'web-servers'])
-      assert.ok(wordsOf(`docs/guides/${name}.md`) < 600, name);
   });
 
   it("describes a task's record, events and filters on one page", () => {

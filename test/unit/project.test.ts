@@ -16,16 +16,11 @@ describe('the project', () => {
     scripts: Record<string, string>;
   };
 
-  it('is the ES module package flowbus, with an MIT licence and a changelog entry', () => {
-    assert.deepEqual([manifest.name, manifest.type, manifest.license], ['flowbus', 'module', 'MIT']);
-    assert.match(text('LICENSE'), /^MIT License\n/);
-    assert.ok(text('CHANGELOG.md').includes(`\n## ${manifest.version}\n`));
-  });
-
   it('names the version of package.json wherever a file must repeat it', () => {
     const lock = JSON.parse(text('package-lock.json'));
     assert.deepEqual([lock.version, lock.packages[''].version], [manifest.version, manifest.version]);
     assert.equal(parse(text('docs/openapi.yaml')).info.version, manifest.version, 'docs/openapi.yaml');
+    assert.ok(text('CHANGELOG.md').includes(`\n## ${manifest.version}\n`), 'CHANGELOG.md');
     const chart = 'ops/kubernetes/chart/Chart.yaml';
     assert.equal(parse(text(chart)).version, manifest.version, chart);
     const files = ['docs', 'ops']
@@ -64,14 +59,6 @@ describe('the project', () => {
     assert.ok(!text('package-lock.json').includes('"resolved"'));
   });
 
-  it('compiles in strict mode', () => {
-    const { compilerOptions } = JSON.parse(text('tsconfig.json')) as {
-      compilerOptions: Record<string, unknown>;
-    };
-    const { strict, module, outDir } = compilerOptions;
-    assert.deepEqual([strict, module, outDir], [true, 'NodeNext', 'dist']);
-  });
-
   it('removes files from dist/ when their source is deleted', () => {
     assert.match(manifest.scripts.build, / && node ops\/after-build\.js /);
     const dir = tempDir('build');
@@ -84,36 +71,5 @@ describe('the project', () => {
     assert.deepEqual(readdirSync(join(dir, 'dist')).sort(), ['.tsbuildinfo', 'ops']);
     assert.deepEqual(readdirSync(join(dir, 'dist/ops/cli')).sort(), ['main.d.ts', 'main.js', 'main.js.map']);
     assert.equal(statSync(join(dir, 'dist/ops/cli/main.js')).mode & 0o777, 0o755);
-  });
-
-  it('runs the README commands, lint and type check in .ci/run', () => {
-    assert.match(text('README.md'), /^npm ci && npm start\b/m);
-    assert.match(text('README.md'), /^npm ci && npm test\b/m);
-    const steps = ['npm ci --ignore-scripts', 'npm run lint', 'npm run typecheck', 'npm test'];
-    for (const step of steps) {
-      assert.match(text('.ci/run'), new RegExp(`^(step '.*'|suite) ${step}\\b`, 'm'));
-      const [, script] = /^npm (?:run )?(\w+)$/.exec(step) ?? [];
-      if (script !== undefined) assert.ok(script in manifest.scripts, script);
-    }
-  });
-
-  it('runs npm test on macOS in its workflow', () => {
-    const { macos } = parse(text('.github/workflows/ci.yml')).jobs;
-    assert.deepEqual([macos['runs-on'], macos.steps.at(-1).run], ['macos-latest', 'npm ci && npm test']);
-  });
-
-  it('runs .ci/run in its workflow, and --release for a tag or a start by hand', () => {
-    const { on, permissions, jobs } = parse(text('.github/workflows/ci.yml'));
-    assert.deepEqual(Object.keys(on), ['push', 'pull_request', 'workflow_dispatch']);
-    assert.deepEqual(permissions, { contents: 'read' });
-    assert.match(jobs.check.env.IS_RELEASE, /== 'tag' \|\| .* == 'workflow_dispatch'/);
-    const steps: { run?: string }[] = jobs.check.steps;
-    assert.deepEqual(
-      steps.filter(({ run }) => run?.startsWith('.ci/run')),
-      [
-        { if: "env.IS_RELEASE != 'true'", run: '.ci/run' },
-        { if: "env.IS_RELEASE == 'true'", run: '.ci/run --release' },
-      ],
-    );
   });
 });

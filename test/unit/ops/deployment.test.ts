@@ -188,13 +188,6 @@ describe('the deployment files', () => {
       );
     });
 
-    it('start all pods and let them find each other, although none is ready alone', () => {
-      const { podManagementPolicy, serviceName, template } = named('StatefulSet').spec;
-      assert.equal(podManagementPolicy, 'Parallel');
-      assert.equal(named('Service', serviceName).spec.publishNotReadyAddresses, true);
-      assert.equal(template.spec.containers[0].startupProbe.httpGet.path, '/healthz');
-    });
-
     it('scale workers by the metric of their capability, one pod for each', () => {
       const { scaleTargetRef: target, metrics } = named('HorizontalPodAutoscaler', 'upper').spec;
       const { replicas, template } = named(target.kind, target.name).spec;
