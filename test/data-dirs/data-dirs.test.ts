@@ -16,6 +16,7 @@ import { finishJobs, lettersOf } from './jobs.js';
 import {
   archiveOf,
   isAtLeast,
+  LAST_FORMAT,
   NOTES,
   type Notes,
   RELEASES,
@@ -27,7 +28,6 @@ import {
 
 /** By then the short delays and sleeps are over, and no deadline has passed. */
 const READ_AT = WRITTEN_AT + 600_000;
-const NEWEST_FORMAT = Math.max(...RELEASES.map(({ format }) => format));
 
 describe('the stored data', function () {
   this.timeout(180_000);
@@ -57,7 +57,7 @@ describe('the stored data', function () {
         const open = async (shards: number) => {
           const nodes = await startNodes(dir, runs, count, [`--shards=${shards}`]);
           // The releases of lower formats refuse the directory from now on.
-          for (const node of nodes) assert.ok(formatOf(join(dir, node.name)) >= NEWEST_FORMAT);
+          for (const node of nodes) assert.ok(formatOf(join(dir, node.name)) >= LAST_FORMAT);
           const asker = await agents.join(TODAY, nodes, 'asker');
           assert.deepEqual(await lettersOf(nodes[0]), notes.letters);
           const { revocations } = await call<RevocationPage>(nodes[0], '/v1/revocations');

@@ -18,6 +18,9 @@ export const RELEASES = [
   { name: '0.4.0', commit: '4b24b7b8', format: 4, nodes: [1, 3] },
 ] as const;
 
+/** The newest format that the last release reads. */
+export const LAST_FORMAT = RELEASES.at(-1)!.format;
+
 export type ReleaseName = (typeof RELEASES)[number]['name'];
 
 export function isAtLeast(release: ReleaseName, least: ReleaseName): boolean {
@@ -33,7 +36,7 @@ export function archiveOf(release: ReleaseName, nodes: number): string {
 
 export const NOTES = 'notes.json';
 
-/** What the old broker said about its contents. */
+/** The contents of a directory, as the old broker reported them. */
 export interface Notes {
   revocations: readonly RevocationSummary[];
   letters: object[];

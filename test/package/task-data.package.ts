@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ALL_KINDS, TaskLoad } from '../chaos/task-load.js';
+import { LAST_FORMAT } from '../data-dirs/releases.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -107,11 +108,10 @@ describe(`a data directory of ${LAST_VERSION}`, function () {
 
   it('is refused by that release once it has a newer format', async () => {
     await start('30s');
-    const oldFormat = formatOf(dataDir);
     await upgrade(broker);
     await endAll(runs);
     // While both releases have the same format, this stands for the next one.
-    if (formatOf(dataDir) === oldFormat) writeFileSync(join(dataDir, 'format'), String(oldFormat + 1));
+    if (formatOf(dataDir) === LAST_FORMAT) writeFileSync(join(dataDir, 'format'), String(LAST_FORMAT + 1));
     const tooNew = new RegExp(`has format ${formatOf(dataDir)}, and this release of flowbus reads`);
     assert.match(await refusalOf(old.program), tooNew);
   });

@@ -18,7 +18,7 @@ interface Story {
   readonly steps: readonly Step<unknown>[];
 }
 
-/** What a stock knows, as JSON, for another process to go on with. */
+/** The state of a stock as JSON, from which another process can go on. */
 export interface StockNotes {
   readonly submitted: [string, { capability: string; input: string }][];
   readonly stories: [string, Story][];
