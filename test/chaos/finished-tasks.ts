@@ -1,7 +1,7 @@
 /** Runs tasks to their end, and later checks that the bus still has them. Call `closeAgents` after each test. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { type Agent, connect } from '../../lib/client/index.js';
+import type { Agent } from '../../lib/client/index.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import type { Member } from '../integration/member.js';
 
@@ -19,19 +19,19 @@ export class FinishedTasks {
   }
 
   /** Runs `count` tasks for each capability. The first has a result of 1 MiB. */
-  async add(member: Member, count: number, open = connect): Promise<void> {
+  async add(member: Member, count: number): Promise<void> {
     for (const capability of this.#capabilities)
       for (let n = 0; n < count; n++) {
         const result = randomBytes(n === 0 ? MIB / 2 : 100).toString('hex');
         this.tasks.set(`task-${this.#submitted++}`, { capability, result });
       }
-    await this.check(member, open);
+    await this.check(member);
   }
 
   /** Submits each id again. It must give its text and result, and must have run only once. */
-  async check({ url }: Member, open = connect): Promise<void> {
-    await this.#serve(await join(url, {}, open));
-    const asker = await join(url, 'asker', open);
+  async check({ url }: Member): Promise<void> {
+    await this.#serve(await join(url));
+    const asker = await join(url, 'asker');
     await Promise.all(
       Array.from(this.tasks, async ([id, { capability, result }]) => {
         const task = await asker.task({ capability }, id, { id, waitForWorker: true });
