@@ -55,7 +55,6 @@ const COMMANDS = [
   'token',
   'can',
   'revoke',
-  'bench',
   'help',
 ];
 
@@ -75,6 +74,7 @@ describe('cli program', () => {
         /unknown option '--cuont' \(BAD_OPTION\): did you mean --count\? see --help$/,
       ],
       [['bus'], /unknown command 'bus' \(BAD_OPTION\): did you mean sub\?|unknown command 'bus'/],
+      [['bench'], /unknown command 'bench'/],
       [['help', 'nope'], /^flowbus: unknown command 'nope' \(BAD_OPTION\): see --help$/],
       [['help', 'pubb'], /unknown command 'pubb' \(BAD_OPTION\): did you mean pub\? see --help$/],
       [['pub', 'a', 'b', '--priority', 'urgent'], /Allowed choices are critical, high/],
@@ -369,7 +369,7 @@ describe('cli program', () => {
     const filed = banner(there, secured, "/etc/my bus's/secret", output, 'npx flowbus');
     assert.equal(
       filed.at(-1),
-      "  FLOWBUS_TOKEN=$(npx flowbus token visitor-1 --auth-secret-file '/etc/my bus'\\''s/secret') " +
+      "  FLOWBUS_TOKEN=$(npx flowbus token visitor-1 --auth-secret-file '/etc/my bus'\"'\"'s/secret') " +
         'npx flowbus agents --url ws://127.0.0.1:9',
     );
     const agents = filed.flatMap((line) => / token (\S+)/.exec(line)?.[1] ?? []);
