@@ -1,6 +1,6 @@
 /** A cluster of the last release is upgraded node by node while agents with its SDK and with today's are at work. */
 import assert from 'node:assert/strict';
-import { type Agent, connect } from '../../lib/client/index.js';
+import { type Agent, connect, type Subscription } from '../../lib/client/index.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -17,15 +17,21 @@ describe(`a cluster of ${LAST_VERSION} with agents of that release`, function ()
   const agents: Agent[] = [];
   let dir: string;
   const old = lastRelease();
-  before(() => {
+  beforeEach(() => {
     dir = tempDir('upgrade');
   });
-  after(async () => {
-    await Promise.all(agents.map((agent) => agent.close()));
-    await endAll(runs);
+  afterEach(async () => {
+    await Promise.all(agents.splice(0).map((agent) => agent.close()));
+    await endAll(runs.splice(0));
   });
 
-  it('is upgraded node by node, and its agents miss nothing', async () => {
+  it('is upgraded node by node with `replicas: 1`, and its agents miss nothing', () =>
+    upgradeAll(['--replicas=1'], 1));
+
+  it('is upgraded node by node with default settings, and then keeps copies', () => upgradeAll([], 2));
+
+  /** The nodes have `replicas` once all are upgraded. */
+  async function upgradeAll(flags: readonly string[], replicas: number): Promise<void> {
     const ports = await Promise.all(NAMES.map(freePort));
     const members = NAMES.map((name, i) => {
       const seeds = ports
@@ -40,6 +46,7 @@ describe(`a cluster of ${LAST_VERSION} with agents of that release`, function ()
         '--mesh-port',
         `${ports[i]}`,
         ...seeds,
+        ...flags,
         '--data-dir',
         name,
       );
@@ -52,6 +59,8 @@ describe(`a cluster of ${LAST_VERSION} with agents of that release`, function ()
     // Each node has one agent per SDK, and all agents hear each other.
     const last = await import(old.sdk);
     const heard = new Map<string, number[]>();
+    const subscriptions: Subscription[] = [];
+    const away = new Set<Agent>();
     for (const [i, { url }] of members.entries()) {
       for (const [sdk, open] of [
         ['last', last.connect],
@@ -62,13 +71,18 @@ describe(`a cluster of ${LAST_VERSION} with agents of that release`, function ()
           reconnect: { minDelay: 50, maxDelay: 200 },
         });
         agents.push(agent);
-        await agent.subscribe('talk.*', (message) => {
+        agent.on('disconnect', () => away.add(agent)).on('reconnect', () => away.delete(agent));
+        const subscription = await agent.subscribe('talk.*', (message) => {
           const key = `${message.from} to ${agent.agentId}`;
           heard.set(key, [...(heard.get(key) ?? []), message.json<number>()]);
         });
+        subscriptions.push(subscription);
       }
     }
     const talk = async (): Promise<void> => {
+      // The directory lists an agent before its subscription is back, and other nodes learn of that later still.
+      await until('the reconnects', () => away.size === 0);
+      await Promise.all(subscriptions.map((subscription) => subscription.everywhere()));
       heard.clear();
       await Promise.all(
         agents.map(async (agent) => {
@@ -118,6 +132,7 @@ describe(`a cluster of ${LAST_VERSION} with agents of that release`, function ()
       assert.equal(await member.run!.ended, 0, member.run!.err);
       member.program = undefined;
       await member.start();
+      if (member === members.at(-1)) await untilReplicas(members, replicas);
       await untilComplete(members);
       const upgraded = members.slice(0, members.indexOf(member) + 1).map(({ name }) => name);
       await until('the versions of the upgraded nodes alone', async () =>
@@ -144,8 +159,18 @@ describe(`a cluster of ${LAST_VERSION} with agents of that release`, function ()
     await newcomer.subscribe('state.*', (message) => void doors.push(message.text()));
     await until('the last value', () => doors.length > 0);
     assert.deepEqual(doors, ['open']);
-  });
+  }
 });
+
+/** A node that changes its `replicas` restarts its workers, and breaks its connections. */
+async function untilReplicas(members: readonly Member[], count: number): Promise<void> {
+  await until(`replicas: ${count} on all nodes`, async () => {
+    const views = await Promise.all(members.map((member) => member.nodes().catch(() => [])));
+    return views.every(
+      (nodes) => nodes.filter(({ replicas }) => replicas === count).length === members.length,
+    );
+  });
+}
 
 /** Repeats publishes that are refused while a node is away. */
 async function persist(store: () => Promise<unknown>): Promise<void> {
