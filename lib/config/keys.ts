@@ -163,7 +163,7 @@ const SETTINGS = {
   archiveAge: computed(
     kind.duration(SECOND, 3650 * DAY),
     () => 30 * DAY,
-    '30d, or taskAge if that is set',
+    '30d, or taskAge if that is longer',
     'how long finished tasks are kept on disk, unless their room is needed',
   ),
   archiveSize: setting(

@@ -14,6 +14,7 @@ import { type BrokerConfig, CONFIG_KEYS, type ConfigKey, type ConfigName } from 
 import { byteLength } from './kinds.js';
 import { isLoopback } from './loopback.js';
 import { isInMesh } from './mesh.js';
+import { misreadingOf } from './misreadings.js';
 import { nearest } from './nearest.js';
 import { Problems } from './problems.js';
 import { isOld, needsTokens, SECRET_NAMES, type SecretName, type SecretPaths } from './secrets.js';
@@ -76,6 +77,7 @@ interface Found {
   readonly value: unknown;
   /** As the user spelled it: `--shards`, `FLOWBUS_SHARDS`, `flowbus.yaml: shards`. */
   readonly spelled: string;
+  readonly isFromProgram?: boolean;
 }
 
 function bad(message: string): FlowbusError {
@@ -96,7 +98,9 @@ function show(value: unknown): string {
   return shown.length > MAX_SHOWN ? `${shown.slice(0, MAX_SHOWN)}...` : shown;
 }
 
-function parseValue({ key, value, spelled }: Found): unknown {
+function parseValue({ key, value, spelled, isFromProgram }: Found): unknown {
+  const misreading = misreadingOf(key, value, isFromProgram);
+  if (misreading !== null) throw bad(`${spelled} ${show(value)}: ${misreading}`);
   const result = key.kind.schema.safeParse(value);
   if (result.success) return result.data;
   // YAML reads `node: 12` as a number. If the setting needs text, suggest quotes.
@@ -150,7 +154,8 @@ function fromFlags(
     const key = KEYS_BY_NAME.get(name);
     if (key === undefined)
       problems.add(unknown(name, nearest(name, KEYS_BY_NAME.keys()), 'see flowbus start --help'));
-    else found.push({ key, value, spelled: prefix === 'flag' ? key.flag : name });
+    else if (prefix === 'flag') found.push({ key, value, spelled: key.flag });
+    else found.push({ key, value, spelled: name, isFromProgram: true });
   }
   return found;
 }
@@ -419,8 +424,8 @@ function build(
   fitToMemory(config, values);
   // A shorter grace would refuse a token that is still valid by the provider's clock.
   if (values.has('issuer') && !values.has('expiryGrace')) config.expiryGrace = PROVIDER_TOLERANCE * 1000;
-  // An operator may have set taskAge so that payloads are not kept for longer.
-  if (values.has('taskAge') && !values.has('archiveAge')) config.archiveAge = config.taskAge;
+  if (!values.has('archiveAge'))
+    config.archiveAge = Math.max(config.archiveAge as number, config.taskAge as number);
   config.dataDir ??= defaultDataDir?.(config.port as number);
   fitToDisk(config, values);
   const known = (names: readonly ConfigName[]): boolean => !names.some((name) => wrong.has(name));

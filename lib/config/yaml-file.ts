@@ -1,6 +1,7 @@
 /** Reads the YAML of a file of settings or rights. It refuses text that the parser would silently misread. */
 import { createRequire } from 'node:module';
 import type { Document, ErrorCode, Node, Scalar, YAMLMap } from 'yaml';
+import { DOT_BETWEEN_THOUSANDS, THOUSANDS_MISREAD } from './misreadings.js';
 
 /** The message quotes no value, because a value may be a secret. */
 export class YamlError extends Error {
@@ -33,7 +34,9 @@ const INVISIBLE = /[\u00ad\u200b\u200e\u200f\u2060\ufeff]/;
 /** The decoder puts this in the place of a byte that is not UTF-8. */
 const UNDECODED = '\ufffd';
 
-function scalarProblem({ type, source = '' }: Scalar): string | null {
+function scalarProblem({ type, value, source = '' }: Scalar): string | null {
+  if (typeof value === 'number' && DOT_BETWEEN_THOUSANDS.test(source))
+    return `its number ${THOUSANDS_MISREAD}`;
   if (type === 'PLAIN' && CURLY_QUOTE.test(source)) return `it has curly quotes; replace them with ' or "`;
   if (INVISIBLE.test(source)) return 'it has an invisible character; type the line again';
   return source.includes(UNDECODED) ? 'it is in another encoding; save the file as UTF-8' : null;

@@ -4,6 +4,7 @@ import { isIPv4 } from 'node:net';
 import { isMap, isScalar, type Node, type Pair, type Scalar } from 'yaml';
 import { CONFIG_KEYS } from '../../lib/config/keys.js';
 import { reasonOf } from '../../lib/config/load.js';
+import { misreadingOf } from '../../lib/config/misreadings.js';
 import { nearest } from '../../lib/config/nearest.js';
 import { Problems } from '../../lib/config/problems.js';
 import { parseYaml, YamlError } from '../../lib/config/yaml-file.js';
@@ -118,9 +119,11 @@ export function readClusterFile(path: string): ClusterFile {
     });
   };
   const checkSetting = (entry: Entry): void => {
-    const { kind } = CONFIG_KEYS.find(({ name }) => name === entry.key.value)!;
-    if (!kind.schema.safeParse(valueIn(entry)).success)
-      refuse(entry.key, `${entry.key.value} must be ${kind.allowed}`);
+    const key = CONFIG_KEYS.find(({ name }) => name === entry.key.value)!;
+    const misreading = misreadingOf(key, valueIn(entry));
+    if (misreading !== null) refuse(entry.key, `${key.name} ${misreading}`);
+    else if (!key.kind.schema.safeParse(valueIn(entry)).success)
+      refuse(entry.key, `${key.name} must be ${key.kind.allowed}`);
   };
 
   const top = entriesOf(document.contents, 'the file', ['id', 'hosts', 'settings']);

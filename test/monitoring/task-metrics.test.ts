@@ -125,7 +125,7 @@ describe('the metrics of tasks on four shards', function () {
 
   it('count no record that is too old', async () => {
     await node.kill();
-    node = await startBroker({ shards: 4, dataDir, taskAge: 1000 });
+    node = await startBroker({ shards: 4, dataDir, taskAge: 1000, archiveAge: 1000 });
     await reach({ waiting: 3, working: 0, asking: 0, records: 0, ...NO_EVENTS });
   });
 });

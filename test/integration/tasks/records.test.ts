@@ -231,7 +231,7 @@ describe('the records of tasks, on a node without an archive', () => {
     await closeAgents();
     await node.stop();
 
-    node = await startBroker({ ...config, shards: 1, taskAge: 1000 });
+    node = await startBroker({ ...config, shards: 1, taskAge: 1000, archiveAge: 1000 });
     asker = await join(node.url, 'asker');
     await until('the records are gone', async () => (await idsOf(asker, 'lasting')).length === 0);
   });

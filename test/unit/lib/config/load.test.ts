@@ -493,10 +493,32 @@ describe('configuration', () => {
     );
   });
 
-  it('keeps finished tasks for 30 days, or for taskAge if only that is set', () => {
+  it('refuses an age without a unit, unless a program passes it', () => {
+    for (const { name, env } of CONFIG_KEYS.filter((key) => key.name.endsWith('Age')))
+      for (const sources of [
+        { file: file(`${name}: 86400\n`) },
+        { env: { [env]: '86400' } },
+        { flags: { [name]: '86400' } },
+      ])
+        assert.throws(() => loadConfig(sources), /86400.*needs a unit/);
+    assert.equal(makeConfig({ taskAge: 86_400 }).taskAge, 86_400);
+  });
+
+  it('refuses a path that begins with ~, and a dot between thousands', () => {
+    assert.throws(() => loadConfig({ file: file('dataDir: ~/bus\n') }), /write the whole path/);
+    for (const sources of [
+      { file: file('mailboxMessages: 10.000\n') },
+      { env: { FLOWBUS_MAILBOX_MESSAGES: '10.000' } },
+      { flags: { archiveSize: '1.000MiB' } },
+    ])
+      assert.throws(() => loadConfig(sources), /a dot before three digits/);
+    assert.equal(loadConfig({ flags: { archiveSize: '1.5GiB' } }).archiveSize, 1.5 * 2 ** 30);
+  });
+
+  it('keeps finished tasks for 30 days, or for taskAge if that is longer', () => {
     const days = (env: Record<string, string>) => loadConfig({ env }).archiveAge / 86_400_000;
     assert.equal(days({}), 30);
-    assert.equal(days({ FLOWBUS_TASK_AGE: '1d' }), 1);
+    for (const age of ['1h', '1d', '7d']) assert.equal(days({ FLOWBUS_TASK_AGE: age }), 30);
     assert.equal(days({ FLOWBUS_TASK_AGE: '90d' }), 90);
     assert.equal(days({ FLOWBUS_TASK_AGE: '1h', FLOWBUS_ARCHIVE_AGE: '7d' }), 7);
   });

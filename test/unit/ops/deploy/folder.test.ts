@@ -120,6 +120,9 @@ describe('The folder of flowbus deploy', () => {
 
   for (const [line, mistake] of [
     ['archiveAge: 1s', /archiveAge.* taskAge$/],
+    ['taskAge: 86400', /taskAge needs a unit/],
+    ['rightsFile: ~/rights.yaml', /rightsFile begins with "~"/],
+    ['mailboxMessages: 10.000', /.*a dot before three digits/],
     ['issuer: https://login.example.com', /issuer.* tokenAudience$/],
     ['mailboxSize: 1MiB', /mailboxSize .* below maxMessage/],
     ['port: 0', /port must be 1024/],
