@@ -70,6 +70,11 @@ export function journalOnDisk(disk: number): number {
   return Math.min(64 * 1024, Math.floor(disk / 4 / MIB)) * MIB;
 }
 
+/** The default `archiveSize` on a disk of this many bytes. */
+export function archiveOnDisk(disk: number): number {
+  return Math.min(16_384, Math.floor(disk / 4 / 1024 / MIB)) * 1024 * MIB;
+}
+
 /** A shard keeps about this much of a journal in memory, if the rest can stay on the disk. */
 const UNPAGED = 48 * MIB;
 

@@ -166,9 +166,10 @@ const SETTINGS = {
     '30d, or taskAge if that is longer',
     'how long finished tasks are kept on disk, unless their room is needed',
   ),
-  archiveSize: setting(
+  archiveSize: computed(
     { ...kind.size(0, 16_384 * 1024 * MiB), allowed: '0, or a size from 128KiB to 16384GiB, such as 20GiB' },
-    10 * 1024 * MiB,
+    () => 10 * 1024 * MiB,
+    'a quarter of the disk, and at least 10GiB; outside Linux and on tmpfs 10GiB',
     'disk space for the finished tasks of the node, which also stop growing at half of the free disk; with 0 they stay in memory, for taskAge at most',
   ),
   taskDepth: setting(kind.integer(0, 64), 8, 'how many levels of subtasks a task may have below it'),

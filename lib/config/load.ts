@@ -7,7 +7,7 @@ import { resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
 import { PROVIDER_TOLERANCE } from '../security/clocks.js';
 import { textOfFile } from '../wire/text.js';
-import { budgetsFor, journalOnDisk } from './budgets.js';
+import { archiveOnDisk, budgetsFor, journalOnDisk } from './budgets.js';
 import { memoryLimit } from './cgroup.js';
 import { pagingDiskOf } from './disk.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigKey, type ConfigName } from './keys.js';
@@ -387,11 +387,12 @@ function fitToMemory(config: Record<ConfigName, unknown>, given: ReadonlyMap<Con
     if (!given.has(name)) config[name] = Math.min(config[name] as number, most[name]);
 }
 
-/** Raises the default limits of mailboxes, if their messages can stay on the disk. Values that the user has `given` stay. */
+/** Raises the default limits of mailboxes and of the archive on a large disk. Values that the user has `given` stay. */
 function fitToDisk(config: Record<ConfigName, unknown>, given: ReadonlyMap<ConfigName, unknown>): void {
-  const { dataDir, journalSize, mailboxSize } = config as BrokerConfig;
+  const { dataDir, journalSize, mailboxSize, archiveSize } = config as BrokerConfig;
   const disk = pagingDiskOf(dataDir);
   if (disk === null) return;
+  if (!given.has('archiveSize')) config.archiveSize = Math.max(archiveSize, archiveOnDisk(disk));
   if (!given.has('journalSize')) config.journalSize = Math.max(journalSize, journalOnDisk(disk));
   if (!given.has('mailboxSize'))
     config.mailboxSize = Math.max(mailboxSize, Math.floor((config.journalSize as number) / 2));

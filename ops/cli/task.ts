@@ -6,6 +6,7 @@ import { contextOfStep } from '../../lib/client/encryption/encryption.js';
 import { showDuration } from '../../lib/telemetry/format.js';
 import { showWaiting } from '../../lib/telemetry/waits.js';
 import type { TaskPage, TaskRecord } from '../../lib/wire/task.js';
+import { generatedId } from '../../lib/wire/task-ids.js';
 import { signalled } from './client.js';
 import { DEFAULT_LIMIT, type ListOptions, list, timeOf } from './cluster-query.js';
 import { encrypted, encryptionOf } from './encryption.js';
@@ -84,7 +85,7 @@ async function untilSignal(
 }
 
 async function run(words: readonly string[], options: RunOptions, output: Output): Promise<Exit> {
-  const { id = randomUUID(), json = false } = options;
+  const { id = generatedId(), json = false } = options;
   const { client, encryption, query, payload } = await submissionOf(words, options, output);
   query.set('id', id);
   const follower = new TaskFollower(client, encryption, output, json);

@@ -4,7 +4,7 @@
  *
  *   lookups.ts    short reads, in the shard's turn. With key-filter.ts, most new tasks need none
  *   store.ts      all else, in a thread: with changes.ts for writes and search.ts for lists
- *   retention.ts  removes tasks that are too old, or exceed `archiveSize`
+ *   retention.ts  removes tasks that are too old, or exceed `archiveSize`. surplus.ts chooses them
  *   copying.ts    brings tasks and deletions to the other nodes that need them
  *
  * tasks/archiving/archiver.ts fills it.

@@ -54,7 +54,6 @@ const OF_HOMES: readonly ConfigName[] = [
   'mailboxAge',
   'taskAge',
   'archiveAge',
-  'archiveSize',
   'deadLetterAge',
   'taskDepth',
   'lease',
@@ -64,7 +63,7 @@ const OF_HOMES: readonly ConfigName[] = [
   'poisonAfter',
 ];
 /** Their defaults follow the memory or the disk, so all defaults count as equal. */
-const OF_MACHINES = ['mailboxSize', 'journalSize'] as const;
+const OF_MACHINES = ['mailboxSize', 'journalSize', 'archiveSize'] as const;
 /** Characters of a value. With this limit a setup stays below 4 KiB. */
 const MAX_VALUE = 80;
 const NONE = 'none';

@@ -6,6 +6,7 @@ import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
 import { unpackPieces } from '../../lib/wire/pieces.js';
 import { isService, SERVICE_PARSERS, type ServiceName } from '../../lib/wire/service.js';
 import type { Body, TaskAnswer } from '../../lib/wire/task.js';
+import { generatedId } from '../../lib/wire/task-ids.js';
 import {
   askCallFrom,
   jsonPieceCallFrom,
@@ -59,7 +60,8 @@ export function openCallOf(
 /** The name that the client has left to the broker, if any. */
 function madeUpFor({ op, given }: JsonTaskOp): object | null {
   const name = op === 'task' ? 'id' : op === 'step' && given.kind === 'begin' ? 'run' : null;
-  return name === null || (given[name] ?? null) !== null ? null : { [name]: randomUUID() };
+  if (name === null || (given[name] ?? null) !== null) return null;
+  return { [name]: name === 'id' ? generatedId() : randomUUID() };
 }
 
 /** Turns an agentId or `{ capability }` into the name of its mailbox. */

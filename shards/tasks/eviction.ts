@@ -1,8 +1,8 @@
 /**
  * Says which finished task must leave a shard's memory next. Usually archiver.ts then moves it to disk. While that fails,
  * tasks are dropped in this order: read tasks, then read subtasks of open parents, then unread tasks, and the oldest of
- * each first. They leave early enough that no job or task is refused because of them. Two kinds are never evicted: a
- * large result that its asker is fetching, and a subtask that `isKeptForParent`.
+ * each first. Three kinds are not dropped, and take the room of new work as open tasks do: a task that `mayBeAskedFor`,
+ * until `taskAge` is over, a large result that its asker is fetching, and a subtask that `isKeptForParent`.
  */
 
 import { FleetingMap } from '../../lib/queues/fleeting-map.js';
@@ -27,8 +27,9 @@ const FREE_FOR_UNREAD = 0.3;
 const FOR_NEWEST = 1 / 64;
 /** With its part of the task, each message takes about 700 bytes of the shard's heap. */
 const MAX_MESSAGES = 400_000;
+const AGED_PER_CHECK = 8192;
 /** An asker that has learnt of a large result has this long to fetch it (ms). */
-const FETCH_TIME = 60_000;
+export const FETCH_TIME = 60_000;
 
 interface Place {
   readonly task: Task;
@@ -40,6 +41,8 @@ class Order {
   /** Read subtasks of open parents. They do not age. */
   readonly readChildren = new DeadlineHeap<Place>();
   readonly unread = new DeadlineHeap<Place>();
+  /** The number of tasks that `exempt` has taken out of this order. */
+  exempted = 0;
 
   get size(): number {
     return this.read.size + this.readChildren.size + this.unread.size;
@@ -62,6 +65,7 @@ class Order {
 
 interface Evictable {
   readonly task: Task;
+  readonly endedAt: number;
   readonly inShard: Place;
   readonly inMailbox: Place;
   readonly messages: number;
@@ -78,6 +82,9 @@ export class Eviction {
   readonly #inMailbox = new WeakMap<Home, Order>();
   /** The tasks whose result is being fetched, each with the end of its time. The oldest come first. */
   readonly #fetching = new Map<Task, number>();
+  /** The exempt tasks by their end, and their places there. The limits on open tasks bound both. */
+  readonly #exempt = new DeadlineHeap<Place>();
+  readonly #exemptPlaces = new Map<Task, Place>();
   readonly #parents: Parents;
   #messages = 0;
   #bytes = 0;
@@ -92,6 +99,7 @@ export class Eviction {
   /** Call this when the task has become closed or is no longer so, and when it has been read. */
   update(task: Task): void {
     this.#delete(task);
+    this.#endExemption(task);
     if (task.record.parent !== null) {
       if (task.isClosed && task.isNeededByParent) this.#parents.watch(task);
       else this.#parents.unwatch(task);
@@ -109,6 +117,7 @@ export class Eviction {
     if (!this.#inMailbox.has(home)) this.#inMailbox.set(home, new Order());
     const evictable = {
       task,
+      endedAt,
       inShard: this.#inShard.add(task, endedAt),
       inMailbox: this.#inMailbox.get(home)!.add(task, endedAt),
       messages: kept.length,
@@ -127,6 +136,39 @@ export class Eviction {
     this.#inMailbox.get(task.home)!.delete(evictable.inMailbox);
     this.#ofAskers.delete(task);
     this.#count(task.home, evictable, -1);
+  }
+
+  /** Call this for a surplus task that the archive cannot take. Returns true if it must stay, and is no longer surplus. */
+  exempt(task: Task): boolean {
+    const { endedAt } = this.#evictable.get(task.serial)!;
+    if (!task.mayBeAskedFor || endedAt <= this.#tooOld) return false;
+    this.#delete(task);
+    const place = { task, heapAt: -1 };
+    this.#exempt.push(place, endedAt);
+    this.#exemptPlaces.set(task, place);
+    this.#inMailbox.get(task.home)!.exempted++;
+    return true;
+  }
+
+  #endExemption(task: Task): void {
+    const place = this.#exemptPlaces.get(task);
+    if (place === undefined) return;
+    this.#exemptPlaces.delete(task);
+    this.#exempt.delete(place);
+    this.#inMailbox.get(task.home)!.exempted--;
+  }
+
+  exemptedIn(home: Home): number {
+    return this.#inMailbox.get(home)?.exempted ?? 0;
+  }
+
+  get #tooOld(): number {
+    const { wall } = this.#exchange;
+    return wall.now() - wall.shift - this.#maxAge;
+  }
+
+  isBeingFetched(task: Task): boolean {
+    return this.#fetching.has(task);
   }
 
   /** The parent has asked for this child again. So it is open, even if it had ended before a retry. */
@@ -168,6 +210,9 @@ export class Eviction {
   /** Call this periodically. */
   check(): void {
     this.#parents.check();
+    const tooOld = this.#tooOld;
+    for (let left = AGED_PER_CHECK; left > 0 && this.#exempt.hasDue(tooOld); left--)
+      this.update(this.#exempt.peek()!.task);
     for (const [task, until] of this.#fetching) {
       if (until > this.#exchange.clock) return;
       this.#endFetch(task);
@@ -196,10 +241,10 @@ export class Eviction {
   /** The next task that is too old, or exceeds the limits of its asker, the shard and the node. */
   surplus({ room, size, disk }: Journal, isCramped: boolean): Task | null {
     if (this.#evictable.size === 0) return null;
-    const { wall, settings, memory } = this.#exchange;
+    const { settings, memory } = this.#exchange;
     const order = this.#inShard;
     const { read, readChildren, unread } = order;
-    const tooOld = wall.now() - wall.shift - this.#maxAge;
+    const tooOld = this.#tooOld;
     if (unread.hasDue(tooOld)) return unread.peek()!.task;
     const most = Math.min(MAX_MESSAGES, (settings.taskMessages ?? Number.POSITIVE_INFINITY) / 2);
     if (this.#messages > most || read.hasDue(tooOld)) return order.first;

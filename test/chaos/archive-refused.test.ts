@@ -55,16 +55,12 @@ describe('Finished tasks that the archive of the copy refuses', function () {
     await finished.check(other);
   });
 
-  it('leave the journal once their mailbox is full', async () => {
+  it('stay in a full mailbox too, and outlast a takeover', async () => {
     const finished = new FinishedTasks([CAPABILITY]);
-    const [home] = await startWithRefusedTasks(finished, '--mailbox-messages=40');
+    const [home, other] = await startWithRefusedTasks(finished, '--mailbox-messages=40');
     for (let round = 0; round < 8; round++) await finished.add(home, 15);
-    // A task that is both in memory and in the archive counts twice.
-    await until(
-      'the archive',
-      async () => (await home.metric('flowbus_archive_tasks')) === finished.tasks.size,
-    );
-    await until('room', async () => (await home.metric('flowbus_task_records')) <= finished.tasks.size + 40);
     assert.equal(await home.metric('flowbus_archive_lost_total'), 0);
+    await home.kill();
+    await finished.check(other);
   });
 });

@@ -8,6 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
+import { isGeneratedId } from '../../lib/wire/task-ids.js';
 import { Database } from '../../shards/archive/database.js';
 import { currentArchive } from '../../shards/archive/files.js';
 import { closeAgents, fetchPage, join, metric } from '../integration/broker/node.js';
@@ -248,7 +249,71 @@ describe('The archive of finished tasks', function () {
     await assert.rejects(textOf(agent.task(to, '', { id: ids[1] })), { code: 'PAYLOAD_GONE' });
   });
 
-  it('stops no task when it is full or damaged', async () => {
+  it('refuses new tasks when it is full of unread results and chosen ids, and loses none', async () => {
+    const runs: string[] = [];
+    const serve = async (): Promise<void> => {
+      await start({ shards: 1, archiveSize: MiB, mailboxSize: MiB });
+      await agent.work('work', ({ id }) => runs.push(id) && id.padEnd(30_000));
+    };
+    await serve();
+    const ids: string[] = [];
+    await assert.rejects(
+      async () => {
+        for (let n = 0; n < 200; n++) {
+          const task = await agent.task(to, '', n % 2 === 0 ? { id: `order-${n}` } : {});
+          ids.push(task.id);
+          if (n % 2 === 0) await task.result();
+        }
+      },
+      { code: /_FULL$/, message: /archive.*Raise archiveSize/ },
+    );
+    await until('all to run', () => runs.length === ids.length);
+    const rerun = async (): Promise<void> => {
+      for (const id of ids) await agent.task(to, '', { id });
+      assert.deepEqual(runs.toSorted(), ids.toSorted());
+    };
+    await rerun();
+    await until('their ends', async () => (await agent.tasks({ to })).counts.done === ids.length);
+    await serve();
+    await rerun();
+    await until('a refusal by the archive', () =>
+      agent.task({ capability: 'other' }, '', { waitForWorker: true }).then(
+        () => false,
+        ({ code, message }) => code === 'JOURNAL_FULL' && /^The archive of node/.test(message),
+      ),
+    );
+    assert.equal((await gauge('archive_evicted_total')) + (await gauge('archive_lost_total')), 0);
+
+    assert.equal(await remove('/v1/tasks?capability=work'), 200);
+    await until('room', () => agent.task(to, '').then(Boolean, () => false));
+  });
+
+  it('leaves an asker time to fetch a large result from a full archive', async () => {
+    await start({ shards: 1, archiveSize: 2 * MiB });
+    await agent.work('work', (task) => randomBytes(Number(task.text())));
+    const large = await agent.task(to, '200000');
+    await archived(1);
+    await large.result();
+    await until('a full archive', async () => {
+      for (let i = 0; i < 10; i++) await (await agent.task(to, '40000')).result();
+      return (await gauge('archive_evicted_total')) > 100;
+    });
+    assert.equal(await statusOf('GET', `/v1/tasks/${large.id}`), 200);
+  });
+
+  it('marks the ids that nobody has chosen', async () => {
+    await start();
+    const { id } = await agent.task(to, '', { waitForWorker: true });
+    await statusOf('POST', '/v1/tasks?capability=work&waitForWorker=true');
+    await flowbus('task', 'run', 'work', 'x', '--detach', '--wait-for-worker', '--url', broker!.url);
+    const { tasks } = JSON.parse((await fetchPage(broker!, '/v1/tasks')).body);
+    assert.deepEqual(
+      [{ id }, ...tasks].map((task) => isGeneratedId(task.id)),
+      [true, true, true, true],
+    );
+  });
+
+  it('stops no task when it is full of read results, or damaged', async () => {
     const run = async (): Promise<void> => {
       await start({ archiveSize: MiB });
       await agent.work('work', (task) => task.text());

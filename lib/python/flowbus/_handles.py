@@ -147,7 +147,8 @@ class Scope:
     def new_id(self, mailbox: str, content: Content) -> str:
         """Each attempt of a parent makes the same ids, and so finds the children of the one before."""
         if self.parent is None:
-            return secrets.token_hex(12)
+            # By this form the broker knows that nobody has chosen the id, see lib/wire/task-ids.ts.
+            return f"auto-{secrets.token_hex(12)}"
         prefix = f"{mailbox} {content.encoding} ".encode()
         forms = self.calls.line.keys.digestibles(content.payload)
         digests = [hashlib.sha256(prefix + form).hexdigest()[:24] for form in forms]

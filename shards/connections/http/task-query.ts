@@ -14,6 +14,7 @@ import {
   type StepCall,
   TASK_STATES,
 } from '../../../lib/wire/task.js';
+import { generatedId } from '../../../lib/wire/task-ids.js';
 import {
   askCallFrom,
   listCallFrom,
@@ -124,7 +125,7 @@ export function askCallOf({ req, query }: HttpCall): AskCall {
   const { traceparent } = req.headers;
   const values = {
     ...submissionOf({ req, query }),
-    id: optionText(req, query, 'id') ?? randomUUID(),
+    id: optionText(req, query, 'id') ?? generatedId(),
     // A proxy may add this header. One of an unknown version must not fail the request.
     traceparent: traceparent?.length === GREATEST_SIZE[Extension.traceparent] ? traceparent : null,
   };

@@ -42,6 +42,8 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   }
   if (caller.isShutOut) throw new FlowbusError('EMERGENCY');
   if (index.home.isUnserved && !call.waitForWorker) throw neverServed(call.to);
+  // Accepted tasks need their subtasks and clean-ups to end.
+  if (parent === undefined) index.checkArchive();
   if (fetchesPayloadFirst(index, null, query, reply, parts)) return;
   const head = {
     task: firstRecordOf(address, caller, call, budgetOf(call.budget, parent?.lineage), index.now),

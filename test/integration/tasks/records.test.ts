@@ -89,22 +89,29 @@ describe('the records of tasks, on a node without an archive', () => {
     assert.equal(await remove('/v1/mailboxes/capability:plain'), 409);
   });
 
-  it('give way to new tasks and jobs, the read ones first', async () => {
+  it('give way to new tasks and jobs, unless their result is unread or their id was chosen', async () => {
     const to = { capability: 'busy' };
     const work = await (await join(node.url, 'worker')).work('busy', () => 'done');
     const asker = await join(node.url, 'asker');
-    await asker.task(to, '', { id: 'unread' });
-    for (let i = 0; i < 3 * ROOM; i++) await (await asker.task(to, '', { id: `read-${i}` })).result();
+    const unread = await asker.task(to, '');
+    await (await asker.task(to, '', { id: 'chosen' })).result();
+    const read: string[] = [];
+    for (let i = 0; i < 3 * ROOM; i++) {
+      const task = await asker.task(to, '');
+      await task.result();
+      read.push(task.id);
+    }
     const kept = await idsOf(asker, 'busy');
-    assert.equal(kept.length, ROOM);
-    assert.ok(kept.includes('unread') && kept.includes(`read-${3 * ROOM - 1}`), kept.join());
+    assert.ok(kept.includes(read.at(-1)!) && !kept.includes(read[0]), kept.join());
 
     await work.stop();
     for (let i = 1; i < ROOM; i++) await asker.sendTo(to, 'a job', { assured: true });
-    assert.deepEqual(await idsOf(asker, 'busy'), ['unread']);
     await asker.task(to, '', { id: 'last' });
-    assert.deepEqual(await idsOf(asker, 'busy'), ['last']);
-    await assert.rejects(asker.task(to, '', { id: 'too-many' }), { code: 'MAILBOX_FULL' });
+    assert.deepEqual(await idsOf(asker, 'busy'), [unread.id, 'chosen', 'last']);
+    await assert.rejects(asker.task(to, '', { id: 'too-many' }), {
+      code: 'MAILBOX_FULL',
+      message: /2 finished tasks stay in the mailbox/,
+    });
   });
 
   it('let the tasks of a full mailbox write and end', async () => {
@@ -180,19 +187,31 @@ describe('the records of tasks, on a node without an archive', () => {
     assert.equal(await endOf(address), 'cancelled');
   });
 
-  it('give way to the jobs of another mailbox when the journal fills (long)', async () => {
+  it('give way to the jobs of another mailbox when the journal fills, once they are read (long)', async () => {
     const large = 'x'.repeat(50_000);
     const many = { concurrency: 10, maxMessages: 1000 };
     const asker = await join(node.url, 'asker');
     await asker.work('results', () => large, many);
     await (await asker.work('jobs', () => {}, many)).stop();
-    // Nobody reads the results. They and the jobs each take more than half of the journal.
-    await Promise.all(Array.from({ length: 200 }, () => asker.task({ capability: 'results' }, '')));
+    // The results and the jobs each take more than half of the journal.
+    const tasks = await Promise.all(
+      Array.from({ length: 200 }, () => asker.task({ capability: 'results' }, '')),
+    );
     const done = async (): Promise<number> =>
       (await asker.tasks({ to: { capability: 'results' } })).counts.done;
     await until('all results are kept', async () => (await done()) === 200);
-    const ask = () => asker.sendTo({ capability: 'jobs' }, large, { assured: true });
-    for (let i = 0; i < 200; i++) await ask();
+    const send = async (): Promise<void> => {
+      for (let i = 0; i < 200; i++) await asker.sendTo({ capability: 'jobs' }, large, { assured: true });
+    };
+    await assert.rejects(send(), { code: /_FULL$/ });
+    assert.equal(await done(), 200);
+    for (const task of tasks) await task.result();
+    await until('room', () =>
+      asker.sendTo({ capability: 'jobs' }, large, { assured: true }).then(
+        () => true,
+        () => false,
+      ),
+    );
     assert.ok((await done()) < 200);
     await closeAgents();
     for (const name of ['results', 'jobs'])

@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
+import { mock } from 'node:test';
 import { budgetsFor, memoryNeeded } from '../../../../lib/config/budgets.js';
 import { memoryLimit } from '../../../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../../../lib/config/disk.js';
@@ -58,6 +61,26 @@ describe('the budgets of memory', () => {
     const set = makeConfig({ dataDir, journalSize: 512 * MIB });
     assert.deepEqual([set.journalSize, set.mailboxSize], [512 * MIB, 256 * MIB]);
     assert.equal(makeConfig({ dataDir, mailboxSize: MIB }).mailboxSize, MIB);
+  });
+
+  it('give the archive a quarter of the disk, and at least 10 GiB', function () {
+    needsLinux(this, 'paging');
+    const dataDir = tempDir('budgets');
+    if (pagingDiskOf(dataDir) === null) this.skip();
+    const sizeOn = (disk: number, given = {}): number => {
+      mock.method(fs, 'statfsSync', () => ({ blocks: disk / 4096, bsize: 4096 }));
+      syncBuiltinESMExports();
+      try {
+        return makeConfig({ dataDir, ...given }).archiveSize / GIB;
+      } finally {
+        mock.reset();
+        syncBuiltinESMExports();
+      }
+    };
+    assert.deepEqual(
+      [sizeOn(8 * GIB), sizeOn(400 * GIB), sizeOn(400 * GIB, { archiveSize: GIB })],
+      [10, 100, 1],
+    );
   });
 
   it('follow the memory if the data directory lies in memory', function () {

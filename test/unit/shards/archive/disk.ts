@@ -68,11 +68,11 @@ export class Disk {
       counters: this.counters,
       chores: new Chores(),
       wall: new WallClock(),
-      settings: { slot: 0 },
+      settings: { slot: 0, node: 'a' },
       clock: 0,
       memory: { isShort: false },
     };
-    const settings = { archiveSize, archiveAge: 30 * DAY };
+    const settings = { archiveSize, taskAge: DAY, archiveAge: 30 * DAY };
     this.retention = new Retention(exchange as Exchange, this.archive, settings, async (address) =>
       lastNeedOfSubtasks(this.parents.get(address) ?? null),
     );
@@ -80,7 +80,7 @@ export class Disk {
 
   async add(...rows: Row[]): Promise<number[]> {
     const batch = atOnce(encodeRows(rows));
-    await this.retention.makeRoom(batch.length);
+    if (!(await this.retention.makeRoom(batch.length))) throw this.retention.fullError();
     return this.archive.run('add', batch);
   }
 

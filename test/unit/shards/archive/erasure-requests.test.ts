@@ -13,7 +13,7 @@ describe('A request for an erasure', () => {
     for (const dir of [journal, archiveDir(dataDir)]) mkdirSync(dir);
     // The folder lists this file, and it cannot be found.
     symlinkSync('gone', segmentPath(journal, 1));
-    requestErasure(dataDir);
+    requestErasure(dataDir, true);
     assert.ok(new Erasure(journal).isOpen);
   });
 });

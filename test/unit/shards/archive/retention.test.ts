@@ -4,6 +4,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import Libsql from 'libsql';
+import { generatedId } from '../../../../lib/wire/task-ids.js';
 import { Database } from '../../../../shards/archive/database.js';
 import { usedBytes } from '../../../../shards/archive/lookups.js';
 import { tombstoneOf } from '../../../../shards/archive/rows.js';
@@ -17,15 +18,21 @@ const bytes = 50_000;
 const OPEN = recordOf('open', { state: 'asking', endedAt: null });
 
 describe('the retention of archived tasks', () => {
+  /** These tasks are older than `taskAge`, unless `given` says otherwise. */
   const fill = async (disk: Disk, name: string, isRead = true, given = {}): Promise<void> => {
-    for (let i = 0; i < 30; i++) await disk.add(rowOf(recordOf(`${name}-${i}`, given), { bytes, isRead }));
+    for (let i = 0; i < 30; i++) {
+      const record = recordOf(`${name}-${i}`, { endedAt: Date.now() - 2 * DAY, ...given });
+      await disk.add(rowOf(record, { bytes, isRead }));
+    }
   };
+  const young = () => ({ endedAt: Date.now() });
 
-  it('evicts from the largest mailbox, its unread results last, and logs what is lost', async () => {
+  it('evicts read results from the largest mailbox, old unread ones last, and logs what is lost', async () => {
     const disk = new Disk(LIMIT);
-    await disk.add(rowOf(recordOf('quiet', { to: 'capability:quiet' }), { bytes }));
+    const endedAt = Date.now() - 3 * DAY;
+    await disk.add(rowOf(recordOf('quiet', { to: 'capability:quiet', endedAt }), { bytes }));
     const [, readLater] = await disk.add(
-      ...['unread', 'read-later'].map((id) => rowOf(recordOf(id), { bytes, isRead: false })),
+      ...['unread', 'read-later'].map((id) => rowOf(recordOf(id, { endedAt }), { bytes, isRead: false })),
     );
     await disk.archive.run('markRead', [readLater]);
     await fill(disk, 'busy');
@@ -33,11 +40,39 @@ describe('the retention of archived tasks', () => {
     assert.deepEqual(kept(), ['busy-29', 'quiet', 'unread']);
     assert.equal(disk.counters[C.evictedUnread], 0);
     await fill(disk, 'flood', false);
-    assert.deepEqual(kept(), ['flood-29', 'quiet']);
+    assert.deepEqual(kept(), ['flood-29']);
     assert.ok(disk.archive.read(usedBytes)! <= 1.01 * LIMIT);
     disk.retention.check();
     assert.match(disk.warnings[0], /is full.*"capability:a":\{"read":31,"unread":1\d\}/);
     await disk.archive.idle();
+  });
+
+  it('keeps unread results and chosen ids for taskAge, and then refuses', async () => {
+    const disk = new Disk(LIMIT);
+    const [spent, spentLater, unread] = [generatedId(), generatedId(), generatedId()];
+    const seqs = await disk.add(
+      ...[spentLater, 'chosen-read-later', unread].map((id) => rowOf(recordOf(id), { isRead: false })),
+      ...[spent, 'auto-renew-17', 'of-format-4'].map((id) => rowOf(recordOf(id))),
+    );
+    await disk.archive.run('markRead', seqs.slice(0, 2));
+    disk.archive.read((db) => db.run("UPDATE tasks SET worth = 0 WHERE id = 'of-format-4'"));
+    await assert.rejects(fill(disk, 'order', true, young()), {
+      code: 'JOURNAL_FULL',
+      message: /archive of node a is full.*Raise archiveSize/,
+    });
+    assert.deepEqual(
+      disk.ids.filter((id) => !/^order-[1-9]/.test(id)),
+      [unread, 'auto-renew-17', 'chosen-read-later', 'of-format-4', 'order-0'].sort(),
+    );
+  });
+
+  it('evicts the read children of a parent that is done, but not of one that may be retried', async () => {
+    const disk = new Disk(LIMIT);
+    const [failed, done] = [recordOf('failed', { state: 'failed' }), recordOf('done')];
+    for (const parent of [failed, done]) disk.parents.set(parent.address, parent);
+    await disk.add(rowOf(recordOf('needed', { parent: failed.address }), { bytes }));
+    await fill(disk, 'child', true, { ...young(), parent: done.address });
+    assert.ok(disk.ids.includes('needed') && !disk.ids.includes('child-0'));
   });
 
   afterEach(() => {
@@ -140,14 +175,15 @@ describe('the retention of archived tasks', () => {
   it('evicts tombstones last', async () => {
     const disk = new Disk(LIMIT);
     const deleted = Array.from({ length: 1200 }, (_, i) => recordOf(`deleted-${i}`));
-    await disk.add(...deleted.map((record) => tombstoneOf(record, Date.now())));
+    await disk.add(...deleted.map((record) => tombstoneOf(record, Date.now() - 3 * DAY)));
     await fill(disk, 'busy');
     assert.deepEqual(await disk.add(rowOf(deleted[0])), [0]);
   });
 
   it('evicts a record that is no valid text like any other', async () => {
     const disk = new Disk(LIMIT);
-    await disk.add(rowOf(recordOf('damaged')), rowOf(recordOf('quiet', { to: 'capability:quiet' })));
+    const damaged = recordOf('damaged', { endedAt: Date.now() - 3 * DAY });
+    await disk.add(rowOf(damaged), rowOf(recordOf('quiet', { to: 'capability:quiet' })));
     disk.archive.read((db) => db.run("UPDATE tasks SET record = CAST(x'ff' AS TEXT) WHERE id = 'damaged'"));
     await fill(disk, 'busy');
     assert.ok(disk.ids.includes('quiet') && !disk.ids.includes('damaged'));
