@@ -138,7 +138,7 @@ groups:
         expr: sum without (worker, result) (increase(flowbus_archive_evicted_total{result="unread"}[10m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: 'The archive of {{ $labels.instance }} is full, and deletes results that nobody has read.'
+          summary: 'The archive of {{ $labels.instance }} is full, and deletes unread results that are older than taskAge.'
           description: Raise archiveSize, and keep twice that free on the disk.
 
       - alert: FlowbusArchiveFailing

@@ -1,6 +1,6 @@
 /**
- * Applies the limit `stored` to finished tasks. They must not block new tasks, so their bytes stop counting for the
- * asker once they can be evicted. Instead each shard keeps at most that many bytes of them for each agent or type.
+ * Applies the limit `stored` to finished tasks. Their bytes stop counting for the asker while they can be
+ * evicted. Instead each shard keeps at most that many bytes of them for each agent or type.
  */
 import type { Steps } from '../queues/chores.js';
 import type { Task } from './task.js';

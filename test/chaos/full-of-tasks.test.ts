@@ -112,7 +112,8 @@ describe('a disk that tasks have filled', function () {
     await until('a warning', async () => /disk is nearly full/.test(await warnings()));
     await broker!.kill();
     await broker!.begin();
-    await drain(tasks.length, 20_000, new Uint8Array(30_000));
+    // The disk cannot hold all results, so they must be read.
+    await Promise.all([drain(tasks.length, 20_000, new Uint8Array(30_000)), ...tasks.map((task) => task.result())]);
     await until('no warning', async () => (await warnings()) === '');
   });
 

@@ -163,18 +163,28 @@ function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
       assert.equal(await kept(asker, 'waiting,working,failed'), 0);
     });
 
-    it('keeps no more results in memory than the limit, and refuses no task because of them', async () => {
+    it('keeps no more results in memory than the limit, and refuses no task because of read ones', async () => {
       const [asker, other] = await Promise.all([joinWith(node, 'red-results'), joinWith(node, 'blue')]);
       await worker.work('draw', () => new Uint8Array(55_000));
       const draw = async (agent: Agent): Promise<void> => {
-        await agent.task({ capability: 'draw' }, 'a cat');
-        await until('its end', async () => (await kept(agent, 'waiting,working')) === 0);
+        await (await agent.task({ capability: 'draw' }, 'a cat')).result();
       };
       await draw(other);
       for (const _ of range(12)) await draw(asker);
       await until('the oldest to give way', async () => (await kept(asker, 'done')) === keptOf12);
       assert.equal(await kept(other, 'done'), 1);
       await submit(asker, 'unserved', 350_000);
+    });
+
+    it('drops no unread result, and refuses new tasks unless the archive takes them', async () => {
+      const asker = await joinWith(node, 'red-unread');
+      await worker.work('sketch', () => new Uint8Array(55_000));
+      let accepted = 0;
+      while (accepted < 20 && (await outcomeOf(submit(asker, 'sketch'))) === 'ok') {
+        accepted++;
+        await until('its end', async () => (await kept(asker, 'waiting,working')) === 0);
+      }
+      assert.deepEqual([await kept(asker, 'done'), accepted === 20], [accepted, archiveSize > 0]);
     });
 
     it('applies to the results that are older than the limit', async () => {
