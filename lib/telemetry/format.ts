@@ -1,7 +1,10 @@
 /**
- * Writes measured figures for people. The command line and the dashboard share
- * these functions, so the file imports nothing. Settings need exact values, and use `lib/config/units.ts`.
+ * Writes measured figures and users' text for people. The command line and the dashboard share
+ * these functions, so the file needs nothing of Node. Settings need exact values, and use `lib/config/units.ts`.
  */
+import { formatCount as exactly } from '../config/units.js';
+
+export { exactly };
 
 /** A figure that is null or undefined was not measured. It is shown as `-`. */
 type Figure = number | null | undefined;
@@ -69,11 +72,6 @@ export function showPercent(fraction: Figure): string {
   return `${Number((fraction * 100).toFixed(fraction < 1 ? 1 : 0))} %`;
 }
 
-/** `12,345` */
-export function exactly(count: number): string {
-  return String(count).replace(/\B(?=(\d{3})+$)/g, ',');
-}
-
 /** `12,345`, or `12,345 + ?` if it lacks the share of a shard or node that did not answer. */
 export function showTotal(count: Figure, missing: readonly string[]): string {
   if (!isKnown(count)) return '-';
@@ -108,4 +106,12 @@ export function showMissing(missing: Iterable<string>): string {
     name === '*' ? 'the other nodes' : `${/^\d+(@|$)/.test(name) ? 'shard' : 'node'} ${name}`,
   );
   return names.join(', ');
+}
+
+const CONTROL = /[\p{Cc}\u2028\u2029]/gu;
+const NAMED: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
+
+/** Escapes control characters as `\n` or `\u001b`, so that the text stays on one line and moves no cursor. */
+export function escapeControl(text: string): string {
+  return text.replace(CONTROL, (c) => NAMED[c] ?? `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }

@@ -1,5 +1,6 @@
 /** Asks the archive and all journals of a node to erase what they have had of deleted tasks. See journal/erasure.ts. */
-import { flushDirectory, hasRecords, journalDir, slotsIn } from '../journal/directory.js';
+import { flushSync } from '../../lib/flush.js';
+import { hasRecords, journalDir, slotsIn } from '../journal/directory.js';
 import { Erasure } from '../journal/erasure.js';
 import { archiveDir } from './files.js';
 
@@ -13,7 +14,7 @@ function foldersOf(dataDir: string): string[] {
 export function requestErasure(dataDir: string, flushes: boolean): void {
   for (const dir of foldersOf(dataDir)) {
     new Erasure(dir).request();
-    if (flushes) flushDirectory(dir);
+    if (flushes) flushSync(dir);
   }
 }
 

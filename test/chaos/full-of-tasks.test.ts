@@ -113,7 +113,10 @@ describe('a disk that tasks have filled', function () {
     await broker!.kill();
     await broker!.begin();
     // The disk cannot hold all results, so they must be read.
-    await Promise.all([drain(tasks.length, 20_000, new Uint8Array(30_000)), ...tasks.map((task) => task.result())]);
+    await Promise.all([
+      drain(tasks.length, 20_000, new Uint8Array(30_000)),
+      ...tasks.map((task) => task.result()),
+    ]);
     await until('no warning', async () => (await warnings()) === '');
   });
 
