@@ -1,8 +1,8 @@
 /**
  * Says which finished task must leave a shard's memory next. Usually archiver.ts then moves it to disk. While that fails,
  * tasks are dropped in this order: read tasks, then read subtasks of open parents, then unread tasks, and the oldest of
- * each first. Three kinds are not dropped, and take the room of new work as open tasks do: a task that `mayBeAskedFor`,
- * until `taskAge` is over, a large result that its asker is fetching, and a subtask that `isKeptForParent`.
+ * each first. A task that `mayBeAskedFor` stays until `taskAge` is over, and takes the room of new work as an open one
+ * does. Two kinds are never evicted: a large result that its asker is fetching, and a subtask that `isKeptForParent`.
  */
 
 import { FleetingMap } from '../../lib/queues/fleeting-map.js';

@@ -180,7 +180,7 @@ function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
       const asker = await joinWith(node, 'red-unread');
       await worker.work('sketch', () => new Uint8Array(55_000));
       let accepted = 0;
-      while (accepted < 20 && (await outcomeOf(submit(asker, 'sketch'))) === 'ok') {
+      while (accepted < 20 && (await outcomeOf(asker.task({ capability: 'sketch' }, ''))) === 'ok') {
         accepted++;
         await until('its end', async () => (await kept(asker, 'waiting,working')) === 0);
       }

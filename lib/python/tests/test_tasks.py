@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import os
+import re
 import signal
 import sys
 import threading
@@ -26,6 +27,13 @@ async def reaches(handle, state):
         return (await handle.refresh()).state == state
 
     await until(is_there)
+
+
+async def test_an_id_that_nobody_chose_has_the_form_by_which_the_broker_knows_it(url):
+    async with flowbus.connect(url) as bus:
+        handle = await bus.task(capability("unchosen"), "", wait_for_worker=True)
+        assert re.match("auto-[0-9a-f]{16}", handle.id)
+        await handle.cancel()
 
 
 async def test_the_example_of_a_worker_serves_and_finishes_its_task_at_sigterm(url, run_python):
