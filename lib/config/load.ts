@@ -7,13 +7,14 @@ import { resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
 import { PROVIDER_TOLERANCE } from '../security/clocks.js';
 import { textOfFile } from '../wire/text.js';
-import { budgetsFor, journalOnDisk } from './budgets.js';
+import { archiveOnDisk, budgetsFor, journalOnDisk } from './budgets.js';
 import { memoryLimit } from './cgroup.js';
 import { pagingDiskOf } from './disk.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigKey, type ConfigName } from './keys.js';
 import { byteLength } from './kinds.js';
 import { isLoopback } from './loopback.js';
 import { isInMesh } from './mesh.js';
+import { misreadingOf } from './misreadings.js';
 import { nearest } from './nearest.js';
 import { Problems } from './problems.js';
 import { isOld, needsTokens, SECRET_NAMES, type SecretName, type SecretPaths } from './secrets.js';
@@ -76,6 +77,7 @@ interface Found {
   readonly value: unknown;
   /** As the user spelled it: `--shards`, `FLOWBUS_SHARDS`, `flowbus.yaml: shards`. */
   readonly spelled: string;
+  readonly isFromProgram?: boolean;
 }
 
 function bad(message: string): FlowbusError {
@@ -96,7 +98,9 @@ function show(value: unknown): string {
   return shown.length > MAX_SHOWN ? `${shown.slice(0, MAX_SHOWN)}...` : shown;
 }
 
-function parseValue({ key, value, spelled }: Found): unknown {
+function parseValue({ key, value, spelled, isFromProgram }: Found): unknown {
+  const misreading = misreadingOf(key, value, isFromProgram);
+  if (misreading !== null) throw bad(`${spelled} ${show(value)}: ${misreading}`);
   // Node puts U+FFFD for malformed bytes. A secret garbled like this would match that of no other node.
   if (key.secret && String(value).startsWith('\ufffd\ufffd'))
     throw bad(`${spelled}: is not UTF-8 text; if it comes from a file in UTF-16, save that file as UTF-8`);
@@ -153,7 +157,8 @@ function fromFlags(
     const key = KEYS_BY_NAME.get(name);
     if (key === undefined)
       problems.add(unknown(name, nearest(name, KEYS_BY_NAME.keys()), 'see flowbus start --help'));
-    else found.push({ key, value, spelled: prefix === 'flag' ? key.flag : name });
+    else if (prefix === 'flag') found.push({ key, value, spelled: key.flag });
+    else found.push({ key, value, spelled: name, isFromProgram: true });
   }
   return found;
 }
@@ -385,11 +390,12 @@ function fitToMemory(config: Record<ConfigName, unknown>, given: ReadonlyMap<Con
     if (!given.has(name)) config[name] = Math.min(config[name] as number, most[name]);
 }
 
-/** Raises the default limits of mailboxes, if their messages can stay on the disk. Values that the user has `given` stay. */
+/** Raises the default limits of mailboxes and of the archive on a large disk. Values that the user has `given` stay. */
 function fitToDisk(config: Record<ConfigName, unknown>, given: ReadonlyMap<ConfigName, unknown>): void {
-  const { dataDir, journalSize, mailboxSize } = config as BrokerConfig;
+  const { dataDir, journalSize, mailboxSize, archiveSize } = config as BrokerConfig;
   const disk = pagingDiskOf(dataDir);
   if (disk === null) return;
+  if (!given.has('archiveSize')) config.archiveSize = Math.max(archiveSize, archiveOnDisk(disk));
   if (!given.has('journalSize')) config.journalSize = Math.max(journalSize, journalOnDisk(disk));
   if (!given.has('mailboxSize'))
     config.mailboxSize = Math.max(mailboxSize, Math.floor((config.journalSize as number) / 2));
@@ -422,8 +428,8 @@ function build(
   fitToMemory(config, values);
   // A shorter grace would refuse a token that is still valid by the provider's clock.
   if (values.has('issuer') && !values.has('expiryGrace')) config.expiryGrace = PROVIDER_TOLERANCE * 1000;
-  // An operator may have set taskAge so that payloads are not kept for longer.
-  if (values.has('taskAge') && !values.has('archiveAge')) config.archiveAge = config.taskAge;
+  if (!values.has('archiveAge'))
+    config.archiveAge = Math.max(config.archiveAge as number, config.taskAge as number);
   config.dataDir ??= defaultDataDir?.(config.port as number);
   fitToDisk(config, values);
   const known = (names: readonly ConfigName[]): boolean => !names.some((name) => wrong.has(name));
