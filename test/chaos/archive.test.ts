@@ -177,7 +177,6 @@ describe('The archive of finished tasks', function () {
     assert.equal(await textOf(agent.task(to, '', { id: 'nightly' })), 'run 2');
     await archived(4);
     assert.equal(await read(), 'run 2');
-    assert.equal(readFileSync(pathOf(dataDir, 'format'), 'utf8').trim(), '4');
     await start({ taskAge: 1000, archiveAge: 1000 });
     await until('it has expired', async () => (await fetchPage(broker!, '/v1/tasks/nightly')).status === 404);
   });

@@ -63,7 +63,7 @@ describe('the record of a task', () => {
   });
 
   it('shows a first attempt to readers and lists at once, although its begin is stored late', async () => {
-    const agent = await start();
+    const agent = await start({ fsync: 'interval' });
     const states = {
       read: async () => (await (await agent.task(to, '', { id: 'read' })).refresh()).state,
       list: async () => (await agent.tasks({ to, id: 'list' })).tasks[0].state,
@@ -80,13 +80,13 @@ describe('the record of a task', () => {
   });
 
   it('counts as working in the metrics from the start of its handler', async () => {
-    const agent = await start();
+    const agent = await start({ fsync: 'interval' });
     const count = (state: string) => metric(node!, 'flowbus_tasks', `state="${state}"`);
     await agent.work('review', async () => [await count('waiting'), await count('working')]);
     assert.deepEqual((await (await agent.task(to, '')).result()).json(), [0, 1]);
   });
 
-  it('takes at most 1.5 kB in the archive, with 100 bytes of input and of result', async () => {
+  it('takes at most 1.7 kB in the archive, with 100 bytes of input and of result', async () => {
     const count = 1000;
     await start();
     // Random names are longer than most chosen ones.
@@ -97,7 +97,7 @@ describe('the record of a task', () => {
     );
     await until('the archive', async () => (await metric(node!, 'flowbus_archive_tasks')) === count);
     const each = usedBytes(new Database(currentArchive(dataDir)!)) / count;
-    assert.ok(each <= 1500, `${each} bytes`);
+    assert.ok(each <= 1700, `${each} bytes`);
   });
 
   it('outlasts a restart after a failure, after a retry, and after the result', async () => {

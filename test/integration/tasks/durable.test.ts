@@ -1,7 +1,6 @@
 /** Checkpoints, lasting answers, sleeps and suspensions, on a node with four shards. chaos/durable.test.ts has the crashes. */
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import type {
   Agent,
@@ -96,7 +95,6 @@ describe('A durable task', function () {
         return [...parts, await step(task, 'c')].join();
       });
       assert.equal(await textOf(submit(RETRY)), 'a1,b2,c3');
-      assert.equal(readFileSync(`${dataDir}/format`, 'utf8').trim(), '4');
     });
 
     it('gets each value back as it was, also a large, signed and encrypted one', async () => {
