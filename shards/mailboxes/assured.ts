@@ -507,9 +507,7 @@ export class Assured {
   }
 }
 
-/**
- * The error for a message, or null. A full, abandoned group is no error if another mailbox has the message.
- */
+/** The error for a message, or null. A full group on a node of 0.4.0 may answer without a code. */
 function refusalOf(stored: number, code: ErrorCode | null): ErrorCode | null {
   return code === null && stored === 0 ? 'MAILBOX_FULL' : code;
 }

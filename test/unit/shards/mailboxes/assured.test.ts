@@ -4,7 +4,7 @@ import { DUPLICATE } from '../../../../lib/wire/stored.js';
 import { twoShards } from '../two-shards.js';
 
 describe('assured publishes on two shards', () => {
-  const { begin, closeAll, lose, run, runUntil, open, spec, groupOn, assured, ack, shards, wires } =
+  const { begin, closeAll, lose, run, runUntil, open, spec, consume, groupOn, assured, ack, shards, wires } =
     twoShards();
 
   it('time out when a live shard does not answer', async () => {
@@ -196,26 +196,23 @@ describe('assured publishes on two shards', () => {
     });
 
   for (const full of [0, 1])
-    it(`are not blocked by a full, abandoned group on shard ${full}`, async () => {
+    it(`are refused by a full group without consumers on shard ${full}, and reach the others once`, async () => {
       const publisher = open(0, 'p');
-      const consumer = open(0, 'c');
-      const old = await groupOn(full, 0, consumer.session, { maxMessages: 1 });
-      await groupOn(1, 0, consumer.session, {}, 'work.x');
-      assured(0, publisher.session, 'work.x', 'a');
+      const [billing, mail] = [open(0, 'billing'), open(0, 'mail')];
+      const { group, mailbox } = await groupOn(full, 0, billing.session, { maxMessages: 1 });
+      await groupOn(1, 0, mail.session, {}, 'work.x');
+      shards[0].consuming.leave(billing.session, mailbox);
       run();
-      shards[0].consuming.leave(consumer.session, old.mailbox);
-      assured(0, publisher.session, 'work.x', 'b');
-      run();
-      assert.deepEqual(publisher.subscriber.refused, ['b: MAILBOX_FULL'], 'its workers may come back');
-      const { home } = shards[full].table.find(old.mailbox)!;
-      home!.awaySince -= 60_000;
-      assured(0, publisher.session, 'work.x', 'c');
-      run();
-      assert.deepEqual(publisher.subscriber.stored, ['a=2', 'c=1']);
-      assert.deepEqual(shards[full].mailboxes.missed(), { [home!.notice.name]: 1 });
-      assert.equal(shards[full].mailboxes.missed(), null);
-      assured(0, publisher.session, 'work.y', 'd');
-      run();
-      assert.equal(publisher.subscriber.refused.at(-1), 'd: MAILBOX_FULL', 'no other mailbox has it');
+      shards[full].table.find(mailbox)!.home!.awaySince -= 3_600_000;
+      const publish = (id: string): void => {
+        assured(0, publisher.session, 'work.x', id);
+        run();
+      };
+      for (const id of ['a', 'b', 'b']) publish(id);
+      assert.deepEqual(publisher.subscriber.refused, ['b: MAILBOX_FULL', 'b: MAILBOX_FULL']);
+      await consume(0, billing.session, group, 'work.*', { maxMessages: 2 });
+      publish('b');
+      assert.deepEqual(publisher.subscriber.stored, ['a=2', 'b=2']);
+      for (const { subscriber } of [billing, mail]) assert.deepEqual(subscriber.texts, ['a', 'b']);
     });
 });
