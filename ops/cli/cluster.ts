@@ -53,7 +53,7 @@ const RETIRE_EXAMPLES = `
 The command waits until the node has no mailboxes left. Consumers and publishers keep working meanwhile.
 It needs another node that has a --data-dir and is not retiring. With replicas 2 it needs two such nodes.
 Finished tasks move with their mailbox, which can take minutes.
-Dead letters do not move. The last line says how many the node keeps: replay or purge them before you stop it.
+Dead letters move too. A node of release 0.4.0 keeps its own, and the last line then says how many.
 --url must be the node's own address, not that of a load balancer.
 Ctrl-C cancels the retirement, and so does --cancel in another terminal. Moved mailboxes stay where they are.
 A restart or an upgrade needs no retirement.

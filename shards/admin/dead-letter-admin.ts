@@ -1,5 +1,5 @@
 /**
- * Lists, shows, replays and purges dead letters. Each shard stores the letters of its own mailboxes.
+ * Lists, shows, replays and purges dead letters. Each shard has those in its letter boxes.
  * `DeadLetterAdmin` asks the whole cluster from any shard, and `LetterAnswers` answers for one shard.
  *
  * A `scope` limits an admin to some topics. A letter outside it is treated as if it did not exist.
@@ -17,7 +17,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import { type AdminScope, insideOf } from '../../lib/security/admin-rights.js';
 import { type LetterLocation, letterId, parseLetterId } from '../control/queries/letters.js';
 import type { Answer, Query, QueryTo } from '../control/query.js';
-import { type DeadLetter, packed } from '../dead-letters/dead-letter.js';
+import type { DeadLetter } from '../dead-letters/dead-letter.js';
 import { notServedHere } from '../mailboxes/errors.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import { mailboxesOf } from '../mailboxes/mailbox-ref.js';
@@ -164,7 +164,7 @@ export class LetterAnswers {
         return chores.run('listing dead letters', this.#page(query));
       case 'show': {
         const letter = this.#find(query);
-        return { op: 'show', letter: packed(letter), address: this.#payloads.lend(letter) };
+        return { op: 'show', letter: letter.read(), address: this.#payloads.lend(letter) };
       }
       case 'put': {
         const home = this.#table.named(query.mailbox)?.home ?? null;
@@ -174,13 +174,13 @@ export class LetterAnswers {
         return done(1, [], 0);
       }
       case 'purge':
-        return chores.run('purging dead letters', this.#purge(query));
+        return this.#secured(await chores.run('purging dead letters', this.#purge(query)));
       case 'replay': {
         const { chosen, end } = await chores.run(REPLAYING, this.#chosen(query));
         const free = chosen.filter((letter) => !this.#replaying.has(letter));
         for (const letter of free) this.#replaying.add(letter);
         try {
-          return await this.#replay(free, end);
+          return await this.#secured(await this.#replay(free, end));
         } finally {
           for (const letter of free) this.#replaying.delete(letter);
         }
@@ -188,13 +188,18 @@ export class LetterAnswers {
     }
   }
 
-  #idOf({ offset: number }: DeadLetter): string {
+  /** Waits until the removals are on the disk. If that is full, the journal records them as soon as it has room. */
+  #secured(answer: Answer): Promise<Answer> {
+    return new Promise((resolve) => this.#mailboxes.secure(() => resolve(answer)));
+  }
+
+  #idOf({ number }: DeadLetter): string {
     return letterId({ node: this.#node, slot: this.#exchange.settings.slot, number });
   }
 
   #find({ place, scope }: Extract<QueryTo<'letters'>, { place: LetterLocation }>): DeadLetter {
     const letter = this.#mailboxes.letters.find(place.number);
-    if (letter === null || !insideOf(scope)(letter.topicText)) throw notFound(letterId(place));
+    if (letter === null || !insideOf(scope)(letter.topic)) throw notFound(letterId(place));
     return letter;
   }
 
@@ -209,7 +214,7 @@ export class LetterAnswers {
     // A long search stops at any letter. Go on, because that cursor would reveal a letter of another team.
     do {
       end = yield* letters.select(filter, end, (letter) => {
-        if (isInside(letter.topicText)) hasRoom = take(letter);
+        if (isInside(letter.topic)) hasRoom = take(letter);
         return hasRoom;
       });
     } while (end !== 0 && hasRoom && performance.now() < until);
@@ -242,7 +247,7 @@ export class LetterAnswers {
     let restored = 0;
     const end = yield* this.#select(query, (letter) => {
       if (chosen.length === MAX_DONE || restored >= MAX_RESTORED) return false;
-      if (letter.isLarge && query.op === 'replay') restored += letter.weight;
+      if (letter.isLarge && query.op === 'replay') restored += letter.bytes;
       return chosen.push(letter) > 0;
     });
     return { chosen, end };
@@ -254,13 +259,13 @@ export class LetterAnswers {
     let count = 0;
     for (const batch of batchesOf(chosen)) {
       if (count > 0) yield LONG_STEP;
-      const purged = batch.filter((letter) => letters.remove(letter));
+      const purged = batch.filter((letter) => letters.has(letter));
+      const read = purged.map((letter) => letter.read());
+      for (const letter of purged) letters.remove(letter);
       for (const name of new Set(purged.map(({ mailbox }) => mailbox)))
-        this.#table.named(name)?.home?.free(purged.filter(({ mailbox }) => mailbox === name));
+        this.#table.named(name)?.home?.free(read.filter(({ note }) => note.mailbox === name));
       count += purged.length;
     }
-    // If the disk is full, the journal records the purge as soon as it has room.
-    letters.flush();
     this.#exchange.counters[C.deadLettersPurged] += count;
     return done(count, [], end);
   }
@@ -277,13 +282,13 @@ export class LetterAnswers {
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
       const here = batch.flatMap((letter) => {
         // Another request may have replayed or purged it since it was chosen.
-        if (this.#mailboxes.letters.find(letter.offset) !== letter) return [];
+        if (!this.#mailboxes.letters.has(letter)) return [];
         const home = this.#table.named(letter.mailbox)?.home ?? null;
         if (home === null) elsewhere.push(letter);
         return home === null ? [] : [{ home, letter }];
       });
       const stored = this.#mailboxes.replay(
-        here.map(({ home, letter }) => ({ home, letter: packed(letter) })),
+        here.map(({ home, letter }) => ({ home, letter: letter.read() })),
       );
       writes.push(
         stored.then((codes) => {
@@ -301,7 +306,7 @@ export class LetterAnswers {
     let replayed = 0;
     const settle: Settle = (letter, code) => {
       if (code !== null) {
-        refused.push({ id: this.#idOf(letter), code });
+        if (letters.has(letter)) refused.push({ id: this.#idOf(letter), code });
         return;
       }
       letters.remove(letter);
@@ -311,33 +316,47 @@ export class LetterAnswers {
     // All parts go first, so that large letters keep their places among the small ones.
     const ready: DeadLetter[] = [];
     for (const letter of chosen) {
+      if (!letters.has(letter)) continue;
       const code = letter.isLarge ? await this.#payloads.restore(letter, this.#targetsOf(letter)) : null;
       if (code === null) ready.push(letter);
       else settle(letter, code);
     }
     const [elsewhere, writes] = await chores.run(REPLAYING, this.#revive(ready, settle));
     await Promise.all(writes);
-    const until = performance.now() + SEND_TIME;
-    let next = end;
-    for (const [i, letter] of elsewhere.entries()) {
-      // Letters for a local or missing mailbox can settle within one turn, so pause between batches.
-      if (i % BATCH_LETTERS === BATCH_LETTERS - 1) await chores.nextSlice(REPLAYING);
-      // The letters go out newest first, so one cursor covers all that remain.
-      if (performance.now() >= until) {
-        next = letter.offset + 1;
-        break;
-      }
-      settle(letter, await this.#sendOut(letter));
-    }
-    letters.flush();
+    const left = await this.#sendAll(elsewhere, settle);
+    // The next query finds the rest, and the refused letters too. Without progress that would never end.
+    if (replayed === 0) for (const letter of left) settle(letter, 'MAILBOX_UNAVAILABLE');
+    const next = replayed > 0 && left.length > 0 ? left[0].number + 1 : end;
     this.#exchange.counters[C.deadLettersReplayed] += replayed;
     return done(replayed, refused, next);
+  }
+
+  /** Sends letters to other shards, oldest first. Returns those for which the time was too short, newest first. */
+  async #sendAll(chosen: readonly DeadLetter[], settle: Settle): Promise<DeadLetter[]> {
+    const { letters } = this.#mailboxes;
+    const until = performance.now() + SEND_TIME;
+    let left = chosen.length;
+    for (const batch of batchesOf(chosen)) {
+      if (performance.now() >= until) break;
+      const sent: Promise<void>[] = [];
+      for (const letter of batch) {
+        if (!letters.has(letter)) continue;
+        sent.push(this.#sendOut(letter).then((code) => settle(letter, code)));
+        // A letter without its mailbox may take a query for each of many groups.
+        if (this.#table.named(letter.mailbox) === undefined) await Promise.all(sent);
+      }
+      await Promise.all(sent);
+      left -= batch.length;
+      // Letters for a local or missing mailbox can settle within one turn.
+      await this.#exchange.chores.nextSlice(REPLAYING);
+    }
+    return chosen.slice(0, left).filter((letter) => letters.has(letter));
   }
 
   /** The mailbox of a letter, or else all that match its topic. */
   #targetsOf(letter: DeadLetter): readonly MailboxRef[] {
     const own = this.#table.named(letter.mailbox);
-    return own === undefined ? mailboxesOf(this.#exchange.route(letter.topicText)) : [own];
+    return own === undefined ? mailboxesOf(this.#exchange.route(letter.topic)) : [own];
   }
 
   /** Returns an error code or null. */
@@ -358,7 +377,7 @@ function* batchesOf(chosen: readonly DeadLetter[]): Generator<DeadLetter[]> {
     const batch: DeadLetter[] = [];
     for (let bytes = 0; i >= 0 && batch.length < BATCH_LETTERS && bytes < BATCH_BYTES; i--) {
       batch.push(chosen[i]);
-      bytes += chosen[i].stored;
+      bytes += chosen[i].bytes;
     }
     yield batch;
   }

@@ -33,8 +33,9 @@ export function newestFirst(a: LetterLocation, b: LetterLocation): number {
 }
 
 export function summaryOf(id: string, letter: DeadLetter): LetterSummary {
-  const { topicText: topic, from, storedAt, note, frameStart, end, standIn } = letter;
-  const summary = summarise(id, topic, from, storedAt, note, standIn?.size ?? end - frameStart);
+  const { from, storedAt, note, frame } = letter.read();
+  const size = standInOf(frame, 0, frame.length)?.size ?? frame.length;
+  const summary = summarise(id, letter.topic, from, storedAt, note, size);
   return { ...summary, reason: listedReason(note.attempts) };
 }
 

@@ -82,7 +82,7 @@ export function removeJob(mailboxes: Mailboxes, home: Home, offset: number): Ans
       `The mailbox ${name} has no job at offset ${offset}. It was acked or removed, became a dead letter, or never existed.`,
     );
   const job = summaryOf(home, entry.followClock(mailboxes.wall.shift), state, mailboxes.wall.now());
-  home.free([{ from: entry.from, bytes: entry.bytes, frameStart: entry.start, end: entry.end }]);
+  home.free([{ from: entry.from, frame: entry.bytes.subarray(entry.start, entry.end) }]);
   home.remove(entry);
   mailboxes.turn();
   return { op: 'job-removed', removal: { mailbox: name, job } };

@@ -1,6 +1,6 @@
 /** Brings the payloads of this shard's large dead letters to mailboxes and to admins. */
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
-import type { InParts } from '../../lib/wire/stand-in.js';
+import { type InParts, standInOf } from '../../lib/wire/stand-in.js';
 import type { DeadLetter } from '../dead-letters/dead-letter.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import type { Payloads } from '../payloads/payloads.js';
@@ -21,18 +21,18 @@ export class LetterPayloads {
     const now = performance.now();
     const lent = this.#lent.get(letter);
     if (lent !== undefined && now < lent.until) return lent.address;
-    const bytes = letter.joinParts();
+    const bytes = letter.readPayload();
     if (bytes === null) return undefined;
-    const address = this.#payloads.pool.lend(letter.standIn!, bytes, letter.topicText);
+    const address = this.#payloads.pool.lend(standInOfLetter(letter), bytes, letter.topic);
     this.#lent.set(letter, { address, until: now + REUSE_TIME });
     return address;
   }
 
   /** Makes the mailboxes keep the parts of a large letter. Resolves with null, or with the reason why not. */
   async restore(letter: DeadLetter, mailboxes: readonly MailboxRef[]): Promise<ErrorCode | null> {
-    const bytes = letter.joinParts();
+    const bytes = letter.readPayload();
     if (bytes === null) return 'PAYLOAD_GONE';
-    const standIn = letter.standIn as InParts;
+    const standIn = standInOfLetter(letter);
     try {
       await Promise.all(mailboxes.map(({ notice }) => this.#payloads.restore(notice.name, standIn, bytes)));
       return null;
@@ -41,4 +41,9 @@ export class LetterPayloads {
       return error.code;
     }
   }
+}
+
+function standInOfLetter(letter: DeadLetter): InParts {
+  const { frame } = letter.read();
+  return standInOf(frame, 0, frame.length) as InParts;
 }

@@ -12,6 +12,7 @@ import { type AdminScope, insideOf } from '../../lib/security/admin-rights.js';
 import type { Release } from '../../lib/telemetry/activity.js';
 import type { JobPage, JobRemoval, JobState } from '../../lib/telemetry/jobs.js';
 import type { Answer, Query, QueryTo } from '../control/query.js';
+import { isLetterBox } from '../dead-letters/sheets.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
 import { notServedHere } from '../mailboxes/errors.js';
 import type { Home } from '../mailboxes/home.js';
@@ -109,7 +110,12 @@ export class MailboxAdmin {
 
   #find(name: string, scope?: AdminScope): MailboxRef {
     const mailbox = this.#table.named(name);
-    if (mailbox === undefined || mailbox.notice.kind === 'copy' || !insideOf(scope)(mailbox.notice.pattern))
+    if (
+      mailbox === undefined ||
+      mailbox.notice.kind === 'copy' ||
+      isLetterBox(name) ||
+      !insideOf(scope)(mailbox.notice.pattern)
+    )
       throw noMailbox(name);
     return mailbox;
   }
@@ -169,7 +175,7 @@ export class MailboxAnswers {
     for (const { notice } of this.#table.inSlot(this.#exchange.settings.slot)) {
       const { name } = notice;
       const isOfKind = kind === null ? notice.kind !== 'copy' : kind === notice.kind;
-      if (isOfKind && (cursor === null || name > cursor) && isInside(notice.pattern)) {
+      if (isOfKind && !isLetterBox(name) && (cursor === null || name > cursor) && isInside(notice.pattern)) {
         insertSorted(names, name);
         if (names.length > limit + 1) names.pop();
       }
@@ -243,12 +249,12 @@ export class MailboxAnswers {
         'MAILBOX_IN_USE',
         `${namesOf(consumers.values())} from the mailbox ${name}. Stop all its consumers first, or they will create it again.`,
       );
-    if (mailbox.jobs > 0 && !force)
+    if (mailbox.jobs + home.dying > 0 && !force)
       throw new FlowbusError(
         'MAILBOX_IN_USE',
-        `The mailbox ${name} holds messages (${mailbox.jobs}). Use force to purge them.`,
+        `The mailbox ${name} holds messages (${mailbox.jobs + home.dying}). Use force to purge them.`,
       );
-    const { relocation, letters, tasks } = this.#mailboxes;
+    const { relocation, tasks } = this.#mailboxes;
     if ((mailbox.messages > 0 || tasks.archive.has(home)) && !force)
       throw new FlowbusError(
         'MAILBOX_IN_USE',
@@ -256,10 +262,8 @@ export class MailboxAnswers {
       );
     const purging = tasks.archive.purge(home);
     relocation.shut(home, 'an admin has removed it');
-    // The mailbox may hold the only copy of a dead letter. If so, it closes once the letters are on disk.
-    const closes = letters.unsafe === 0;
-    if (closes) relocation.movedAway(home);
-    const purged = await this.#exchange.chores.run('purging a mailbox', home.purge(closes));
+    relocation.movedAway(home);
+    const purged = await this.#exchange.chores.run('purging a mailbox', home.purge());
     this.#mailboxes.turn();
     this.#exchange.counters[C.mailboxPurged] += purged;
     await this.#interest.settled();

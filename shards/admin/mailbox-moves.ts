@@ -9,6 +9,7 @@ import type { ClusterNode, MailboxBalance, MailboxMove } from '../../lib/mesh.js
 import { sleep } from '../../lib/repeating.js';
 import { differenceOfReplicas } from '../../lib/telemetry/cluster-problems.js';
 import { nameOfCopy } from '../control/consume-spec.js';
+import { isLetterBox } from '../dead-letters/sheets.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
 import type { ClusterQuery } from './cluster-query.js';
 import { type PlacedMailbox, planMoves } from './mailbox-plan.js';
@@ -37,7 +38,10 @@ export async function rebalanceMailboxes(
 
   const hosts = nodes.filter(({ state, journal }) => state === 'alive' && journal).map(({ node }) => node);
   const mailboxes = all
-    .filter((ref) => ref.notice.kind !== 'copy' && table.named(ref.notice.name) === ref)
+    .filter(
+      (ref) =>
+        ref.notice.kind !== 'copy' && !isLetterBox(ref.notice.name) && table.named(ref.notice.name) === ref,
+    )
     .map(({ notice: { name, kind, node, store } }): PlacedMailbox => {
       const copyOn = table.named(nameOfCopy({ name, copyOf: node, store }))?.node;
       return { name, node, kind, copyOn };

@@ -1,156 +1,108 @@
-/**
- * One dead letter: its form in memory, in the journal and between workers, and its way back into a mailbox.
- */
+/** One dead letter: its entry in the index, how it is read from its box, and its way back into a mailbox. */
 
 import type { Attempt, LetterFilter, LetterKind, Life } from '../../lib/dead-letter.js';
 import { decodeTopic, matches } from '../../lib/topics/topic.js';
 import { delayOfFrame, keyOfFrame } from '../../lib/wire/delivery.js';
-import { HEADER_SIZE, OFFSET_TOPIC_LENGTH, readU32, writeU32 } from '../../lib/wire/frame.js';
-import { type StandIn, standInOf } from '../../lib/wire/stand-in.js';
-import type { LetterNote, PackedLetter } from '../control/queries/letters.js';
-import { letterNote } from '../control/queries/letters.js';
-import type { KeptMessage } from '../journal/compaction.js';
+import { Flag, HEADER_SIZE, OFFSET_FLAGS, OFFSET_TOPIC_LENGTH, readU32 } from '../../lib/wire/frame.js';
+import { standInOf } from '../../lib/wire/stand-in.js';
+import type { PackedLetter } from '../control/queries/letters.js';
 import { MAX_LIVES_KEPT } from '../mailbox-queue/attempts.js';
 import { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
-import type { ClockChange } from '../runtime/wall-clock.js';
-import { joinParts, type LetterPart, NO_PARTS } from './letter-parts.js';
+import { type Cover, SHEET_BYTES, sheetOf } from './sheets.js';
 
-/** The fields of a message that its letter keeps. */
-interface DeadMessage {
-  from: string;
-  /** Empty if the frame contains the topic. */
-  topic: string;
-  lane: number;
-  storedAt: number;
-  bytes: Uint8Array;
-  start: number;
-  end: number;
+/** The home of a letter box, as its letters see it. */
+export interface LetterBox {
+  /** False while it takes over, and once another home has its place. */
+  readonly isCurrent: boolean;
+  /** The verified message at an offset, with its times up to date. */
+  read(offset: number): MailboxEntry;
+  removeAt(offset: number): void;
 }
 
-export interface StoredNote extends LetterNote {
-  /** The CRC-32 of the payload of a large letter. */
-  partsChecksum?: number;
-}
+/** The memory holds what a search needs. The rest is read from the sheets, so only a listed letter can be read. */
+export class DeadLetter {
+  readonly box: LetterBox;
+  readonly key: number;
+  /** The offsets of its sheets in the box. 0: the box lacks that sheet. */
+  readonly sheets: number[];
+  /** How many sheets the box has, and the size of their frames. */
+  present = 0;
+  bytes = 0;
+  /** Its place in the shard's list. 0 unless the box has all its sheets. */
+  number = 0;
+  kind: LetterKind = 'unknown-error';
+  mailbox = '';
+  topic = '';
+  /** Its message was in parts. */
+  isLarge = false;
+  isConfirmed = true;
 
-/** A letter in memory. The rest of its note is parsed from its bytes on demand. */
-export class DeadLetter implements KeptMessage {
-  readonly offset: number;
-  readonly from: string;
-  readonly topic: string;
-  readonly lane: number;
-  readonly storedAt: number;
-  readonly kind: LetterKind;
-  readonly mailbox: string;
-  diedAt: number;
-  /** The note and the frame are `bytes[start, end)`. They move when the letter is rewritten. */
-  bytes: Uint8Array;
-  start: number;
-  end: number;
-  segment = 0;
-  stored = 0;
-  /** Bytes that count towards `deadLetterSize`, its parts included. Unlike `stored`, they never change. */
-  weight = 0;
-  /** A clock change has moved `diedAt`, so the time in its bytes is out of date. */
-  hasMoved = false;
-  /** Its message was in parts. It has none if there was no room for them, or the journal has lost one. */
-  readonly isLarge: boolean;
-  parts: readonly LetterPart[] = NO_PARTS;
+  constructor(box: LetterBox, key: number, sheets: number) {
+    this.box = box;
+    this.key = key;
+    this.sheets = new Array<number>(sheets).fill(0);
+  }
 
-  constructor(
-    number: number,
-    { from, topic, lane, storedAt, bytes, start, end }: DeadMessage,
-    note: StoredNote,
-  ) {
-    this.offset = number;
-    this.from = from;
-    this.topic = topic;
-    this.lane = lane;
-    this.storedAt = storedAt;
+  /** Fills in its fields once it has all sheets. Returns the number under which it was written. */
+  open(): number {
+    const [{ number, note, topic, isConfirmed }, frame] = this.#head();
     this.kind = note.kind;
     this.mailbox = note.mailbox;
-    this.diedAt = note.diedAt;
-    this.isLarge = note.partsChecksum !== undefined;
-    this.bytes = bytes;
-    this.start = start;
-    this.end = end;
+    this.topic = topic || (decodeTopic(frame, HEADER_SIZE, HEADER_SIZE + frame[OFFSET_TOPIC_LENGTH]) ?? '');
+    this.isLarge = standInOf(frame, 0, frame.length)?.address !== undefined;
+    this.isConfirmed = isConfirmed;
+    return number;
   }
 
-  get note(): StoredNote {
-    const from = this.start + 4;
-    const text = Buffer.from(this.bytes.buffer, this.bytes.byteOffset + from, this.frameStart - from);
-    return { ...(JSON.parse(text.toString()) as StoredNote), diedAt: this.diedAt };
+  /** The time of its first sheet, which follows the changes of the clock. */
+  get diedAt(): number {
+    return this.box.read(this.sheets[0]).storedAt;
   }
 
-  /** Applies a clock change. The bytes keep the old time until they are rewritten. */
-  moveTimes({ before, by }: ClockChange): void {
-    if (this.diedAt > before) return;
-    this.diedAt += by;
-    this.hasMoved = true;
+  read(): PackedLetter {
+    const [{ from, topic, lane, storedAt, note }, frame] = this.#head();
+    return { from, topic, lane, storedAt, note: { ...note, diedAt: this.diedAt }, frame };
   }
 
-  /** Puts the current `diedAt` into the bytes. Call this before rewriting the letter. */
-  updateBytes(): void {
-    if (!this.hasMoved) return;
-    this.bytes = bytesOf(this.note, this.bytes.subarray(this.frameStart, this.end));
-    this.start = 0;
-    this.end = this.bytes.length;
-  }
-
-  get frameStart(): number {
-    return this.start + 4 + readU32(this.bytes, this.start);
-  }
-
-  get standIn(): StandIn | null {
-    return standInOf(this.bytes, this.frameStart, this.end);
-  }
-
-  /** A copy of the bytes of its parts. Null if it has none, or they are damaged. */
-  joinParts(): Uint8Array | null {
-    return joinParts(this.parts, this.note.partsChecksum);
-  }
-
-  /** The topic, from the record or from the frame. */
-  get topicText(): string {
-    if (this.topic !== '') return this.topic;
-    const at = this.frameStart + HEADER_SIZE;
-    return decodeTopic(this.bytes, at, at + this.bytes[this.frameStart + OFFSET_TOPIC_LENGTH]) ?? '';
+  /** A copy of the payload of a large letter. Null if it has none. */
+  readPayload(): Uint8Array | null {
+    const payload = this.#read(this.#head()[2], this.sheets.length * SHEET_BYTES);
+    return payload.length > 0 ? payload : null;
   }
 
   matches({ mailbox, kind, pattern, since }: LetterFilter): boolean {
     return (
       (mailbox === null || this.mailbox === mailbox) &&
       (kind === null || this.kind === kind) &&
-      (since === null || this.diedAt >= since) &&
-      (pattern === null || matches(pattern, this.topicText))
+      (pattern === null || matches(pattern, this.topic)) &&
+      (since === null || this.diedAt >= since)
+    );
+  }
+
+  #head(): [cover: Cover, frame: Buffer, end: number] {
+    const first = this.#read(0, SHEET_BYTES);
+    const read = (from: number, to: number): Buffer =>
+      to <= first.length ? first.subarray(from, to) : this.#read(from, to);
+    const frameStart = 4 + readU32(first, 0);
+    const cover = JSON.parse(read(4, frameStart).toString()) as Cover;
+    const end = frameStart + cover.frameSize;
+    return [cover, read(frameStart, end), end];
+  }
+
+  /** A copy of the letter's bytes in this range. */
+  #read(from: number, to: number): Buffer {
+    const sheets = this.sheets.slice(Math.floor(from / SHEET_BYTES), Math.ceil(to / SHEET_BYTES));
+    const skipped = from % SHEET_BYTES;
+    return Buffer.concat(sheets.map((offset) => sheetOf(this.box.read(offset))!.data)).subarray(
+      skipped,
+      skipped + to - from,
     );
   }
 }
 
-/** The bytes of a letter in the journal. */
-export function bytesOf(note: LetterNote, frame: Uint8Array): Uint8Array {
-  const text = JSON.stringify(note);
-  const size = Buffer.byteLength(text);
-  const bytes = Buffer.allocUnsafe(4 + size + frame.length);
-  writeU32(bytes, 0, size);
-  bytes.write(text, 4);
-  bytes.set(frame, 4 + size);
-  return bytes;
-}
-
-/** Returns null for an invalid note. Disk damage can change any byte, even in the name of a field. */
-export function readLetterNote(text: string): LetterNote | null {
-  try {
-    const note: unknown = JSON.parse(text);
-    return letterNote(note) ? (note as LetterNote) : null;
-  } catch {
-    return null;
-  }
-}
-
-export function packed(letter: DeadLetter): PackedLetter {
-  const { from, topic, lane, storedAt, note, bytes, frameStart, end } = letter;
-  const frame = Buffer.from(bytes.subarray(frameStart, end));
-  return { from, topic, lane, storedAt, note, frame };
+/** Groups store live messages too. */
+export function isAssured(frame: Uint8Array): boolean {
+  return (frame[OFFSET_FLAGS] & Flag.assured) !== 0;
 }
 
 /**

@@ -19,7 +19,7 @@ export interface KeptMessage extends Held {
   end: number;
 }
 
-/** The owner of messages in a journal: a mailbox, a copy, or the dead letters. */
+/** The owner of messages in a journal: a mailbox or a copy. */
 export interface Keeper<M extends KeptMessage> {
   /**
    * Yields the messages in one segment, and null for every few skipped messages. Messages may come and go

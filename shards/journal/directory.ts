@@ -19,7 +19,7 @@ export function journalDir(dataDir: string, slot: number): string {
   return join(dataDir, `slot-${slot}`);
 }
 
-/** The journal of dead letters within the directory of a slot. */
+/** Where releases up to 0.4.0 kept the dead letters of a slot, see dead-letters/older-letters.ts. */
 export function lettersDir(dir: string): string {
   return join(dir, 'dead-letters');
 }
@@ -52,14 +52,6 @@ export function hasRecords(dataDir: string, slot: number): boolean {
       (number) => statSync(segmentPath(journal, number), { throwIfNoEntry: false })?.size !== 0,
     ),
   );
-}
-
-/** The bytes in the files of all dead letters. */
-export function letterBytesIn(dataDir: string): number {
-  return slotsIn(dataDir)
-    .map((slot) => lettersDir(journalDir(dataDir, slot)))
-    .flatMap((dir) => segmentsIn(dir).map((number) => statSync(segmentPath(dir, number)).size))
-    .reduce((sum, size) => sum + size, 0);
 }
 
 function numbersIn(dir: string, pattern: RegExp): number[] {

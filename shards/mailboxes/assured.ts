@@ -50,6 +50,8 @@ const MAX_PENDING = 262_144;
 const ANSWER_LIMIT = 30_000;
 /** Refusing a longer run is a long step of a chore. */
 const SHORT_RUN = 16;
+/** The most mailboxes that one error names. */
+const MAX_NAMED = 4;
 const RECORD_ROOM = 128 * 1024;
 
 /** The most `PendingPublish` objects kept for reuse. */
@@ -474,13 +476,15 @@ export class Assured {
     sink?.refuse?.({ code: publicCodeOf(code), message, topic, correlation: id.slice(0, idSize) });
   }
 
-  /** An error text that names the full mailbox, if it is the only one or the only one under pressure. */
+  /** An error text that names the full mailbox. An answer does not say which it is, so there may be a few to choose from. */
   #messageOf(code: ErrorCode | null, topic: string): string | null {
     if (code === 'LIMIT_REACHED') return STORED_REFUSAL;
     if (code !== 'MAILBOX_FULL') return null;
     const mailboxes = mailboxesOf(this.#exchange.route(topic));
-    const full = mailboxes.length === 1 ? mailboxes : mailboxes.filter(({ pressure }) => pressure !== null);
-    return full.length === 1 ? `The mailbox ${full[0].notice.name} is full. ${ERRORS[code].remedy}` : null;
+    const pressed = mailboxes.filter(({ pressure }) => pressure !== null);
+    const names = (pressed.length > 0 ? pressed : mailboxes).map(({ notice }) => notice.name);
+    if (names.length === 0 || names.length > MAX_NAMED) return null;
+    return `The mailbox ${names.join(' or ')} is full. ${ERRORS[code].remedy}`;
   }
 
   /** Forgets a publish that has all its answers. */

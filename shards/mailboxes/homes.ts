@@ -168,7 +168,7 @@ export class Homes {
   }
 }
 
-/** The metrics that sum over all mailboxes of a shard. */
+/** The metrics that sum over all mailboxes of a shard. Dead letters have their own. */
 const GAUGES: [cell: number, of: (home: Home) => number][] = [
   [C.mailboxes, () => 1],
   [C.mailboxMessages, ({ mailbox }) => mailbox.jobs],
@@ -198,7 +198,7 @@ function updateGauges(home: Home, counters: Float64Array, isRemoved = false): vo
   home.gauged ??= GAUGES.map(() => 0);
   for (let i = 0; i < GAUGES.length; i++) {
     const [cell, of] = GAUGES[i];
-    const value = isRemoved ? 0 : of(home);
+    const value = isRemoved || home.isLetterBox ? 0 : of(home);
     counters[cell] += value - home.gauged[i];
     home.gauged[i] = value;
   }

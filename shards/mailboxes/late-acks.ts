@@ -3,29 +3,29 @@
  * acks it, the work is done and the letter goes. Otherwise a replay would do the work again.
  */
 
-import type { DeadLetters } from '../dead-letters/dead-letters.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
 import type { Mailbox } from '../mailbox-queue/mailbox.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import type { Draft, LetterWriter } from './letter-writer.js';
 
 /** A consumer that never acks may leave any number of letters. Only its latest ones are remembered. */
 const MAX_PER_CONSUMER = 1024;
 
 export class LateAcks {
-  readonly #letters: DeadLetters;
-  /** For each consumer, the numbers of its letters by the offsets that their messages had. */
-  readonly #awaited = new WeakMap<Consumer, Map<number, number>>();
+  readonly #letters: LetterWriter;
+  /** For each consumer, its letters by the offsets that their messages had. */
+  readonly #awaited = new WeakMap<Consumer, Map<number, Draft>>();
 
-  constructor(letters: DeadLetters) {
+  constructor(letters: LetterWriter) {
     this.#letters = letters;
   }
 
-  /** Notes that a message of `mailbox` has become the letter with this number. */
-  died(mailbox: Mailbox, { offset, attempts }: MailboxEntry, letter: number): void {
+  /** Notes that a message of `mailbox` has become this letter. */
+  died(mailbox: Mailbox, { offset, attempts }: MailboxEntry, letter: Draft): void {
     for (const { outcome, consumer: name } of attempts ?? []) {
       if (outcome !== 'timeout') continue;
       for (const consumer of mailbox.consumersNamed(name)) {
-        const letters = this.#awaited.get(consumer) ?? new Map<number, number>();
+        const letters = this.#awaited.get(consumer) ?? new Map<number, Draft>();
         this.#awaited.set(consumer, letters.set(offset, letter));
         if (letters.size > MAX_PER_CONSUMER) letters.delete(letters.keys().next().value!);
       }
@@ -38,12 +38,10 @@ export class LateAcks {
     if (letters === undefined) return 0;
     let removed = 0;
     for (let at = offset; at < offset + count; at++) {
-      const number = letters.get(at);
-      if (number === undefined) continue;
+      const letter = letters.get(at);
+      if (letter === undefined) continue;
       letters.delete(at);
-      // The letter may have been replayed, purged or dropped.
-      const letter = this.#letters.find(number);
-      if (letter !== null && this.#letters.remove(letter)) removed++;
+      if (this.#letters.withdraw(letter)) removed++;
     }
     return removed;
   }

@@ -3,12 +3,11 @@
  * Budgets bound the large parts (lib/config/budgets.ts). The guard catches their sum, and all that has no budget.
  */
 import { fstatSync } from 'node:fs';
-import { budgetsFor, memoryNeeded } from '../../lib/config/budgets.js';
+import { memoryNeeded } from '../../lib/config/budgets.js';
 import { type MemoryLimit, memoryLimit, type ReadFile, usableMemory } from '../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../lib/config/disk.js';
 import { type BrokerConfig, formatSize } from '../../lib/config/index.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
-import { letterBytesIn } from '../journal/directory.js';
 import type { RecoveryRecord } from '../recovery/record.js';
 import { MemoryLevel } from '../routing/memory-pressure.js';
 import { privateMemoryOf } from './procfs.js';
@@ -167,13 +166,4 @@ export class MemoryGuard {
 
 function rounded(bytes: number): string {
   return formatSize(Math.round(bytes / MIB) * MIB);
-}
-
-/** A default that has shrunk with the memory must not drop the dead letters of an earlier run. */
-export function keepingDeadLetters(config: BrokerConfig): BrokerConfig {
-  const { dataDir, deadLetterSize, memory } = config;
-  const { deadLetterSize: most } = budgetsFor(Number.POSITIVE_INFINITY).settings;
-  const hasShrunk = deadLetterSize < most && deadLetterSize === budgetsFor(memory).settings.deadLetterSize;
-  if (dataDir === undefined || !hasShrunk) return config;
-  return { ...config, deadLetterSize: Math.max(deadLetterSize, Math.min(most, letterBytesIn(dataDir))) };
 }

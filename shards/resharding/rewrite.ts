@@ -1,6 +1,6 @@
 /**
- * Rewrites the journals of a node for another number of shards. Each mailbox goes, with its dead letters, to
- * the shard that its name hashes to.
+ * Rewrites the journals of a node for another number of shards. Each mailbox goes to the shard that its name
+ * hashes to.
  *
  * The records of a mailbox are copied in order, and only its number changes. So offsets, message ids,
  * attempts and consumers stay the same.
@@ -9,8 +9,7 @@ import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } fr
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { nameOfCopy } from '../control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
-import type { DeadLetter } from '../dead-letters/dead-letter.js';
-import { LETTER_SEGMENT_BYTES, positionOf, readLetters, recordsOf } from '../dead-letters/dead-letters.js';
+import { type OlderLetter, readOlderLetters, recordsOf } from '../dead-letters/older-letters.js';
 import {
   flushDirectory,
   journalDir,
@@ -27,7 +26,6 @@ import {
   OFFSET_MAILBOX,
   type OnRecord,
   RecordType,
-  readRecord,
   walkSegment,
   writeMessage,
 } from '../journal/records.js';
@@ -55,7 +53,7 @@ export function rewriteJournals({ from, to, shards }: Rewrite, onDamage: OnDamag
   const reader = new JournalReader(onDamage);
   for (const dir of targets) mkdirSync(lettersDir(dir), { recursive: true, mode: 0o700 });
   copyMailboxes(reader, sources, targets);
-  copyLetters(reader, sources.map(lettersDir), targets.map(lettersDir));
+  copyOlderLetters(sources, targets, onDamage);
   flushDirectory(to);
 }
 
@@ -99,42 +97,25 @@ function namesIn(reader: JournalReader, dir: string): Map<number, string> {
   return names;
 }
 
-/**
- * Letters are merged by age in memory, where the broker keeps them too. A letter keeps its number unless that
- * would break the order.
- */
-function copyLetters(reader: JournalReader, sources: readonly string[], targets: readonly string[]): void {
+/** Merges the letters of an older release by age. A letter keeps its number unless that would break the order. */
+function copyOlderLetters(sources: readonly string[], targets: readonly string[], onDamage: OnDamage): void {
   const slots = new HomeSlots(targets.length);
   const slotByName = new Map<string, number>();
-  const bySlot: DeadLetter[][] = targets.map(() => []);
-  for (const dir of sources) {
-    const letters = readLetters((visitor) =>
-      reader.read(dir, (bytes, start, end) =>
-        readRecord(Buffer.from(bytes.subarray(start, end)), 0, end - start, visitor),
-      ),
-    );
-    for (const letter of letters) {
-      const slot = slotByName.get(letter.mailbox) ?? slots.ofName(letter.mailbox);
-      slotByName.set(letter.mailbox, slot);
-      bySlot[slot].push(letter);
-    }
+  const bySlot: OlderLetter[][] = targets.map(() => []);
+  for (const letter of sources.flatMap((dir) => readOlderLetters(dir, onDamage))) {
+    const { mailbox } = letter.note;
+    const slot = slotByName.get(mailbox) ?? slots.ofName(mailbox);
+    slotByName.set(mailbox, slot);
+    bySlot[slot].push(letter);
   }
   const record = Buffer.allocUnsafeSlow(MAX_BLOCK);
   for (const [slot, letters] of bySlot.entries()) {
-    const writer = new JournalWriter(targets[slot], LETTER_SEGMENT_BYTES);
+    const writer = new JournalWriter(lettersDir(targets[slot]), SEGMENT_BYTES);
     let offset = 0;
-    for (const letter of letters.sort((a, b) => a.diedAt - b.diedAt)) {
-      offset = Math.max(offset + 1, letter.offset);
-      letter.updateBytes();
+    for (const letter of letters.sort((a, b) => a.note.diedAt - b.note.diedAt)) {
+      offset = Math.max(offset + 1, letter.record.offset);
       for (const kept of recordsOf(letter)) {
-        writeMessage(record, 0, {
-          ...kept,
-          mailbox: positionOf(kept),
-          offset,
-          deadline: 0,
-          idStart: 0,
-          idEnd: 0,
-        });
+        writeMessage(record, 0, { ...kept, offset, idStart: 0, idEnd: 0 });
         writer.add(record, 0, readU32(record, 0));
       }
     }

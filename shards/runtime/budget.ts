@@ -15,7 +15,7 @@ export interface SharedTable {
 }
 
 /** Opens the table of a limit, whose rows have `width` numbers. */
-export type Budget = (limit: 'journal' | 'backlogs' | 'dead-letters', width: number) => SharedTable;
+export type Budget = (limit: 'journal' | 'backlogs', width: number) => SharedTable;
 
 /** Keeps each table in a file in `dir`. Files work with both kinds of links. */
 export function budgetInFiles(dir: string, slot: number, shards: number): Budget {

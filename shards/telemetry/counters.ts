@@ -216,7 +216,7 @@ function reloadFailing(file: string): MetricEntry {
 const OPEN_TASKS = 'Tasks that have not ended, by state.';
 const EVICTED_TASKS = 'Archived tasks that were deleted before archiveAge, to make room.';
 const ENDED_TASKS = 'Tasks that have ended, by state.';
-const DROPPED = 'Dead letters dropped because of the size or age limit.';
+const DROPPED = 'Dead letters dropped after deadLetterAge, or those of live messages beyond deadLetterSize.';
 const ROUTED = 'Frames routed, by their number of destinations (local sessions and other workers).';
 const ROUTES = 'Lookups in the route cache.';
 const LINK_FRAMES = 'Frames sent and received over links to other workers.';

@@ -215,7 +215,7 @@ describe('backup and restore', function () {
   it('refuses a directory with missing journal files until the loss is accepted', async () => {
     await consume([await start('a', 'data', '--min-shards=4')]);
     await stopAll();
-    for (const name of ['slot-0/0000000001.journal', 'slot-1/dead-letters', 'slot-3']) {
+    for (const name of ['slot-0/0000000001.journal', 'slot-3']) {
       renameSync(joinPath(dir, 'data', name), joinPath(dir, 'aside'));
       const expected = new RegExp(`lacks ${name}.*JOURNAL_MISSING.*--accept-missing-journals`);
       assert.match(await refusal('--data-dir=data'), expected);

@@ -12,7 +12,7 @@ import { until } from '../support/until.js';
 import { Broker } from './broker.js';
 import { clock, History, idOf } from './history.js';
 
-/** Each shard reserves 2 MiB of it: one for the journal of its mailboxes and one for its dead letters. */
+/** The journal of each shard reserves 1 MiB of it. */
 const DISK = 8 * 1024 * 1024;
 const BODY = 'x'.repeat(16 * 1024);
 /** How long the disk is filled and emptied. It happens at least once. */

@@ -235,13 +235,18 @@ describe('large jobs on two nodes', function () {
     await old.leave();
   });
 
-  it('are refused as PAYLOAD_GONE if their letter had no room for the payload', async () => {
+  it('keep a payload that exceeds deadLetterSize', async () => {
     const worker = await joinWith(nodes[0], 'worker');
-    await worker.subscribe('huge', reject, { group: 'crew' });
+    const sizes: number[] = [];
+    await worker.subscribe(
+      'huge',
+      (job) => (sizes.push(job.payload.length) === 1 ? reject(job) : undefined),
+      { group: 'crew' },
+    );
     await worker.publish('huge', new Uint8Array(16 * MiB), ASSURED);
     const [{ id }] = await untilLetters(nodes[0], 'huge', 1, root);
-    assert.equal((await get<LetterDetail>(nodes[0], `/v1/dead-letters/${id}`, root)).error, 'PAYLOAD_GONE');
-    const { body } = await call(nodes[0], root, `POST /v1/dead-letters/replay?id=${id}`);
-    assert.deepEqual(body.refused, [{ id, code: 'PAYLOAD_GONE' }]);
+    assert.equal((await call(nodes[0], root, `POST /v1/dead-letters/replay?id=${id}`)).body.done, 1);
+    await until('the job', () => sizes.length === 2);
+    assert.deepEqual(sizes, [16 * MiB, 16 * MiB]);
   });
 });

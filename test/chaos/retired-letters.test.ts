@@ -1,4 +1,4 @@
-/** Dead letters stay on a node that retires. */
+/** Dead letters leave a node that retires. */
 import assert from 'node:assert/strict';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
@@ -15,7 +15,7 @@ describe('flowbus cluster retire', function () {
     await endAll(runs);
   });
 
-  it('says that the node can stop only when it keeps no dead letters', async () => {
+  it('moves the dead letters, which can then be replayed', async () => {
     const dir = tempDir('retired');
     const member = (name: string, ...flags: string[]) =>
       new Member(dir, runs, name, '--shards', '1', '--mesh-port', '0', '--data-dir', name, ...flags);
@@ -32,7 +32,12 @@ describe('flowbus cluster retire', function () {
         return ids.length === 2 && ids.every((id) => id.endsWith(`@${node}`));
       });
     const agent = await join(leaver.url, 'worker');
-    await agent.subscribe('jobs.*', (job) => job.nack('torn', { retry: false }), { group: 'crew' });
+    let deliveries = 0;
+    await agent.subscribe(
+      'jobs.*',
+      (job) => (++deliveries > 2 ? undefined : job.nack('torn', { retry: false })),
+      { group: 'crew' },
+    );
     for (const page of [1, 2]) await agent.publish('jobs.scan', page, { assured: true });
     await untilLettersOn('leaver');
     const heir = member('heir', '--join', leaver.address);
@@ -44,18 +49,11 @@ describe('flowbus cluster retire', function () {
       async () => (await new Command(['cluster', 'retire'], leaver.url).exit()) === 0,
     );
 
-    const [advice] = await flowbus('cluster retire');
-    assert.match(advice, /still keeps 2 dead letters\..*@leaver.*dlq replay.*dlq purge/);
-    assert.doesNotMatch(advice, /stop it now/);
     assert.deepEqual(await flowbus('cluster retire --json'), [
-      '{"event":"retiring","node":"leaver","left":0,"deadLetters":2}',
+      '{"event":"retiring","node":"leaver","left":0,"deadLetters":0}',
     ]);
-
-    // The replayed jobs fail again, in their mailbox on the other node.
-    await flowbus('dlq replay --all');
     await untilLettersOn('heir');
-    assert.deepEqual(await flowbus('cluster retire'), [
-      'the node has no mailboxes left: you can stop it now',
-    ]);
+    await flowbus('dlq replay --all');
+    await until('the replayed jobs', () => deliveries === 4);
   });
 });

@@ -3,14 +3,8 @@ import fs, { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { mock } from 'node:test';
 import { nackPayload } from '../../../lib/wire/delivery.js';
-import { readLetters } from '../../../shards/dead-letters/dead-letters.js';
-import {
-  journalDir,
-  lettersDir,
-  segmentPath,
-  segmentsIn,
-  slotsIn,
-} from '../../../shards/journal/directory.js';
+import { isLetterBox } from '../../../shards/dead-letters/sheets.js';
+import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../../shards/journal/directory.js';
 import { type JournalVisitor, readSegment } from '../../../shards/journal/records.js';
 import { HomeSlots } from '../../../shards/mailboxes/home-slots.js';
 import { Recovery } from '../../../shards/mailboxes/recovery.js';
@@ -73,7 +67,7 @@ describe('a data directory with another number of shards', () => {
     return reshard(dataDir, shards, QUIET, rewriteJournals);
   }
 
-  /** Everything that shards would recover. Fails unless each mailbox and letter is on the right shard. */
+  /** Everything that shards would recover. Fails unless each mailbox is on the right shard. */
   function contentsOf(dataDir: string, shards: number): string[] {
     const slots = new HomeSlots(shards);
     const found: unknown[] = [];
@@ -87,14 +81,13 @@ describe('a data directory with another number of shards', () => {
       const recovery = new Recovery();
       read(dir, recovery);
       for (const { record, entries, recent } of recovery.mailboxes()) {
-        assert.equal(slots.ofName(record.name), slot);
-        for (const id of IDS) assert.ok(recent.has('p', Buffer.from(id), 0, id.length), id);
+        // A shard creates its letter box itself, whatever the name hashes to.
+        if (!isLetterBox(record.name)) {
+          assert.equal(slots.ofName(record.name), slot);
+          for (const id of IDS) assert.ok(recent.has('p', Buffer.from(id), 0, id.length), id);
+        }
         for (const { offset, storedAt, attempts, heir, bytes, start, end } of entries)
           found.push([record, offset, storedAt, attempts, heir?.name, bytes.subarray(start, end)]);
-      }
-      for (const letter of readLetters((visitor) => read(lettersDir(dir), visitor))) {
-        assert.equal(slots.ofName(letter.mailbox), slot);
-        found.push([letter.note, letter.from, letter.bytes.subarray(letter.start, letter.end)]);
       }
     }
     return found.map((one) => JSON.stringify(one)).sort();
@@ -180,7 +173,8 @@ describe('a data directory with another number of shards', () => {
     cpSync(journalDir(dataDir, 0), journalDir(dataDir, 1), { recursive: true });
     await move(dataDir, 1);
     const node = await cluster.add('a', 1, { ...settingsOf('a'), resumeWindow: 0 });
-    await runUntil(() => node.shards[0].table.size === GROUPS);
+    await runUntil(() => node.shards[0].table.size === GROUPS + 1);
+    assert.equal(node.shards[0].mailboxes.letters.size, GROUPS / 2);
     const worker = open(node, 0, 'worker');
     await consume(worker, 'g', 'work0');
     await runUntil(() => worker.sink.texts.includes('taken'));

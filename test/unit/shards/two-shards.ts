@@ -14,6 +14,8 @@ import { FrameWriter } from '../../../lib/wire/writer.js';
 import type { ConsumeSpec } from '../../../shards/control/consume-spec.js';
 import { journalDir } from '../../../shards/journal/directory.js';
 import type { JournalSettings } from '../../../shards/journal/journal.js';
+import { MailboxEntry } from '../../../shards/mailbox-queue/mailbox-entry.js';
+import type { Home } from '../../../shards/mailboxes/home.js';
 import type { Chunk } from '../../../shards/queues/chunks.js';
 import type { Session } from '../../../shards/routing/session.js';
 import type { Refusal } from '../../../shards/routing/sink.js';
@@ -151,6 +153,15 @@ export function publishAssured(
   frame[OFFSET_FLAGS] |= Flag.assured | flags;
   sealFrame(frame, 0, frame.length, checksumSeed(session.sender.text, topic));
   for (const refusal of publishFrames(shard, session, frame)) (session.sink as Subscriber).refuse(refusal);
+}
+
+/** Makes a dead letter of a frame from `p`, as if consumers of `mailbox` had refused it. That mailbox need not exist. */
+export function addLetter({ mailboxes }: Shard, mailbox: string, topic: string, frame: Uint8Array): void {
+  const entry = new MailboxEntry().fill(1, 2, 'p', topic, '', frame, 0, frame.length, 0, 0, 1);
+  entry.attempts = [{ at: 1, consumer: 'c', outcome: 'nack', reason: '' }];
+  const home = { notice: { name: mailbox }, breakersOpen: false } as Home;
+  mailboxes.letterWriter.addRefused(home, entry, 'attempts', () => {});
+  mailboxes.turn();
 }
 
 /** Call it inside a `describe`. Each test there gets fresh shards with empty journals. */

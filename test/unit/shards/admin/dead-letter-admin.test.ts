@@ -6,10 +6,9 @@ import type { LetterCount, LetterPage } from '../../../../lib/dead-letter.js';
 import { HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { journalDir } from '../../../../shards/journal/directory.js';
 import { RecordKind } from '../../../../shards/links/links.js';
-import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { takeAlone } from '../../../../shards/mailboxes/mailbox-writer.js';
 import { noticesOf } from '../notices.js';
-import { ALL, EVERY, type TestAgent, twoShards } from '../two-shards.js';
+import { ALL, addLetter, EVERY, type TestAgent, twoShards } from '../two-shards.js';
 
 describe('dead letters on two shards', () => {
   const pair = twoShards();
@@ -365,7 +364,7 @@ describe('dead letters on two shards', () => {
           home.mailbox.withdraw(entry);
           home.onDead(entry, 'expired');
         }
-        shards[slot].mailboxes.turn();
+        while (home.dying > 0) shards[slot].mailboxes.turn();
       }
     };
     die();
@@ -435,23 +434,8 @@ describe('dead letters on two shards', () => {
 
   it('stay in order when one shard returns a short page', async () => {
     const die = (slot: number, count: number): void => {
-      for (let i = 0; i < count; i++) {
-        const bytes = new Uint8Array(HEADER_SIZE);
-        const entry = new MailboxEntry().fill(
-          1,
-          2,
-          'p',
-          't'.repeat(200),
-          '',
-          bytes,
-          0,
-          bytes.length,
-          0,
-          0,
-          1,
-        );
-        shards[slot].mailboxes.letters.add(entry, 'agent:a', 'unknown-error', 'attempts', () => {});
-      }
+      for (let i = 0; i < count; i++)
+        addLetter(shards[slot], 'agent:a', 't'.repeat(200), new Uint8Array(HEADER_SIZE));
     };
     die(1, 1);
     const first = Date.now();

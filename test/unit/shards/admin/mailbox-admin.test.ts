@@ -71,7 +71,9 @@ describe('MailboxAdmin on two shards', () => {
     nack(0, session, mailbox, subscriber.got[0].offset, 'no');
     shards[0].consuming.leave(session, mailbox);
     run();
-    await answered(shards[0].mailboxAdmin.remove(`group:${group}:work.*`, false));
+    await assert.rejects(answered(shards[0].mailboxAdmin.remove(`group:${group}:work.*`, false)), {
+      code: 'MAILBOX_IN_USE',
+    });
     // Kill the shards, so that pending writes never reach the disk.
     const killed = shards.splice(0);
     wires.cut();

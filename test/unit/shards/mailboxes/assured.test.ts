@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { Flag } from '../../../../lib/wire/frame.js';
 import { DUPLICATE } from '../../../../lib/wire/stored.js';
 import { twoShards } from '../two-shards.js';
@@ -208,7 +209,11 @@ describe('assured publishes on two shards', () => {
         assured(0, publisher.session, 'work.x', id);
         run();
       };
+      const { mock: refuse } = mock.method(publisher.subscriber, 'refuse');
       for (const id of ['a', 'b', 'b']) publish(id);
+      assert.ok(
+        refuse.calls[1].arguments[0].message!.startsWith(`The mailbox group:${group}:work.* is full.`),
+      );
       assert.deepEqual(publisher.subscriber.refused, ['b: MAILBOX_FULL', 'b: MAILBOX_FULL']);
       await consume(0, billing.session, group, 'work.*', { maxMessages: 2 });
       publish('b');

@@ -1,9 +1,6 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, truncateSync, writeFileSync } from 'node:fs';
 import { makeConfig } from '../../../../lib/config/index.js';
-import { journalDir, lettersDir, segmentPath } from '../../../../shards/journal/directory.js';
-import { keepingDeadLetters, MemoryGuard, MemoryLevels } from '../../../../shards/processes/memory-guard.js';
-import { tempDir } from '../../../support/temp-dir.js';
+import { MemoryGuard, MemoryLevels } from '../../../../shards/processes/memory-guard.js';
 
 const MIB = 1024 * 1024;
 const ignore = (): void => {};
@@ -61,17 +58,5 @@ describe('the guard of memory', () => {
       return told;
     };
     assert.deepEqual([levelWith(1400 * MIB), levelWith(10 * MIB)], [0, 2]);
-  });
-
-  it('keeps room for the dead letters of an earlier run, unless the user has set their size', () => {
-    const dataDir = tempDir('letters');
-    const dir = lettersDir(journalDir(dataDir, 1));
-    const sizeWith = (settings = {}) =>
-      keepingDeadLetters(makeConfig({ memory: 256 * MIB, dataDir, ...settings })).deadLetterSize / MIB;
-    assert.equal(sizeWith(), 16);
-    mkdirSync(dir, { recursive: true });
-    writeFileSync(segmentPath(dir, 1), '');
-    truncateSync(segmentPath(dir, 1), 40 * MIB);
-    assert.deepEqual([sizeWith(), sizeWith({ deadLetterSize: 20 * MIB })], [40, 20]);
   });
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { LETTER_KINDS } from '../../../../lib/dead-letter.js';
 import type { LetterNote } from '../../../../shards/control/queries/letters.js';
-import { readLetterNote } from '../../../../shards/dead-letters/dead-letter.js';
+import { readLetterNote } from '../../../../shards/dead-letters/older-letters.js';
 
 const NOTE: LetterNote = {
   kind: 'poison-message',
