@@ -4,7 +4,9 @@
 import { spawnSync } from 'node:child_process';
 import { accessSync, closeSync, constants, existsSync, openSync, readSync, statSync } from 'node:fs';
 import { basename } from 'node:path';
+import { textOfFile } from '../../lib/wire/text.js';
 import { CommandError, Exit } from './exit.js';
+import { shellWord } from './text.js';
 
 export interface ShellCommand {
   /** A command line for the shell. */
@@ -18,7 +20,6 @@ const FIRST_WORD =
   /^\s*(?:[A-Za-z_]\w*=(?:[^\s'"`$|&;<>()\\]|'[^']*'|"[^"`$]*")*\s+)*((?:[^\s'"`$|&;<>()\\]|\\.|'[^']*'|"(?:[^"`$\\]|\\.|\$(?!\())*"|\$(?!\())+)(?=$|[\s|&;<>])/;
 /** The first line of a script fits in this many bytes. */
 const HEAD_BYTES = 512;
-const BYTE_ORDER_MARK = '\xef\xbb\xbf';
 /** The shell did not find the command, or could not run it. Scripts may exit with these codes, too. */
 const NOT_RUN: ReadonlySet<number | null> = new Set([126, 127]);
 
@@ -40,10 +41,6 @@ function lookUp(word: string): { name: string; place: string } {
     );
   const [name, place = ''] = stdout.split('\0');
   return { name, place };
-}
-
-function quoted(text: string): string {
-  return `'${text.replaceAll("'", "'\\''")}'`;
 }
 
 /** Returns the first line of a file, one character per byte. Returns '' for a binary file. */
@@ -90,13 +87,13 @@ function fileProblem(path: string): Problem | null {
     return null;
   }
   if (line.endsWith('\r')) return lineEndsProblem(path);
-  if (line.startsWith(`${BYTE_ORDER_MARK}#!`)) {
+  if (!line.startsWith('#!') && textOfFile(Buffer.from(line, 'latin1')).startsWith('#!')) {
     const what = `${path} begins with a byte order mark, so the system does not see its first line`;
     return { what, remedy: `Remove it: sed -i '1s/^\\xef\\xbb\\xbf//' ${path}` };
   }
   if (!line.startsWith('#!')) return null;
   const interpreter = interpreterOf(line);
-  if (lookUp(quoted(interpreter)).place !== '') return null;
+  if (lookUp(shellWord(interpreter)).place !== '') return null;
   return {
     what: `${path} needs ${interpreter}, which is not installed`,
     remedy: 'Install it, or correct the first line of the script.',
@@ -135,7 +132,7 @@ function problemOf({ line, args }: ShellCommand): Problem | null {
 
 /** The first word is a line for the shell or the path of a file. The other words are its arguments. */
 export function shellCommand([first, ...args]: readonly string[]): ShellCommand {
-  return { line: existsSync(first) ? quoted(first) : first, args };
+  return { line: existsSync(first) ? shellWord(first) : first, args };
 }
 
 /** Throws a CommandError when the command cannot run. */
@@ -147,7 +144,7 @@ export function checkCommand(command: ShellCommand): void {
 
 /** Throws a CommandError when the program cannot run. `name` is not a line for the shell. */
 export function checkProgram(name: string): void {
-  const problem = problemOf({ line: quoted(name), args: [] });
+  const problem = problemOf({ line: shellWord(name), args: [] });
   if (problem !== null) throw new CommandError(Exit.usage, 'BAD_OPTION', problem.what, problem.remedy);
 }
 

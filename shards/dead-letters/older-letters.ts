@@ -9,11 +9,12 @@
  * Each part of a large payload is a `message` record with the same offset, and its position from 1 on in place of the
  * mailbox. A `mailbox` record holds a clock change, which shifts the times of all earlier letters.
  */
-import { closeSync, fdatasyncSync, openSync, readFileSync, rmSync } from 'node:fs';
+import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { flushSync } from '../../lib/flush.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { type LetterNote, letterNote } from '../control/queries/letters.js';
-import { flushDirectory, lettersDir, segmentPath, segmentsIn } from '../journal/directory.js';
+import { lettersDir, segmentPath, segmentsIn } from '../journal/directory.js';
 import { crc32, type JournalVisitor, type ReadMessage, readSegment } from '../journal/records.js';
 import type { SegmentSettings } from '../journal/segments.js';
 import { readClockChange } from '../runtime/wall-clock.js';
@@ -66,8 +67,8 @@ export function readOlderLetters(slotDir: string, onDamage: SegmentSettings['cut
   const dir = lettersDir(slotDir);
   for (const path of segmentsIn(dir).map((number) => segmentPath(dir, number))) {
     const file = readFileSync(path);
-    const { end, damaged } = readSegment(file, visitor, file);
-    if (damaged + file.length > end) onDamage?.(path, damaged + file.length - end);
+    const { damaged, torn } = readSegment(file, visitor, file);
+    if (damaged + torn > 0) onDamage?.(path, damaged + torn);
   }
   for (const [number, letter] of letters)
     letter.parts = [...(parts.get(number)?.values() ?? [])].sort((a, b) => a.mailbox - b.mailbox);
@@ -110,17 +111,10 @@ export async function deleteOlderLetters({ dir: slotDir, inventory }: SegmentSet
   const numbers = segmentsIn(dir);
   if (numbers.length === 0) return;
   // Without `fsync: always`, the journal may not be on the disk yet.
-  for (const number of segmentsIn(slotDir)) {
-    const fd = openSync(segmentPath(slotDir, number), 'r');
-    try {
-      fdatasyncSync(fd);
-    } finally {
-      closeSync(fd);
-    }
-  }
-  flushDirectory(slotDir);
+  for (const number of segmentsIn(slotDir)) flushSync(segmentPath(slotDir, number));
+  flushSync(slotDir);
   if (inventory !== undefined) await inventory.remove(dir, numbers.at(-1)!);
   for (const path of [...numbers.map((number) => segmentPath(dir, number)), join(dir, 'reserve')])
     rmSync(path, { force: true });
-  flushDirectory(dir);
+  flushSync(dir);
 }

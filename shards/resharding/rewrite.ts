@@ -6,18 +6,12 @@
  * attempts and consumers stay the same.
  */
 import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } from 'node:fs';
+import { flushSync } from '../../lib/flush.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { nameOfCopy } from '../control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
 import { type OlderLetter, readOlderLetters, recordsOf } from '../dead-letters/older-letters.js';
-import {
-  flushDirectory,
-  journalDir,
-  lettersDir,
-  segmentPath,
-  segmentsIn,
-  slotsIn,
-} from '../journal/directory.js';
+import { journalDir, lettersDir, segmentPath, segmentsIn, slotsIn } from '../journal/directory.js';
 import {
   BLOCK_HEADER,
   crc32,
@@ -54,7 +48,7 @@ export function rewriteJournals({ from, to, shards }: Rewrite, onDamage: OnDamag
   for (const dir of targets) mkdirSync(lettersDir(dir), { recursive: true, mode: 0o700 });
   copyMailboxes(reader, sources, targets);
   copyOlderLetters(sources, targets, onDamage);
-  flushDirectory(to);
+  flushSync(to);
 }
 
 function copyMailboxes(reader: JournalReader, sources: readonly string[], targets: readonly string[]): void {
@@ -141,9 +135,8 @@ class JournalReader {
       const fd = openSync(path, 'r');
       const file = readInto(fd, this.#memory);
       closeSync(fd);
-      const { end, damaged } = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop));
-      const lost = damaged + file.length - end;
-      if (lost > 0) onDamage(path, lost);
+      const { damaged, torn } = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop));
+      if (damaged + torn > 0) onDamage(path, damaged + torn);
     }
   }
 }
@@ -173,7 +166,7 @@ class JournalWriter {
   close(): void {
     this.#writeBlock();
     if (this.#fd >= 0) this.#closeFile();
-    flushDirectory(this.#dir);
+    flushSync(this.#dir);
   }
 
   #writeBlock(): void {

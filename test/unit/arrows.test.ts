@@ -20,7 +20,7 @@ const ARROWS: Record<string, string[]> = {
 const ROOMS: Record<string, string> = {
   shards: `worker processes recovery figures open-connections shard shard-control connections handover security cluster admin resharding quotas schedules sharing tasks payloads archive
     replication mailboxes marks dead-letters history agents routing control directory journal links runtime telemetry memory mailbox-queue queues`,
-  lib: `client telemetry config security mesh dead-letter queues wire mailbox topics write-at-once libc large-map
+  lib: `client telemetry config security mesh dead-letter queues wire mailbox topics write-at-once flush libc large-map
     repeating errors error-codes`,
   'lib/client': `index browser supervised types connect naming tracing agent draining flushing last-value session
     tasks quotas mailboxes requests receiving payloads sending connection transport
@@ -178,7 +178,7 @@ describe('import arrows', () => {
     const named = Object.keys(ARROWS)
       .flatMap(sources)
       // Its own tests hand it what libp2p would.
-      .filter((file) => !file.startsWith('test/unit/discovery/'))
+      .filter((file) => !/^test\/\w+\/discovery\//.test(file))
       .filter((file) => importsOfFile(file).some(isLibp2p));
     assert.ok(named.length > 0);
     assert.deepEqual([...new Set(named.map((file) => file.split('/')[0]))], ['discovery']);
@@ -193,14 +193,21 @@ describe('import arrows', () => {
   it('a shard starts with few packages: none for the configuration, for tokens that nobody asks for, for all of metrics', () => {
     const { packages } = reached('shards/worker.ts', loadedBy);
     const fromNpm = [...packages].filter((name) => !name.startsWith('node:')).sort();
-    assert.deepEqual(fromNpm, ['avsc', 'hashring', 'pino', 'prom-client/lib/registry.js', 'ws']);
+    assert.deepEqual(fromNpm, [
+      'avsc',
+      'damerau-levenshtein',
+      'hashring',
+      'pino',
+      'prom-client/lib/registry.js',
+      'ws',
+    ]);
   });
 
-  it('the command line begins with the parser alone: what a command needs is loaded for it', () => {
+  it('the command line begins with the parser and its suggestions alone: what a command needs is loaded for it', () => {
     const { packages } = reached('ops/cli/bundle-entry.ts', loadedBy);
     assert.deepEqual(
       [...packages].filter((name) => !name.startsWith('node:')),
-      ['commander'],
+      ['commander', 'damerau-levenshtein'],
     );
   });
 

@@ -169,11 +169,11 @@ describe('the dead letters of a shard', () => {
 
   describe('on a full disk', () => {
     let isFull = false;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       // Records that only remove a message still fit.
       if (isFull && length > 1000)
         throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
 
     beforeEach(async () => {

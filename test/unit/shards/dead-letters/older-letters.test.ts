@@ -84,9 +84,9 @@ describe('the dead letters of release 0.4.0', () => {
   it('keep their files while the disk has no room for the box', async () => {
     writeOlder(olderDir());
     let isFull = true;
-    const write = ((fd: number, b: Uint8Array, at: number, length: number): number => {
+    const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
       if (isFull) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
-      return writeSync(fd, b, at, length);
+      return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     await restart({ write });
     assert.deepEqual(segmentsIn(olderDir()), [1]);
