@@ -223,7 +223,7 @@ const SETTINGS = {
   deadLetterSize: budget(
     kind.size(16 * MiB, 64 * 1024 * MiB),
     'deadLetterSize',
-    'total size of the dead letters of live messages and of messages that arrived damaged, divided among the shards; the oldest are dropped; the letters of assured messages count towards the limits of their mailbox instead',
+    'size of the dead letters of live messages, divided among the shards; the oldest are dropped',
   ),
   deadLetterAge: setting(kind.duration(SECOND, 365 * DAY), 30 * DAY, 'how long dead letters are kept'),
   history: setting<readonly string[]>(

@@ -5,7 +5,7 @@
  *   letter  0 size of the cover (u32) · 4 the cover, as JSON · the publisher's frame · the payload, if that is in parts
  *   sheet   0 key of the letter (u64) · 8 index (u32) · 12 number of sheets (u32) · 16 bytes of the letter
  *
- * A node of 0.4.0 takes a box for the mailbox of an absent agent. So it can keep a copy, and take over.
+ * A node of 0.4.0 takes a box for the mailbox of an absent agent. So that node can keep the copy, and take over.
  */
 import { mailboxName } from '../../lib/mailbox.js';
 import {

@@ -1,8 +1,8 @@
 /**
  * Writes the letters of dead messages into a letter box on this shard, see dead-letters/sheets.ts.
  *
- * A dead message is kept in its mailbox until its letter is as safe as an acked message. So it waits there while the
- * journal is full or the box lacks its copy. A crash between the two steps brings the message back, and loses nothing.
+ * A dead message is kept in its mailbox until its letter is as safe as an acked message. The message waits there while
+ * the journal is full or the box lacks its copy. A crash between the two steps brings the message back, and loses nothing.
  */
 
 import { randomUUID } from 'node:crypto';
