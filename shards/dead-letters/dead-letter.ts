@@ -10,6 +10,9 @@ import { MAX_LIVES_KEPT } from '../mailbox-queue/attempts.js';
 import { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import { type Cover, SHEET_BYTES, sheetOf } from './sheets.js';
 
+/** A sheet is stored a moment after the death, and again on a copy. A larger gap (ms) means that the clock was set. */
+const MAX_DRIFT = 5000;
+
 /** The home of a letter box, as its letters see it. */
 export interface LetterBox {
   /** False while it takes over, and once another home has its place. */
@@ -55,13 +58,14 @@ export class DeadLetter {
   }
 
   /** The time of its first sheet, which follows the changes of the clock. */
-  get diedAt(): number {
+  get #writtenAt(): number {
     return this.box.read(this.sheets[0]).storedAt;
   }
 
   read(): PackedLetter {
     const [{ from, topic, lane, storedAt, note }, frame] = this.#head();
-    return { from, topic, lane, storedAt, note: { ...note, diedAt: this.diedAt }, frame };
+    const diedAt = Math.abs(this.#writtenAt - note.diedAt) < MAX_DRIFT ? note.diedAt : this.#writtenAt;
+    return { from, topic, lane, storedAt, note: { ...note, diedAt }, frame };
   }
 
   /** A copy of the payload of a large letter. Null if it has none. */
@@ -75,7 +79,7 @@ export class DeadLetter {
       (mailbox === null || this.mailbox === mailbox) &&
       (kind === null || this.kind === kind) &&
       (pattern === null || matches(pattern, this.topic)) &&
-      (since === null || this.diedAt >= since)
+      (since === null || this.#writtenAt >= since)
     );
   }
 

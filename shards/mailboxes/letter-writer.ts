@@ -56,7 +56,8 @@ export interface Draft {
 interface Writing {
   readonly draft: Draft;
   readonly bytes: Uint8Array;
-  readonly age: number;
+  /** Null unless the sheets must be backdated. */
+  readonly diedAt: number | null;
   /** The index of the next sheet. */
   next: number;
   /** Sheets without an answer, and 1 until the last is written. */
@@ -217,13 +218,13 @@ export class LetterWriter {
     }
     draft.box = box;
     const bytes = bytesOfLetter(draft.number, contents);
-    const age = isOlder ? Math.max(0, this.#exchange.wall.now() - contents.note.diedAt) : 0;
-    this.#writing = { draft, bytes, age, next: 0, open: 1, hasFailed: false };
+    const diedAt = isOlder ? contents.note.diedAt : null;
+    this.#writing = { draft, bytes, diedAt, next: 0, open: 1, hasFailed: false };
   }
 
   #writeSheet(writing: Writing): void {
     const { writer, relocation } = this.#mailboxes;
-    const { draft, bytes, age } = writing;
+    const { draft, bytes, diedAt } = writing;
     const box = draft.box!;
     writing.hasFailed ||= box.role.isClosed || !relocation.takes(box);
     if (!writing.hasFailed) {
@@ -237,6 +238,7 @@ export class LetterWriter {
         this.#answered(writing);
         this.#exchange.turn.unsettle();
       };
+      const age = diedAt === null ? 0 : Math.max(0, this.#exchange.wall.now() - diedAt);
       writer.storeOwn(box, BUS_NAME, frame, 0, onStored, age);
     }
     if (!writing.hasFailed && writing.next * SHEET_BYTES < bytes.length) return;

@@ -55,7 +55,7 @@ describe('the dead letters of release 0.4.0', () => {
       letters.map(({ id, failures }) => [Number(id.split('-')[1]), failures]),
       [diedAt + 2, diedAt].map((number) => [number, 2]),
     );
-    for (const letter of letters) assert.ok(Math.abs(letter.diedAt - diedAt - HOUR) < 60_000);
+    for (const letter of letters) assert.equal(letter.diedAt, diedAt + HOUR);
     assert.equal((await answered(shards[0].deadLetterAdmin.show(letters[1].id))).data, 'small');
     const large = shards.flatMap(({ mailboxes }) => mailboxes.letters.find(diedAt + 2) ?? []);
     assert.ok(PAYLOAD.equals(large[0].readPayload()!));
