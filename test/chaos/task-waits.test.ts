@@ -25,6 +25,7 @@ describe('Tasks that wait', function () {
     dataDir: tempDir('waits'),
     resumeWindow: 0,
     taskAge: LONG,
+    archiveAge: LONG,
     mailboxSize: 8 * MiB,
     maxMessage: 2 * MiB,
   };
