@@ -425,7 +425,7 @@ describe('the figures after a node has stopped', function () {
 
   it('name it as missing only if its disk has mailboxes or dead letters', async () => {
     const dir = tempDir('stopped');
-    const flags = ['--shards=1', '--mesh-port=0'];
+    const flags = ['--shards=1', '--mesh-port=0', '--replicas=1'];
     const stays = new Member(dir, runs, 'stays', ...flags, '--data-dir=stays');
     await stays.start();
     flags.push(`--join=${stays.address}`);

@@ -108,10 +108,10 @@ export class SimulatedMesh {
   /** When the latest of those came back. */
   #mergedAt = Number.NEGATIVE_INFINITY;
 
-  readonly #isReplicated: boolean;
+  readonly isReplicated: boolean;
 
   constructor(world: World, replicas = 1) {
-    this.#isReplicated = replicas > 1;
+    this.isReplicated = replicas > 1;
     this.#world = world;
     this.#delays = new Random(world.seed, 'mesh');
     this.#stations = new Map();
@@ -234,7 +234,7 @@ export class SimulatedMesh {
   }
 
   #runs({ process }: Station): boolean {
-    return !process.isDead && !(this.#isReplicated && process.stillUntil > this.#world.now);
+    return !process.isDead && !(this.isReplicated && process.stillUntil > this.#world.now);
   }
 
   /** Starts a period of loss. It covers messages in flight, and messages held back by a current partition. */
@@ -285,7 +285,7 @@ export class SimulatedMesh {
     }
     if (isHeard) view.heardAt = now;
     const silence = now - view.heardAt;
-    const suspectAfter = this.#isReplicated ? FAILOVER_AFTER : SUSPECT;
+    const suspectAfter = this.isReplicated ? FAILOVER_AFTER : SUSPECT;
     const state = silence < suspectAfter ? 'alive' : silence < DEAD ? 'suspect' : 'dead';
     if (state !== view.state) {
       view.state = state;
@@ -294,7 +294,7 @@ export class SimulatedMesh {
       if (state === 'dead') this.#giveUp(station, view);
     }
     const partedAt = goingOn(this.#partings, pairOf(station.name, other.name))?.from ?? now;
-    if (this.#isReplicated && now - partedAt >= BROKEN) this.#giveUp(station, view);
+    if (this.isReplicated && now - partedAt >= BROKEN) this.#giveUp(station, view);
     if (isHeard) this.#tell(other, station);
   }
 

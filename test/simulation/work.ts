@@ -229,6 +229,9 @@ export class Work {
     if (this.#breaks.some((time) => time > doneAt - TOLERANCE && time < doneAt + SETTLING)) return true;
     if (this.#kills.some(({ time, fullSince }) => doneAt > fullSince && doneAt < time)) return true;
     if (!hasSdk && this.#kills.some(({ time }) => this.#wasUnacked(at, doneAt, time))) return true;
+    // The record of a lease is flushed a little later, and a copy does not get it.
+    const knownAt = (this.#mesh.isReplicated ? doneAt : at) + SETTLING;
+    if (this.#powerCuts.some((time) => time > at - SETTLING && time < knownAt)) return true;
     // The mailbox may be on another node, which may have declared this node dead.
     if (this.#mesh.hasLostSince(at - TOLERANCE)) return true;
     return by.wasAwayFor(this.#resumeWindow - TOLERANCE, at, now);
