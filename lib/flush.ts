@@ -48,7 +48,7 @@ export async function replaceFile(path: string, data: string | Uint8Array): Prom
   await replaceByDraft(path);
 }
 
-/** Returns `replaceFile` for one path, whose calls may overlap. Of the calls that wait, only the last is written. */
+/** Like `replaceFile` for one path, but calls may overlap. Of the calls that wait, only the last is written. */
 export function replacerOf(path: string): (data: string | Uint8Array) => Promise<void> {
   let latest: string | Uint8Array;
   let last = Promise.resolve();

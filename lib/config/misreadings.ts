@@ -1,4 +1,4 @@
-/** Finds values that are valid, but mean something else than they seem to. Such a value could delete or misplace data. */
+/** Finds values that are valid, but do not mean what they seem to. Such a value could delete or misplace data. */
 import type { ConfigKey } from './keys.js';
 
 /** Many countries write ten thousand as 10.000. */

@@ -13,7 +13,7 @@ import { Encoding, FrameType, HEADER_SIZE, OFFSET_TOTAL, OFFSET_TYPE, readU32, w
 import { OLDEST_PROTOCOL, PROTOCOL } from './protocol.js';
 import { controlFrame } from './writer.js';
 
-/** What a client takes part in. No bit is free, so a new feature raises PROTOCOL. */
+/** The optional features of a client. No bit is free, so a new feature raises PROTOCOL. */
 export const Ability = {
   /** The publisher can be held by topic. */
   topicHolds: 1,
@@ -37,7 +37,7 @@ export const Ability = {
   payloads: 67_108_864,
   /** The client reads `addresses` and answers `move`. */
   addresses: 134_217_728,
-  /** The worker can tell a first attempt from the mark of its job, so the home need not rewrite that. */
+  /** The worker can tell a first attempt from the mark of its job, so the home need not rewrite the mark. */
   compactTasks: 1_073_741_824,
 } as const;
 
@@ -45,7 +45,7 @@ export const Ability = {
 export const BROKER_BITS = 0xf5f7_434b;
 export const NODE_BITS = 0xff4b_b40d;
 
-/** The broker's bit that came with 0.4.0. */
+/** Brokers and nodes announce this bit since 0.4.0. */
 const SINCE_0_4 = 0x8000_0000;
 /** The bits of an SDK before 0.3.0, which may also have `payloads` and `addresses`. */
 const OLD_SDK_BITS = 0x4af9;
@@ -74,7 +74,7 @@ export function readAbilities(b: Uint8Array, start: number, end: number): Abilit
   return { bits: word(0), maxMessage: word(1), replicas: word(2), protocol: word(3) || OLDEST_PROTOCOL };
 }
 
-/** The abilities in the frame at `at` of a broker or a node. Null if that is no such frame, or if its sender is too old. */
+/** The abilities in a broker's frame at `at`. Null if that is no `abilities` frame, or if the broker is too old. */
 export function abilitiesAt(b: Uint8Array, at: number): Abilities | null {
   if (b.length < at + HEADER_SIZE || b[at + OFFSET_TYPE] !== FrameType.abilities) return null;
   const abilities = readAbilities(

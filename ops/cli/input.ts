@@ -48,7 +48,7 @@ export async function* readLines(
   if (!hasText && empty > 0) yield new Uint8Array(0);
 }
 
-/** Lines are cut at a byte. That garbles a text whose first line the decoder does not read as UTF-8. */
+/** Lines are cut at a single byte, which garbles UTF-16. The first line shows whether the text is UTF-8. */
 function canSplit(firstLine: Uint8Array): boolean {
   return textOfFile(firstLine).trim() === Buffer.from(firstLine).toString().trim();
 }

@@ -1,4 +1,7 @@
-/** What `flowbus cluster retire` says of its outcome. The dead letters of a node of 0.4.0 do not move, so that node may still be needed. */
+/**
+ * What `flowbus cluster retire` says of its outcome. The dead letters of a node of 0.4.0 do not move, so that node may
+ * still be needed.
+ */
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { counted } from '../../lib/telemetry/format.js';

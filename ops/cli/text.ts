@@ -53,7 +53,7 @@ export function columns(rows: readonly (readonly string[])[]): string[] {
   );
 }
 
-/** Quotes text as one word of a POSIX shell, unless it is one already. It adds no backslash, which fish reads otherwise. */
+/** Quotes text as one word of a POSIX shell, unless it is one already. It adds no backslash, because fish reads those differently. */
 export function shellWord(text: string): string {
   return /^[\w.:/+@-]+$/.test(text) ? text : `'${text.replaceAll("'", `'"'"'`)}'`;
 }

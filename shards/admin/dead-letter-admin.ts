@@ -1,5 +1,5 @@
 /**
- * Lists, shows, replays and purges dead letters. Each shard has those in its letter boxes.
+ * Lists, shows, replays and purges dead letters. Each shard answers for the letters in its own boxes.
  * `DeadLetterAdmin` asks the whole cluster from any shard, and `LetterAnswers` answers for one shard.
  *
  * A `scope` limits an admin to some topics. A letter outside it is treated as if it did not exist.

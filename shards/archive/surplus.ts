@@ -39,7 +39,10 @@ const RANKS: readonly (readonly Kind[])[] = [
   [{ mailboxes: `name = '${TOMBSTONES}'`, tasks: `worth = ${Worth.unread} AND ${IS_OLD}` }],
 ];
 
-/** The tasks to remove next, from the largest mailbox that has some of the first rank. `oldBy` is a time. */
+/**
+ * The tasks to remove next: those of the first rank that has any, from the largest mailbox. A task that had ended by
+ * `oldBy` is old.
+ */
 export function surplusIn(db: Database, oldBy: number, keepingParents: readonly string[]): Surplus | null {
   const values = [oldBy, JSON.stringify(keepingParents)];
   for (const rank of RANKS) {

@@ -18,7 +18,7 @@ const END_OF_JSON = 0;
 const packer = new Packer();
 
 /** Returns a copy of `body` whose payload is replaced. `body` may have any shape, and need not have a payload. */
-export function mapPayload<Body extends QueryBody>(body: Body, map: (payload: unknown) => unknown): Body {
+function mapPayload<Body extends QueryBody>(body: Body, map: (payload: unknown) => unknown): Body {
   const path = PATHS.get((body?.ask ?? body?.answer)?.op);
   return path === undefined ? body : (mapAt(body, path, map) as Body);
 }

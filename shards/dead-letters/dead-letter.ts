@@ -15,7 +15,7 @@ const MAX_DRIFT = 5000;
 
 /** The home of a letter box, as its letters see it. */
 export interface LetterBox {
-  /** False while it takes over, and once another home has its place. */
+  /** False while this home takes the box over, and once another home outranks it. */
   readonly isCurrent: boolean;
   /** The verified message at an offset, with its times up to date. */
   read(offset: number): MailboxEntry;
@@ -28,7 +28,7 @@ export class DeadLetter {
   readonly key: number;
   /** The offsets of its sheets in the box. 0: the box lacks that sheet. */
   readonly sheets: number[];
-  /** How many sheets the box has, and the size of their frames. */
+  /** How many of its sheets the box has, and the size of their frames. */
   present = 0;
   bytes = 0;
   /** Its place in the shard's list. 0 unless the box has all its sheets. */
@@ -104,7 +104,7 @@ export class DeadLetter {
   }
 }
 
-/** Groups store live messages too. */
+/** False for a live message that a group has stored. Its publisher got no ack. */
 export function isAssured(frame: Uint8Array): boolean {
   return (frame[OFFSET_FLAGS] & Flag.assured) !== 0;
 }

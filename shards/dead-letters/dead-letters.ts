@@ -129,7 +129,7 @@ export class DeadLetters {
   #count(letter: DeadLetter, change: 1 | -1): void {
     const { mailbox } = letter;
     const share = this.#shares.get(mailbox) ?? { mailbox, count: 0, bytes: 0 };
-    // A million letters then have one string.
+    // All letters of a mailbox share one string, which saves memory.
     letter.mailbox = share.mailbox;
     share.count += change;
     share.bytes += change * letter.bytes;

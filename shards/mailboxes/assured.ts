@@ -476,7 +476,7 @@ export class Assured {
     sink?.refuse?.({ code: publicCodeOf(code), message, topic, correlation: id.slice(0, idSize) });
   }
 
-  /** An error text that names the full mailbox. An answer does not say which it is, so there may be a few to choose from. */
+  /** An error text that names the full mailbox. A refusal does not say which one is full, so the text may name a few. */
   #messageOf(code: ErrorCode | null, topic: string): string | null {
     if (code === 'LIMIT_REACHED') return STORED_REFUSAL;
     if (code !== 'MAILBOX_FULL') return null;

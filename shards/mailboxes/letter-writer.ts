@@ -23,11 +23,11 @@ import { NO_SETTINGS } from './home-record.js';
 import type { Homes } from './homes.js';
 import type { Mailboxes } from './mailboxes.js';
 
-/** The bytes of sheets that are not safe yet. They fit into the backlog of a link. */
+/** The limit on the bytes of sheets that are not safe yet. This many fit into the backlog of a link. */
 const WINDOW = 256 * 1024;
 /** A sheet counts as at least this many bytes, which keeps a turn short. */
 const LEAST_BYTES = 1024;
-/** While this many letters wait to be written, no message expires, and one that was refused on arrival gets none. */
+/** While this many letters wait to be written, no message expires, and a message that is refused on arrival gets no letter. */
 const MAX_BACKLOG = 16_384;
 /** Only a node of 0.4.0 applies these options to a box. The age is the longest `deadLetterAge`. */
 const BOX_OPTIONS = { ...NO_SETTINGS, maxAge: 365 * 86_400_000, maxMessages: 2 ** 30 };
@@ -71,7 +71,7 @@ export class LetterWriter {
   readonly #exchange: Exchange;
   readonly #homes: Homes;
   readonly #mailboxes: Mailboxes;
-  /** The limits of the mailboxes bound them, because they hold the messages. */
+  /** Bounded by the limits of the mailboxes, which keep each dead message until its draft is done. */
   readonly #drafts = new Fifo<Draft>();
   #writing: Writing | null = null;
   #inWindow = 0;
@@ -263,7 +263,7 @@ export class LetterWriter {
     if (draft.isWithdrawn) this.withdraw(draft);
   }
 
-  /** A box that is about to move is waited for. A repeated write must reach the same box, which knows its sheets. */
+  /** Also returns a box that is about to move, because a repeated write must reach the box that knows its sheets. */
   #findBox(): Home | null {
     for (const box of this.boxes) {
       if (box.role.isClosed) this.boxes.delete(box);

@@ -72,7 +72,7 @@ const UNAVAILABLE = 4;
 const FULL = 2;
 /**
  * The limit `stored` refuses with LIMIT_REACHED, which nodes of 0.4.0 do not have in their list. So that error travels as
- * MAILBOX_FULL with this count of mailboxes. They ignore the counts of a refused message.
+ * MAILBOX_FULL with this count of mailboxes. Those nodes ignore the counts of a refused message.
  */
 const OVER_LIMIT = 0xff;
 

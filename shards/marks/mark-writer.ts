@@ -67,33 +67,24 @@ export class MarkWriter {
     return this.#sealed(mark);
   }
 
-  /** The same message with another mark. */
-  rewrite({ bytes, start, end }: Frame, mark: Mark, form: MarkForm): Uint8Array {
+  /** The same message with another mark, which is written whole. */
+  rewrite({ bytes, start, end }: Frame, mark: Mark): Uint8Array {
     const out = this.#out.reset();
     const value = findMark(bytes, start, end);
     this.#use(mark.task.to);
     out.appendRange(bytes, start, value - EXTENSION_PREFIX);
-    this.#addMark(mark, form);
+    this.#addMark(mark, MarkForm.whole);
     out.appendRange(bytes, endOfExtension(bytes, value), end);
     writeU32(out.bytes, OFFSET_TOTAL, out.at);
     return this.#sealed(mark);
   }
 
-  /**
-   * The message with its whole mark in this form. `findHead` completes a brief mark. Null if the mark is damaged, or is
-   * JSON already.
-   */
-  rewriteWhole(
-    frame: Frame,
-    form: MarkForm,
-    mailbox: string,
-    findHead: (address: string) => Head | undefined,
-  ): Uint8Array | null {
+  /** The message with a whole mark. `head` completes a brief one. Null if the mark is damaged, or is JSON. */
+  rewriteWhole(frame: Frame, head: Head): Uint8Array | null {
     const stored = formOf(frame);
-    const mark = stored === MarkForm.json ? null : readMark(frame, mailbox);
+    const mark = stored === MarkForm.json ? null : readMark(frame, head.task.to);
     if (mark === null) return null;
-    const whole = stored === MarkForm.brief ? findHead(mark.task.address) : undefined;
-    return this.rewrite(frame, whole ? withRecord(mark, whole) : mark, form);
+    return this.rewrite(frame, stored === MarkForm.brief ? withRecord(mark, head) : mark);
   }
 
   #use(mailbox: string): void {

@@ -89,7 +89,7 @@ export class PayloadPool {
     return this.#insert({ owner, info, bytes, missing: new Set(), isWanted: () => true, release });
   }
 
-  /** Gives an address to bytes that a dead letter holds anyway, so they take no room. `topic` decides who may read. */
+  /** Gives an address to the payload of a dead letter, and reserves no room for it. `topic` decides who may read. */
   lend(info: PayloadInfo, bytes: Uint8Array, topic: string | null): string {
     const unowned = { owner: BUS_NAME, missing: new Set<number>(), isWanted: () => true, release: () => {} };
     const address = this.#insert({ ...unowned, info, bytes });

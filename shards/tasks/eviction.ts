@@ -27,6 +27,7 @@ const FREE_FOR_UNREAD = 0.3;
 const FOR_NEWEST = 1 / 64;
 /** With its part of the task, each message takes about 700 bytes of the shard's heap. */
 const MAX_MESSAGES = 400_000;
+/** The most exemptions that one check ends. */
 const AGED_PER_CHECK = 8192;
 /** An asker that has learnt of a large result has this long to fetch it (ms). */
 export const FETCH_TIME = 60_000;
@@ -162,6 +163,7 @@ export class Eviction {
     return this.#inMailbox.get(home)?.exempted ?? 0;
   }
 
+  /** A task that had ended by this time is past `taskAge`. */
   get #tooOld(): number {
     const { wall } = this.#exchange;
     return wall.now() - wall.shift - this.#maxAge;

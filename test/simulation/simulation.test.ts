@@ -11,8 +11,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
-  for (const nodes of ['1', '3']) {
-    it(`counts two flushes in a row for a task on ${nodes} nodes, one for a checkpoint, and none for a request`, async () => {
+  for (const [nodes, where] of [
+    ['1', 'one node'],
+    ['3', 'three nodes'],
+  ]) {
+    it(`counts two flushes in a row for a task on ${where}, one for a checkpoint or a job, and none for a request`, async () => {
       const { text } = await simulate('--flushes', '--nodes', nodes);
       assert.deepEqual(JSON.parse(text), { task: 2, checkpoint: 1, job: 1, request: 0 });
     });
@@ -23,12 +26,12 @@ describe('the simulator', function () {
     ] as const) {
       const seeds = ['--scenario', scenario, '--nodes', nodes, '--from', '1', '--runs', '5', '--shrink', '0'];
 
-      it(`finds no loss in the scenario ${scenario} on ${nodes} nodes (long)`, async () => {
+      it(`finds no loss in the scenario ${scenario} on ${where} (long)`, async () => {
         const { status, text } = await simulate(...seeds);
         assert.equal(status, 0, text);
       });
 
-      it(`finds a loss in the scenario ${scenario} on ${nodes} nodes with fsync: interval (long)`, async () => {
+      it(`finds a loss in the scenario ${scenario} on ${where} with fsync: interval (long)`, async () => {
         const { text } = await simulate(...seeds, '--fsync', 'interval', '--keep-going');
         assert.match(text, loss);
       });

@@ -40,6 +40,7 @@ export class Line implements CallSender {
   url = '';
   /** The largest frame that the last broker takes (bytes), or 0 if that is unknown. */
   maxPayload = 0;
+  /** The protocol number of the last broker. */
   protocol = 0;
   /** Call this when the agent begins to wait for the broker. The answer may be queued behind messages. */
   readonly listen: () => void;

@@ -1,7 +1,6 @@
 /** Finds a broker. It tries the URLs in turn, with a growing random wait. */
 import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { backoff, isLimit, isWorthRepeating } from '../../repeating.js';
-import { brokerError } from '../../wire/error-details.js';
 import type { Settings } from '../options.js';
 import type { Ending } from './connection.js';
 
@@ -127,7 +126,7 @@ export class BrokerDialer {
       const url = this.schedule.url();
       const ending = await this.dial(url, time / left);
       if (ending === null) return;
-      const error = brokerError(ending.code, ending.message, ending.details);
+      const error = new FlowbusError(ending.code, ending.message, { details: ending.details });
       // BAD_OPTION means that the user's function returned no valid token, so no broker was asked.
       if (isFinal(ending) || ending.code === 'BAD_OPTION') throw error;
       if (ending.code === 'UNAUTHORIZED' || isLimit(error)) refusal ??= error;

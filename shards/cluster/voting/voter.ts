@@ -7,6 +7,7 @@ import type { VoterMessage } from '../node-messages.js';
 import { type BallotListener, type BallotMessage, Ballots } from './ballots.js';
 import { VoteFile } from './vote-file.js';
 
+/** The most messages that wait for a flush. */
 const MAX_WAITING = 1_000_000;
 
 /** Drops the message if the member has no connection. */
@@ -76,7 +77,7 @@ export class Voter implements BallotListener {
   }
 
   #afterFlush(send: () => void): void {
-    // Proposers repeat their messages, so a hung disk may drop them.
+    // Proposers repeat their messages, so some may be dropped while the disk hangs.
     if (this.#outbox.length < MAX_WAITING) this.#outbox.push(send);
     this.#exchange.turn.unsettle();
   }

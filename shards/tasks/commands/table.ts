@@ -2,8 +2,8 @@
  * The operations on a task, by name. Each command is one function, which begins with its guard. Lists and deletions
  * are cluster queries instead.
  *
- * The wire has only three calls, `ask`, `step` and `read`, and clients and nodes pick the operation
- * with flags. `commandOf` decodes those when a call enters the task's home.
+ * The wire has only three calls, `ask`, `step` and `read`, so clients and nodes pick the operation with flags.
+ * `commandOf` decodes those when a call enters the task's home.
  */
 import type { StepCall } from '../../../lib/wire/task.js';
 import type { Reply, TaskQuery } from '../../control/task-query.js';
