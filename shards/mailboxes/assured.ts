@@ -17,7 +17,6 @@ import { numberOfHandle } from '../control/mailbox-notice.js';
 import type { History } from '../history/history.js';
 import { RecordKind } from '../links/links.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
-import type { Frame } from '../marks/mark.js';
 import { LONG_STEP, type Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
@@ -245,18 +244,9 @@ export class Assured {
     }
   }
 
-  /**
-   * Sends a stored message to another home or copy of its mailbox. It gets `offset` there, or the next one if
-   * 0. The frame takes the place of the entry's own.
-   */
-  pass(
-    entry: MailboxEntry,
-    { bytes, start, end }: Frame,
-    to: MailboxRef,
-    offset: number,
-    onStored: OnStored,
-    isForStandby = false,
-  ): void {
+  /** Sends a stored message to another home or copy of its mailbox. It gets `offset` there, or the next one if 0. */
+  pass(entry: MailboxEntry, to: MailboxRef, offset: number, onStored: OnStored, isForStandby = false): void {
+    const { bytes, start, end } = entry;
     const wall = this.#exchange.wall.now();
     const { from, topic, lane, deadline, storedAt, repeated } = entry.followClock(this.#exchange.wall.shift);
     const token = this.#nextToken();

@@ -124,10 +124,10 @@ describe('large and many copies of mailboxes', () => {
     await assured(publisher, topic, 'held');
     const [live, held] = pass.mock.calls.map((call) => call.arguments as Parameters<Assured['pass']>);
     assert.equal(held[0], live[0]);
-    live[4](1, null, null, false);
+    live[3](1, null, null, false);
     await cluster.run();
     assert.deepEqual(publisher.sink.stored, []);
-    held[4](1, null, null, false);
+    held[3](1, null, null, false);
     await runUntil(() => publisher.sink.stored.length === 1);
   });
 
