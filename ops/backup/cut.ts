@@ -1,23 +1,26 @@
 /**
- * Fixes what the journals of a running node hold at one moment. Their files only grow, and an open file outlasts its
- * deletion. So a descriptor and a size for each file are enough, however long the copying takes.
+ * Fixes what the journals of a running node hold at one moment. A file changes only at its end, and an open file
+ * outlasts its deletion. So a descriptor and the last bytes of each file are enough, however long the copying takes.
  */
-import { closeSync, existsSync, fstatSync, openSync } from 'node:fs';
+import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { FlowbusError } from '../../lib/errors.js';
-import { journalsOf, lettersDir, segmentPath, segmentsIn, slotsIn } from '../../shards/journal/directory.js';
+import { journalsOf, segmentPath, segmentsIn, slotsIn } from '../../shards/journal/directory.js';
 import { missingFiles } from '../../shards/journal/inventory.js';
 import { isInventoryCurrent } from '../../shards/journal/lock.js';
+import { PADDING } from '../../shards/journal/padding.js';
 
 const ATTEMPTS = 100;
-const READINGS = 1000;
+const READINGS = 100;
 
 export interface OpenFile {
   /** The path within the data directory. */
   readonly name: string;
   readonly fd: number;
   size: number;
+  /** The last bytes within `size`, as they were at the cut. The node may have overwritten their padding since. */
+  tail?: Buffer;
 }
 
 export function openFile(dir: string, name: string): OpenFile {
@@ -33,7 +36,8 @@ export function cutJournals(dataDir: string): { shards: number; files: OpenFile[
       const listing = list(dataDir);
       for (const name of listing.names) files.push(openFile(dataDir, name));
       const missing = missingFiles(dataDir, isInventoryCurrent(dataDir));
-      if (!readStableSizes(files) || !isDeepStrictEqual(list(dataDir), listing)) continue;
+      readEnds(files);
+      if (!isDeepStrictEqual(list(dataDir), listing)) continue;
       if (missing.length > 0)
         throw new FlowbusError('JOURNAL_MISSING', `${dataDir} lacks ${missing.join(', ')}`);
       return { shards: listing.shards, files: files.splice(0) };
@@ -58,19 +62,22 @@ function list(dataDir: string): { shards: number; names: string[] } {
 }
 
 /**
- * Reads the sizes of the growing files until two readings agree, which makes them those of one moment.
- *
- * Many busy shards may never pause together. Then only the dead letters must stand still: a message that moves to or
- * from them could otherwise be in neither journal.
+ * Reads the ends of the growing files until two readings agree, which makes them those of one moment. Busy shards may
+ * never pause together. Then each has its own moment, within a millisecond or so.
  */
-function readStableSizes(files: readonly OpenFile[]): boolean {
+function readEnds(files: readonly OpenFile[]): void {
   const newest = [...new Map(files.map((file) => [dirname(file.name), file])).values()];
-  const letters = newest.filter(({ name }) => dirname(name).endsWith(lettersDir('')));
-  const lettersFirst = new Set([...letters, ...newest]);
-  for (const still of [newest, letters])
-    for (let reading = 0; reading < READINGS; reading++) {
-      for (const file of lettersFirst) file.size = fstatSync(file.fd).size;
-      if (still.every(({ fd, size }) => fstatSync(fd).size === size)) return true;
-    }
-  return false;
+  for (let reading = 0; reading < READINGS; reading++) if (!newest.map(readEnd).includes(true)) return;
+}
+
+/** Returns whether the file has changed since the last reading. */
+function readEnd(file: OpenFile): boolean {
+  const { size } = fstatSync(file.fd);
+  const start = Math.max(0, size - PADDING.length);
+  const bytes = Buffer.allocUnsafe(size - start);
+  const tail = bytes.subarray(0, readSync(file.fd, bytes, 0, bytes.length, start));
+  const hasChanged = file.size !== start + tail.length || !file.tail?.equals(tail);
+  file.size = start + tail.length;
+  file.tail = tail;
+  return hasChanged;
 }

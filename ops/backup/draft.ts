@@ -44,7 +44,8 @@ export class Draft {
     }
   }
 
-  copy({ name, fd, size }: OpenFile, progress: Progress): Promise<number> {
+  copy({ name, fd, size: total, tail = Buffer.alloc(0) }: OpenFile, progress: Progress): Promise<number> {
+    const size = total - tail.length;
     const piece = Buffer.allocUnsafe(Math.min(size, PIECE_BYTES));
     return this.add(name, async (_path, file) => {
       for (let at = 0; at < size; ) {
@@ -55,6 +56,8 @@ export class Draft {
         at += count;
         progress.done += count;
       }
+      await file.appendFile(tail);
+      progress.done += tail.length;
     });
   }
 

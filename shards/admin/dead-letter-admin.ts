@@ -188,9 +188,9 @@ export class LetterAnswers {
     }
   }
 
-  /** Waits until the removals are on the disk. If that is full, the journal records them as soon as it has room. */
-  #secured(answer: Answer): Promise<Answer> {
-    return new Promise((resolve) => this.#mailboxes.secure(() => resolve(answer)));
+  async #secured(answer: Answer): Promise<Answer> {
+    await this.#mailboxes.flushRemovals();
+    return answer;
   }
 
   #idOf({ number }: DeadLetter): string {

@@ -163,7 +163,7 @@ export class MailboxAnswers {
       case 'remove-job': {
         const answer = removeJob(this.#mailboxes, this.#homeOf(query.mailbox), query.offset);
         counters[C.mailboxPurged]++;
-        await this.#removalFlushed();
+        await this.#mailboxes.flushRemovals();
         return answer;
       }
     }
@@ -233,14 +233,6 @@ export class MailboxAnswers {
     return { op: 'released', release: { mailbox: name, agentId, released, others } };
   }
 
-  async #removalFlushed(): Promise<void> {
-    if (!(await this.#mailboxes.flushed()))
-      throw new FlowbusError(
-        'MAILBOX_UNAVAILABLE',
-        "The disk cannot flush the removal, so a power cut would undo it. See the node's log.",
-      );
-  }
-
   /** Resolves when every live shard of the node knows that the mailbox is removed. */
   async #remove({ mailbox: name, force }: QueryTo<'mailboxes'> & { op: 'remove' }): Promise<Answer> {
     if (this.#homeOf(name).replica?.isWhole === false)
@@ -275,7 +267,7 @@ export class MailboxAnswers {
     const purged = await this.#exchange.chores.run('purging a mailbox', home.purge());
     this.#mailboxes.turn();
     this.#exchange.counters[C.mailboxPurged] += purged;
-    await Promise.all([this.#interest.settled(), this.#removalFlushed()]);
+    await Promise.all([this.#interest.settled(), this.#mailboxes.flushRemovals()]);
     if (!(await purging))
       throw new FlowbusError(
         'JOURNAL_FULL',

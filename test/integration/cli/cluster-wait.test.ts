@@ -47,6 +47,7 @@ describe('flowbus cluster wait', function () {
         '--shards=1',
         '--mesh-port=0',
         '--stop-delay=0',
+        '--replicas=1',
         `--data-dir=${name}`,
         ...flags,
       );

@@ -55,12 +55,12 @@ const COUNTS = `
 count                      plain    durable      apart checkpoint      piece    cluster
 frames                      7.02      13.02       7.04       2.00       1.02       7.02
 frameBytes                  9034       9977       9036        275        135       9034
-journalMessages             2.01       6.00       2.02       1.00       0.00       6.00
-journalRecords              4.15      12.17       4.19       1.00       0.00       6.39
-journalBytes                4550       5810       4556        314       0.00       9377
+journalMessages             3.00       6.00       3.00       1.00       0.00       6.00
+journalRecords              6.15      12.17       6.15       1.00       0.00       6.39
+journalBytes                4755       5810       4757        314       0.00       9377
 shard.jsonCalls             0.01       1.02       0.01       0.00       0.02       0.02
 shard.statements            0.05       0.10       0.07       0.00       0.00       0.17
-shard.allocatedBytes       43962      80084      57710       8429       1601      93127
+shard.allocatedBytes       49905      80084      63324       8429       1601      93127
 thread.jsonCalls            0.00       0.01       0.01       0.00       0.00       0.00
 thread.statements           0.05       0.16       0.07       0.00       0.00       0.00
 thread.allocatedBytes       2914       4731       3012      15.50       4.01      65.64

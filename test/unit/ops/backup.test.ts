@@ -15,6 +15,7 @@ import { tempDir } from '../../support/temp-dir.js';
 
 const [FIRST, SECOND] = [1, 2].map((number) => segmentPath('slot-0', number));
 const LETTERS = segmentPath('slot-0/dead-letters', 1);
+const OTHER = segmentPath('slot-1', 1);
 const ARCHIVE = 'archive/tasks-1.db';
 
 describe('a backup', () => {
@@ -68,13 +69,22 @@ describe('a backup', () => {
     assert.equal(copied(SECOND), 'next');
   });
 
-  it('has both halves of each move to or from the dead letters, although the shard never pauses', async () => {
+  it('has the journals of two shards at one moment', async () => {
+    fs.mkdirSync(join(dataDir, 'slot-1'));
+    append(OTHER, 'job');
     beforeCall('fstatSync', (call) => {
-      append(FIRST, '.');
-      if (call < 20) for (const name of [FIRST, LETTERS]) append(name, 'M');
+      if (call < 20) for (const name of [FIRST, OTHER]) append(name, 'M');
     });
     await run();
-    assert.equal(copied(FIRST).replace(/[^M]/g, ''), copied(LETTERS));
+    assert.equal(copied(FIRST), copied(OTHER));
+  });
+
+  it('lacks what overwrites the padding of a journal after the cut', async () => {
+    append(FIRST, '.....');
+    const running = run();
+    fs.writeFileSync(join(dataDir, FIRST), 'joblater', { flag: 'r+' });
+    await running;
+    assert.equal(copied(FIRST), 'job.....');
   });
 
   it('has an archive and a format from after the cut', async () => {
