@@ -131,7 +131,7 @@ const SETTINGS = {
   replicas: computed(
     kind.integer(1, 2),
     () => 1,
-    "the cluster's, or else 1",
+    '2 once three nodes have data directories, or if the cluster has 2; otherwise 1',
     'number of nodes that store an assured message before its ack; 2 needs a cluster',
   ),
   failoverAfter: setting(
@@ -164,7 +164,7 @@ const SETTINGS = {
     kind.duration(SECOND, 3650 * DAY),
     () => 30 * DAY,
     '30d, or taskAge if that is longer',
-    'how long finished tasks are kept on disk, unless their room is needed',
+    'how long finished tasks are kept on disk; a full archive removes them sooner, but keeps unread results and chosen ids for taskAge',
   ),
   archiveSize: computed(
     { ...kind.size(0, 16_384 * 1024 * MiB), allowed: '0, or a size from 128KiB to 16384GiB, such as 20GiB' },

@@ -13,8 +13,8 @@ export function misreadingOf(
   isFromProgram = false,
 ): string | null {
   const text = String(value);
-  if (kind.placeholder === 'path' && text.startsWith('~'))
-    return 'begins with "~", which only a shell replaces with the home folder; write the whole path';
+  if (kind.placeholder === 'path' && /^[~$]/.test(text))
+    return `begins with "${text[0]}", which only a shell replaces; write the whole path`;
   if (!['number', 'size', 'duration'].includes(kind.placeholder)) return null;
   if (DOT_BETWEEN_THOUSANDS.test(text)) return THOUSANDS_MISREAD;
   if (name.endsWith('Age') && !isFromProgram && /^[\d. ]+$/.test(text))

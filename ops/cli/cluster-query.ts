@@ -73,7 +73,7 @@ export async function list<P extends Page, Item>(
 
 export function noteMissing(what: string, missing: ReadonlySet<string>, json: boolean, output: Output): void {
   if (missing.size === 0) return;
-  const text = `no answer from ${escapeControl(showMissing(missing))}: the ${what} there are not included`;
+  const text = `no answer from ${escapeControl(showMissing(missing))}: the ${what} there may be missing`;
   output.notice(json ? JSON.stringify({ event: 'missing', missing: [...missing] }) : `flowbus: ${text}`);
 }
 

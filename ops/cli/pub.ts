@@ -123,7 +123,9 @@ function withRemedy(error: unknown): unknown {
     code === 'NO_MAILBOX'
       ? 'Create one first with "flowbus sub" and --group, --capability or --mailbox.'
       : 'Pass the payload on standard input, with --whole. It is then retried until it is stored, and stored once.';
-  return new CommandError(exit, code, what, remedy);
+  const room =
+    ' To make room, start consumers, purge dead letters with "flowbus dlq", or remove unused groups.';
+  return new CommandError(exit, code, what, code === 'MAILBOX_FULL' ? remedy + room : remedy);
 }
 
 /** Resolves when the broker has read every message, and has reported any refusals. */

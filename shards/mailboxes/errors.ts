@@ -24,7 +24,7 @@ export function errorOfWrite({ notice, replica, role }: Home, code: ErrorCode): 
   if (code === 'MAILBOX_FULL')
     return new FlowbusError(
       code,
-      `The mailbox ${notice.name} is full. Try again when some of its tasks have ended.`,
+      `The mailbox ${notice.name} is full. Try again when some of its tasks have ended, or raise mailboxSize and mailboxMessages.`,
     );
   if (code !== 'MAILBOX_UNAVAILABLE') return new FlowbusError(code);
   return replica === null || role.isOutranked || role.isClosed
