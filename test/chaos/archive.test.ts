@@ -285,6 +285,7 @@ describe('The archive of finished tasks', function () {
 
     assert.equal(await remove('/v1/tasks?capability=work'), 200);
     await until('room', () => agent.task(to, '').then(Boolean, () => false));
+    for (let n = 0; n < 3; n++) await (await agent.task(to, '')).result();
   });
 
   it('leaves an asker time to fetch a large result from a full archive', async () => {
