@@ -23,6 +23,8 @@ export interface OpenFile {
   tail?: Buffer;
 }
 
+type End = Required<Pick<OpenFile, 'size' | 'tail'>>;
+
 export function openFile(dir: string, name: string): OpenFile {
   const fd = openSync(join(dir, name), 'r');
   return { name, fd, size: fstatSync(fd).size };
@@ -63,21 +65,24 @@ function list(dataDir: string): { shards: number; names: string[] } {
 
 /**
  * Reads the ends of the growing files until two readings agree, which makes them those of one moment. Busy shards may
- * never pause together. Then each has its own moment, within a millisecond or so.
+ * never pause together. Then their moments are some microseconds apart.
  */
 function readEnds(files: readonly OpenFile[]): void {
   const newest = [...new Map(files.map((file) => [dirname(file.name), file])).values()];
-  for (let reading = 0; reading < READINGS; reading++) if (!newest.map(readEnd).includes(true)) return;
+  // Nothing but the reads lies between the moments of the shards.
+  const memory = [0, 1].map(() => newest.map(() => Buffer.alloc(PADDING.length, 1)));
+  let before: End[] = [];
+  for (let reading = 0; reading < READINGS; reading++) {
+    const ends = newest.map(({ fd }, i) => readEnd(fd, memory[reading % 2][i]));
+    for (const [i, end] of ends.entries()) Object.assign(newest[i], end);
+    if (isDeepStrictEqual(ends, before)) return;
+    before = ends;
+  }
 }
 
-/** Returns whether the file has changed since the last reading. */
-function readEnd(file: OpenFile): boolean {
-  const { size } = fstatSync(file.fd);
-  const start = Math.max(0, size - PADDING.length);
-  const bytes = Buffer.allocUnsafe(size - start);
-  const tail = bytes.subarray(0, readSync(file.fd, bytes, 0, bytes.length, start));
-  const hasChanged = file.size !== start + tail.length || !file.tail?.equals(tail);
-  file.size = start + tail.length;
-  file.tail = tail;
-  return hasChanged;
+function readEnd(fd: number, memory: Buffer): End {
+  const { size } = fstatSync(fd);
+  const start = Math.max(0, size - memory.length);
+  const tail = memory.subarray(0, readSync(fd, memory, 0, size - start, start));
+  return { size: start + tail.length, tail };
 }

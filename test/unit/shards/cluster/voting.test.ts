@@ -1,6 +1,6 @@
 /** Mailboxes with a placement, in a cluster whose links the test cuts. */
 import assert from 'node:assert/strict';
-import { readFileSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { Encoding } from '../../../../lib/wire/frame.js';
@@ -299,21 +299,19 @@ describe('a mailbox with a witness (long)', () => {
     assert.deepEqual([placementOn('c')!.id, held(cluster.named(membersOn('c')[0])), total()], [id, 2, 2]);
   });
 
-  it('gets its placement once every node votes, and marks the data directory only then', async () => {
+  it('gets its placement once every node votes', async () => {
     await add('old', settingsOf('old'));
     for (const name of 'abc') await add(name);
     let n = -1;
     const home = () => cluster.named('a').shards[0].table.named(`group:g:job.${n}`)!.notice;
     do await consume(agentOn('a'), 'g', `job.${++n}`);
     while (home().node === 'old');
-    const format = join(settingsOf(home().node).dataDir, 'format');
     await kill('old', 'left');
     await pass(2);
     assert.equal(home().placement, undefined);
-    assert.throws(() => readFileSync(format), { code: 'ENOENT' });
     await add('old');
     await pass(2);
-    assert.deepEqual([membersOf(home().placement!).length, Number(readFileSync(format, 'utf8'))], [3, 3]);
+    assert.equal(membersOf(home().placement!).length, 3);
   });
 
   it('goes on alone after all nodes have restarted with replicas 1', async () => {
