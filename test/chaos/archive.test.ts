@@ -320,6 +320,11 @@ describe('The archive of finished tasks', function () {
       for (let i = 0; i < 60; i++)
         assert.equal((await textOf(agent.task(to, 'x'.repeat(20_000)))).length, 20_000);
       await until('an eviction', async () => (await gauge('archive_evicted_total')) > 0);
+      // A task that is still in the journal would count as unread after the restart.
+      await until(
+        'no task in memory',
+        async () => (await gauge('task_records')) === (await gauge('archive_tasks')),
+      );
       assert.ok((await gauge('archive_bytes')) < 1.1 * MiB);
       await stop();
     };
