@@ -3452,6 +3452,9 @@ components:
           items: { type: string }
           description: The live nodes with which it has no link, if any.
         trouble: { type: string, description: 'Why it sends its agents away, if it does.' }
+        sick: { type: string, description: 'Why it cannot store, if it cannot.' }
+        givesUp: { type: boolean, description: 'It is sick, and the other nodes take over its mailboxes and copies.' }
+        clockAhead: { type: integer, description: 'How far its clock is ahead of that of the node that answers, in ms.' }
         rights:
           type: object
           required: [tokens, file, adminNeedsClaim]

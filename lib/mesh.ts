@@ -74,6 +74,12 @@ export interface NodeStatus {
   readonly unreachable?: readonly string[];
   /** Why it sends its agents to other nodes. Missing if it can serve them. */
   readonly trouble?: string;
+  /** Why it cannot store, with the remedy. Missing if it can. */
+  readonly sick?: string;
+  /** It is sick, and leaves its mailboxes and copies to the other nodes. */
+  readonly givesUp?: boolean;
+  /** At least so many bytes of new work fit on its disk. Missing until a shard has measured that. */
+  readonly room?: number;
 }
 
 /** Some mailboxes: their number, and the first of their names. */
@@ -137,7 +143,7 @@ export interface AgentBalance {
 export type Rebalance = MailboxBalance & { readonly agents: AgentBalance };
 
 /** A line of `flowbus cluster`. A node without a connection has no status. */
-export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost'>> {
+export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost' | 'room'>> {
   readonly node: string;
   readonly state: NodeState;
   /** Its protocol number. Missing without a connection. */
@@ -150,6 +156,8 @@ export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost'>
   readonly addresses: readonly string[];
   /** The time of a ping over the mesh (ms). Null if not measured, and for this node. */
   readonly roundTrip: number | null;
+  /** How far its clock is ahead of this node's (ms). Missing if not measured, and for this node. */
+  readonly clockAhead?: number;
   /** Agents in its part of the directory. */
   readonly agents: number;
   /** Traffic on the links with that node since this process started. */

@@ -1,4 +1,4 @@
-/** Three servers of a bus on this machine, and the faults that hit them. It needs Linux, but no root. Tests use it too. */
+/** Three servers of a bus on this machine, and the faults that hit them. It needs Linux, and root only for a full disk. Tests use it too. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
@@ -10,9 +10,12 @@ import { childrenOf } from '../accounting.js';
 import { freePort } from '../buses/program.js';
 import { now, sleep } from '../clock.js';
 import { signal } from '../role.js';
+import { fillDisk, mountDisk, shortenJournals, unmountDisk } from './disks.js';
 import { Wires } from './wires.js';
 
-export const FAULTS = ['kill', 'power-cut', 'isolation', 'rolling-restart'] as const;
+/** These know the data directory of flowbus. */
+export const DISK_FAULTS = ['full-disk', 'damaged-file'] as const;
+export const FAULTS = ['kill', 'power-cut', 'isolation', 'rolling-restart', ...DISK_FAULTS] as const;
 export type Fault = (typeof FAULTS)[number];
 
 const NAMES = ['a', 'b', 'c'];
@@ -70,6 +73,10 @@ export class Cluster {
     return this.#running.get(node)?.pid;
   }
 
+  dataDirOf(node: number): string {
+    return join(this.#folder, NAMES[node]);
+  }
+
   /** Starts the processes. They listen somewhat later. */
   async start(): Promise<void> {
     const free = new Set<number>();
@@ -88,7 +95,13 @@ export class Cluster {
       const announce = (await wires?.deadEnd()) ?? listen;
       this.#places.push({ name, port: this.ports[node], listen, announce, join });
     }
+    for (const dir of this.#disks) mountDisk(dir);
     for (const node of NAMES.keys()) this.#spawn(node);
+  }
+
+  /** The data directories that are small disks of their own. */
+  get #disks(): string[] {
+    return this.#fault === 'full-disk' ? NAMES.map((_, node) => this.dataDirOf(node)) : [];
   }
 
   /** Repeats `attempt` until it gives a value. */
@@ -111,13 +124,19 @@ export class Cluster {
     return NAMES.indexOf(await this.until(() => this.#servers.leader(this.ports)));
   }
 
-  /** A rolling restart begins with `node`, and resolves at its end. The other faults last until `stop`. */
+  /** A rolling restart begins with `node`, and resolves at its end, as a damaged file does. The other faults last until `stop`. */
   async hit(node: number): Promise<void> {
     if (this.#fault === 'kill') await this.#end(node, 'SIGKILL');
     // A machine without power closes no connection.
     else if (this.#fault === 'power-cut') signalTree(this.#running.get(node)!.pid!, 'SIGSTOP');
     else if (this.#fault === 'isolation') this.#wires.isolate(node);
-    else
+    else if (this.#fault === 'full-disk') await fillDisk(this.dataDirOf(node));
+    else if (this.#fault === 'damaged-file') {
+      await this.#end(node, 'SIGKILL');
+      shortenJournals(this.dataDirOf(node));
+      this.#spawn(node);
+      await this.leader();
+    } else
       for (const step of NAMES.keys()) {
         const next = (node + step) % NAMES.length;
         await this.#end(next, 'SIGTERM');
@@ -128,6 +147,8 @@ export class Cluster {
 
   async stop(): Promise<void> {
     this.#isStopped = true;
+    // This comes before the first wait, because a process that exits gets no further.
+    for (const dir of this.#disks) unmountDisk(dir);
     await Promise.all([...this.#running.keys()].map((node) => this.#end(node, 'SIGKILL')));
     this.#wires.close();
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });

@@ -1,7 +1,8 @@
 /** Measures the longest pause, and the share of calls that succeed, when a fault hits one of three nodes. */
 import { Option } from 'commander';
 import { type BesideOptions, installedBuses } from '../beside.js';
-import { FAULTS, type Fault } from '../failover/cluster.js';
+import { DISK_FAULTS, FAULTS, type Fault } from '../failover/cluster.js';
+import { canMount } from '../failover/disks.js';
 import { integer, names, natsServersFlag, runsFlag } from '../flags.js';
 import { aligned, formatValue } from '../report.js';
 import { Role } from '../role.js';
@@ -66,8 +67,12 @@ export const failover: Scenario = {
     };
     const limit = (load.warmup + load.seconds) * 1000 + TIMEOUT;
     const results: Result[] = [];
-    for (const fault of options.faults)
+    const faults = options.faults.filter((fault) => fault !== 'full-disk' || canMount());
+    if (faults.length < options.faults.length)
+      log('failover full-disk: skipped, because mounting a disk needs root');
+    for (const fault of faults)
       for (const { setup, version, label } of entrants) {
+        if (setup.bus !== 'flowbus' && DISK_FAULTS.some((one) => one === fault)) continue;
         const runs: Record<string, Run>[] = [];
         while (runs.length < options.runs) {
           log(`failover ${fault}: ${label}, run ${runs.length + 1} of ${options.runs}`);

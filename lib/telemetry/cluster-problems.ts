@@ -8,6 +8,8 @@ export interface ClusterProblem {
   readonly event:
     | 'broken-link'
     | 'trouble'
+    | 'node-sick'
+    | 'clock-wrong'
     | 'mailboxes-wait'
     | 'archive-uncopied'
     | 'zone-missing'
@@ -31,6 +33,8 @@ type Rows = readonly ClusterNode[];
 /** A certificate is overdue in the last sixth of its life, but at most 14 days before its end. The alert FlowbusCertificateNotRenewed agrees. */
 const OVERDUE_SHARE = 1 / 6;
 const OVERDUE_AT_MOST = 14 * 86_400_000;
+/** Tokens allow for clocks that differ by this much (ms). */
+const CLOCK_TOLERANCE = 5000;
 /** A home, a copy and a witness. */
 export const NODES_FOR_FAILOVER = 3;
 
@@ -112,6 +116,34 @@ function* unusableAddresses(rows: Rows): Generator<ClusterProblem> {
   }
 }
 
+export function sickNodes(rows: Rows): ClusterProblem[] {
+  return rows.flatMap(({ node, sick, givesUp }) => {
+    if (sick === undefined) return [];
+    const work = givesUp ? 'The other nodes take over its work.' : 'No other nodes can take over its work.';
+    return { event: 'node-sick', nodes: [node], message: `${node} cannot store, because ${sick}. ${work}` };
+  });
+}
+
+/** The middle clock counts as right, because the node that was asked may be the wrong one. It comes first in `rows`. */
+export function wrongClocks(rows: Rows): ClusterProblem[] {
+  const clocks = rows
+    .flatMap(({ node, clockAhead }, i) =>
+      i > 0 && clockAhead === undefined ? [] : { node, ahead: clockAhead ?? 0 },
+    )
+    .sort((a, b) => a.ahead - b.ahead);
+  const middle = clocks[(clocks.length - 1) >> 1];
+  return clocks.flatMap(({ node, ahead }) => {
+    const error = ahead - middle.ahead;
+    if (Math.abs(error) <= CLOCK_TOLERANCE) return [];
+    // Whole seconds keep the text the same from one reading to the next.
+    const amount = showDuration(1000 * Math.round(Math.abs(error) / 1000));
+    const message =
+      `The clock of ${node} is ${amount} ${error > 0 ? 'ahead of' : 'behind'} the other nodes. ` +
+      'Tokens and schedules depend on it, so synchronize the clocks.';
+    return { event: 'clock-wrong', nodes: [node], message };
+  });
+}
+
 /** The problems that `flowbus cluster` prints below its table. */
 export function problemsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
   // Both ends may report a link, so the message is the key.
@@ -120,12 +152,22 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
     problems.set(message, { event, nodes, message });
   // A preview for one node alone would not show the mailboxes that only several together lose.
   const awaitedNodes = rows.flatMap(({ node, waiting }) => (waiting ? node : []));
-  for (const { node, state, unreachable = [], trouble, waiting, replicas, archiveUncopied } of rows) {
+  for (const {
+    node,
+    state,
+    unreachable = [],
+    trouble,
+    givesUp,
+    waiting,
+    replicas,
+    archiveUncopied,
+  } of rows) {
     for (const other of unreachable) {
       const ends = [node, other].sort();
       add('broken-link', ends, `The link between ${ends.join(' and ')} is broken. Check their network.`);
     }
-    if (trouble !== undefined) add('trouble', [node], `${node} is not ready: ${trouble}`);
+    // `node-sick` has the same reason.
+    if (trouble !== undefined && !givesUp) add('trouble', [node], `${node} is not ready: ${trouble}`);
     if (archiveUncopied && replicas === 2) {
       const tasks = `the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}`;
       add(
@@ -151,6 +193,8 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
   const difference = differenceOfReplicas(rows);
   if (difference !== null) problems.set(difference.message, difference);
   return [
+    ...sickNodes(rows),
+    ...wrongClocks(rows),
     ...problems.values(),
     ...differencesOfSettings(rows),
     ...rows.flatMap((row) => [...problemsOfSetup(row, now)]),
@@ -188,7 +232,7 @@ function* missingNodesAndCopies(rows: Rows): Generator<ClusterProblem> {
         state === 'left' ? 'has stopped. Start it again' : `is ${state}. Start it, or check its network`;
       const message = `${node} ${fault}.${forGood}`;
       yield { event: 'node-down', nodes: [node], message };
-    } else if (state === 'alive' && uncopied) {
+    } else if (state === 'alive' && uncopied && !row.givesUp) {
       const message = `${node} has no complete copy of ${counted(uncopied, 'mailbox', 'mailboxes')}. Stop no node now. If this lasts, the logs say why a node refuses a copy.`;
       yield { event: 'copies-missing', nodes: [node], message };
     }

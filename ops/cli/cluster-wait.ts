@@ -2,7 +2,16 @@
 import type { Command } from 'commander';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { NODES_FOR_FAILOVER } from '../../lib/telemetry/cluster-problems.js';
-import { checkAlive, checkCopies, checkStandbys, Lack, lackAfter, viewOf } from '../deploy/safe-stop.js';
+import {
+  checkAlive,
+  checkClocks,
+  checkCopies,
+  checkStandbys,
+  checkWell,
+  Lack,
+  lackAfter,
+  viewOf,
+} from '../deploy/safe-stop.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { type ClientOptions, parseCount, parseWait } from './options.js';
@@ -13,6 +22,7 @@ const DEFAULT_TIMEOUT = 120_000;
 
 const EXAMPLES = `
 One node may stop when all nodes are alive and ready, each mailbox has a whole copy, and each standby is filled.
+Each node must also be able to store, and the clocks must agree within 5 s.
 The command does not wait for a node that has retired and left, or was declared lost.
 A broker that has restarted since does not know of the retirement. Give the new size with --nodes then.
 
@@ -32,6 +42,8 @@ function sizeOf(view: readonly ClusterNode[]): number {
 /** Judges by the view of one node, because the caller may not reach the others. Throws Lack. */
 function checkView(view: readonly ClusterNode[], size = sizeOf(view)): void {
   checkAlive(view[0].node, view, size);
+  checkWell(view);
+  checkClocks(view);
   for (const row of view.filter(({ state }) => state === 'alive')) {
     if (row.uncopied === undefined) throw new Lack(`${row.node} has not reported its copies`);
     checkCopies(row.node, row, view);

@@ -26,6 +26,7 @@ const EXAMPLES = `
 The node that answers is listed first. The columns are:
   STATE      alive, suspect, dead or left. "joining" is an address that has not answered yet.
              A "retiring" node is moving its mailboxes away, and a "retired" node has none left.
+             A "sick" node cannot store. The reason follows below the table.
   RTT        the round-trip time to the node
   IN, OUT    the bytes received from the node and sent to it
   VERSION    "unknown" for a node that this one has no connection to
@@ -95,7 +96,8 @@ function isWorthShowing(field: (typeof EXTRA_COLUMNS)[number]['field'], nodes: C
   return field === 'machine' ? size > 1 && size < values.length : size > 0;
 }
 
-function showState({ state, retiring, mailboxes, copies }: ClusterNode): string {
+function showState({ state, sick, retiring, mailboxes, copies }: ClusterNode): string {
+  if (state === 'alive' && sick !== undefined) return 'sick';
   if (state !== 'alive' || !retiring) return state;
   return mailboxes === 0 && copies === 0 ? 'retired' : 'retiring';
 }

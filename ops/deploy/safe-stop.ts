@@ -1,10 +1,11 @@
 /**
- * The rule for a safe stop: one node may stop when all nodes take agents, see each other, and have copies and
- * standbys of their mailboxes. An upgrade applies it to nodes of the last release too.
+ * The rule for a safe stop: one node may stop when all nodes can store, take agents, see each other, agree on the time,
+ * and have copies and standbys of their mailboxes. An upgrade applies it to nodes of the last release too.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { sleep } from '../../lib/repeating.js';
+import { sickNodes, wrongClocks } from '../../lib/telemetry/cluster-problems.js';
 import type { HttpClient } from '../cli/http-client.js';
 
 /** The time between two looks at the cluster, and the time that a node gets for an answer (ms). */
@@ -65,6 +66,16 @@ export function checkAlive(name: string, view: readonly ClusterNode[], size: num
   if (alive < size) throw new Lack(`${name} sees ${alive} of ${size} nodes`);
 }
 
+/** Throws Lack beside a node that cannot store. After a stop, the last node would have nowhere to keep its copies. */
+export function checkWell(view: readonly ClusterNode[]): void {
+  for (const { message } of sickNodes(view)) throw new Lack(message);
+}
+
+/** Throws Lack beside a wrong clock. A stop would move agents and schedules to that node. */
+export function checkClocks(view: readonly ClusterNode[]): void {
+  for (const { message } of wrongClocks(view)) throw new Lack(message);
+}
+
 /** Throws Lack unless a takeover would find all work of the node with this name. */
 export function checkCopies(name: string, row: ClusterNode, view: readonly ClusterNode[]): void {
   // While `replicas` changes node by node, the only node with 2 has nowhere to keep copies.
@@ -85,6 +96,7 @@ export function checkStandbys(name: string, { cold }: ClusterNode): void {
 export async function checkComplete(nodes: readonly Endpoint[]): Promise<void> {
   for (const node of nodes) {
     const view = await viewOf(node);
+    checkWell(view);
     await ask(node, 'GET', '/readyz').catch(() => {
       throw new Lack(`${node.name} does not take agents`);
     });
@@ -96,7 +108,11 @@ export async function checkComplete(nodes: readonly Endpoint[]): Promise<void> {
 /** Throws Lack unless any one node may stop. */
 export async function checkMayStop(nodes: readonly Endpoint[]): Promise<void> {
   await checkComplete(nodes);
-  for (const node of nodes) checkStandbys(node.name, (await viewOf(node))[0]);
+  for (const node of nodes) {
+    const view = await viewOf(node);
+    checkClocks(view);
+    checkStandbys(node.name, view[0]);
+  }
 }
 
 /** Repeats `check` until it throws no Lack. After `timeout` ms, it resolves with the last one, and otherwise with null. */

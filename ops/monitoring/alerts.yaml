@@ -148,6 +148,14 @@ groups:
           summary: '{{ $labels.instance }} drops finished tasks, because its archive cannot store them.'
           description: Its log says why. Check the disk of dataDir. Open tasks go on.
 
+      - alert: FlowbusNodeSick
+        expr: max without (worker) (flowbus_node_sick) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} cannot store.'
+          description: Run "flowbus cluster check" for the reason. Stop no other node.
+
       - alert: FlowbusCopiesMissing
         expr: sum without (worker) (flowbus_mailboxes_uncopied) > 0
         for: 2m

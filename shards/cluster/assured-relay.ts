@@ -217,9 +217,9 @@ export class AssuredRelay {
     this.#toNodes.delete(node);
   }
 
-  /** Refuses the messages that wait for a suspect node although their mailbox has left it. Retries reach the new home. */
+  /** Refuses the messages that wait for a failing node although their mailbox has left it. Retries reach the new home. */
   refuseStranded(hasMoved: (location: ForeignLocation) => boolean): Steps {
-    return this.#refuseAll(({ node, locations }) => node?.isSuspect === true && locations.some(hasMoved));
+    return this.#refuseAll(({ node, locations }) => node?.isFailing === true && locations.some(hasMoved));
   }
 
   *#refuseAll(isOver: (sent: Sent) => boolean): Steps {

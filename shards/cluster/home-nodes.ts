@@ -6,6 +6,7 @@ import { nodeOf } from '../control/placement.js';
 import { heaviest } from '../control/rendezvous.js';
 import { farthest, type Site } from '../control/sites.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
+import type { Health } from './health.js';
 import type { RemoteNode } from './remote-node.js';
 import type { Membership } from './voting/membership.js';
 
@@ -61,6 +62,13 @@ export class HomeNodes {
     return count;
   }
 
+  /** The statuses of the other nodes that could become the home or the copy of a mailbox with a placement. */
+  heirs(): NodeStatus[] {
+    return [...this.#connected.values()].flatMap(({ name, status, isSuspect }) =>
+      status?.member !== undefined && !isSuspect && this.#foreign.hosts(name) ? status : [],
+    );
+  }
+
   /** A node that steps down keeps copies only if no other node can. */
   #voters(): string[] {
     const voters = this.#candidates().filter(({ status }) => status?.member !== undefined);
@@ -93,6 +101,9 @@ export interface StatusSettings {
   readonly adopts?: boolean;
   /** Undefined if the node keeps no journal. */
   readonly dataDir: string | undefined;
+  /** See `HealthParts`. */
+  readonly probe?: (() => Promise<void>) | undefined;
+  readonly awake: () => number[];
   /** A function, because the rights file may change. */
   readonly rights: () => NodeRights;
 }
@@ -107,8 +118,14 @@ export class OwnStatus {
   readonly counts = new Map<number, MailboxCounts>();
   readonly #settings: StatusSettings;
   readonly #membership: Pick<Membership, 'status' | 'reach'> | null;
+  readonly #health: Pick<Health, 'status' | 'givesUp'>;
 
-  constructor(settings: StatusSettings, membership: Pick<Membership, 'status' | 'reach'> | null) {
+  constructor(
+    settings: StatusSettings,
+    membership: Pick<Membership, 'status' | 'reach'> | null,
+    health: Pick<Health, 'status' | 'givesUp'>,
+  ) {
+    this.#health = health;
     this.#membership = membership;
     this.#settings = settings;
   }
@@ -135,6 +152,7 @@ export class OwnStatus {
       ...this.#settings.site,
       ...(announce !== undefined && { announce }),
       ...this.#membership?.status,
+      ...this.#health.status,
     };
   }
 
@@ -143,7 +161,7 @@ export class OwnStatus {
    */
   get hosts(): boolean {
     const { replicas, dataDir } = this.#settings;
-    if (dataDir === undefined || this.#membership?.reach.stepsDown) return false;
+    if (dataDir === undefined || this.#membership?.reach.stepsDown || this.#health.givesUp) return false;
     if (!isRetiringIn(this.round)) return true;
     const { mailboxes, copies } = this.status;
     return this.otherHosts < replicas && mailboxes + copies > 0;

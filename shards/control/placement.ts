@@ -27,6 +27,8 @@ export interface Reach {
   readonly present: readonly Member[];
   /** The members that are not present because they are suspect. Their connections still keep live messages. */
   readonly suspects: readonly Member[];
+  /** The present members that cannot store, and give up their mailboxes and copies. They still vote if they can. */
+  readonly sick: readonly Member[];
   /** The other present members that take new work. */
   readonly hosts: readonly Member[];
   /** Where the present members run. */
@@ -48,6 +50,7 @@ export interface Reach {
 export const NO_REACH: Reach = {
   present: [],
   suspects: [],
+  sick: [],
   hosts: [],
   awaited: null,
   lost: [],

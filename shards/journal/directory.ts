@@ -1,10 +1,12 @@
 /** The layout of a node's data directory: one directory of journal files for each slot. */
 import { randomUUID } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { constants, existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { flushSync } from '../../lib/flush.js';
 
 const DISK = 'disk';
+const PROBE = 'probe';
 
 export function journalDir(dataDir: string, slot: number): string {
   return join(dataDir, `slot-${slot}`);
@@ -52,6 +54,12 @@ function numbersIn(dir: string, pattern: RegExp): number[] {
     .flatMap((name) => pattern.exec(name)?.[1] ?? [])
     .map(Number)
     .sort((a, b) => a - b);
+}
+
+/** Resolves when the disk has taken a byte. A thread does the waiting, so a hung disk does not stop the process. */
+export function probeDisk(dataDir: string): Promise<void> {
+  const flag = constants.O_WRONLY | constants.O_CREAT | constants.O_DSYNC;
+  return writeFile(join(dataDir, PROBE), '\n', { flag, mode: 0o600 });
 }
 
 /**

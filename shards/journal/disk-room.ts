@@ -26,6 +26,8 @@ const SEGMENTS = 32;
 const MIN_SEGMENT = 256 * 1024;
 /** Steps leave this many bytes for the records that remove messages. */
 const FOR_REMOVALS = 256 * 1024;
+/** A disk with fewer free bytes is full, however little the journals hold. */
+const LEAST_FREE = 8 * 1024 * 1024;
 /** Each byte that the journal is asked to write may evict this many. Another program that fills the disk evicts none. */
 const EVICTED_PER_BYTE = 4;
 
@@ -58,6 +60,11 @@ export class DiskRoom {
 
   get isNearlyFull(): boolean {
     return this.#free < this.#space * NEARLY_FULL;
+  }
+
+  /** The disk refuses new work, or is about to. */
+  get isFull(): boolean {
+    return this.isNearlyFull || this.#free < LEAST_FREE;
   }
 
   get isCramped(): boolean {

@@ -110,7 +110,8 @@ export class Flusher {
   readonly #write: typeof writeSync;
   /** Oldest first. Only the last file is written to. The others are closed once they are flushed. */
   #files: OpenFile[] = [];
-  #isUnderWay = false;
+  /** When the running flush began (monotonic ms). Null if none runs. */
+  #begunAt: number | null = null;
   #isHeld = false;
   /** Callbacks for the running flush, and for the next flush. */
   #covered: ((safe: boolean) => void)[] = [];
@@ -200,6 +201,11 @@ export class Flusher {
     return this.#files.some(({ hasFailed }) => hasFailed);
   }
 
+  /** How long the running flush has taken so far (ms). */
+  get waited(): number {
+    return this.#begunAt === null ? 0 : performance.now() - this.#begunAt;
+  }
+
   /** Called periodically. Flushes if a removal is waiting or the last flush failed. */
   retry(): void {
     if (this.#removals.length > 0 || this.hasFailed) this.flush();
@@ -207,13 +213,13 @@ export class Flusher {
 
   /** Starts a flush, unless one is running. */
   flush(): void {
-    if (this.#isUnderWay) return;
+    if (this.#begunAt !== null) return;
     const removals = this.#removals.length;
     this.#covered = this.#waiting;
     this.#waiting = [];
-    this.#isUnderWay = true;
+    this.#begunAt = performance.now();
     this.#flushAll((safe) => {
-      this.#isUnderWay = false;
+      this.#begunAt = null;
       if (safe) this.#remove(removals);
       this.#notify(safe);
       if (this.#waiting.length > 0) this.flush();

@@ -19,8 +19,14 @@ export function copyIsAway(mailbox: string): FlowbusError {
   return unavailable(`The mailbox ${mailbox} waits for its copy on another node.`);
 }
 
+export function cannotStore(mailbox: string): FlowbusError {
+  return unavailable(`The node of the mailbox ${mailbox} cannot store, so another node takes over.`);
+}
+
 /** The error for a message that the mailbox's writer has refused with this code. */
-export function errorOfWrite({ notice, replica, role }: Home, code: ErrorCode): FlowbusError {
+export function errorOfWrite(home: Home, code: ErrorCode): FlowbusError {
+  const { notice, replica, role } = home;
+  if (code === 'JOURNAL_FULL' && home.expectsTakeover) return cannotStore(notice.name);
   if (code === 'MAILBOX_FULL')
     return new FlowbusError(
       code,

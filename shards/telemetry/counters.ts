@@ -165,6 +165,7 @@ export const C = {
   standbysCold: 145,
   standbysRefused: 146,
   standbysClaimed: 147,
+  nodeSick: 148,
 } as const;
 export type CounterName = keyof typeof C;
 
@@ -442,6 +443,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   certificateFailing: reloadFailing('certificate'),
   retainedBytes: gauge('retained_bytes', 'Bytes of shared memory used by last values.'),
   nodes: gauge('nodes', 'Other nodes that this node has a link to.'),
+  nodeSick: gauge(
+    'node_sick',
+    '1 while this node of a cluster cannot store, because of its disk or a shard.',
+  ),
   nodeFramesIn: counter('node_frames', NODE_FRAMES, { direction: 'in' }),
   nodeBytesIn: counter('node_bytes', NODE_BYTES, { direction: 'in' }),
   nodeFramesOut: counter('node_frames', NODE_FRAMES, { direction: 'out' }),

@@ -727,6 +727,18 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.picture('cluster-problems');
   });
 
+  it('names a sick node and a wrong clock on the first page', async () => {
+    const tab = await visit('agents');
+    const rows = [
+      { node: 'a' },
+      { node: 'b', clockAhead: 0, sick: 'its disk is full', givesUp: true },
+      { node: 'c', clockAhead: 600_000 },
+    ];
+    await tab.page.route('**/v1/cluster*', (route) => route.fulfill({ json: { nodes: rows } }));
+    await tab.sees(/b cannot store, because its disk is full/);
+    await tab.sees(/The clock of c is .* ahead/);
+  });
+
   // This comes last, because it ends the nodes.
   it('shows nodes and shards, and says when a node or the broker does not answer', async () => {
     const tab = await visit('nodes');

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, FAULTS } from '../../bench/failover/cluster.js';
+import { canMount } from '../../bench/failover/disks.js';
 import { flowbus, urlsOf } from '../../bench/failover/flowbus.js';
 import { type Agent, connect } from '../../lib/client/index.js';
 import { until } from '../support/until.js';
@@ -63,7 +64,8 @@ describe('Agents with default options on each of three nodes', function () {
   });
 
   for (const fault of FAULTS)
-    it(`fail no call through the fault ${fault}`, async () => {
+    it(`fail no call through the fault ${fault}`, async function () {
+      if (fault === 'full-disk' && !canMount()) this.skip();
       isOver = false;
       cluster = new Cluster(flowbus(['--shards=1', '--announce=auto']), fault);
       await cluster.start();

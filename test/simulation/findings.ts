@@ -46,6 +46,7 @@ export const RIGHT = {
   'lost-worker-writes': 'A worker that has lost a task cannot write to it.',
   'task-shared': 'One worker has a task at a time, unless it is cut off from the home of the task.',
   'needless-attempt': 'A healthy worker keeps its task, also when the shard or the node of the task is lost.',
+  'sick-node-keeps-work': 'With replicas 2, a node that cannot store gives up its mailboxes within 15 s.',
   'step-runs-again': 'A step whose result is stored never runs again, unless a fresh retry asks for that.',
   'replay-differs': 'Each run of a durable handler gets the same results, answers and notes.',
   'asked-again': 'A durable task does not repeat a question whose answer was acknowledged.',

@@ -28,8 +28,8 @@ import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../shards/tele
 import { SimulatedDisk } from './disk.js';
 import { type LinkSettings, NodeLinks } from './links.js';
 import type { SimulatedMesh } from './mesh.js';
-import { onFlushesIn } from './open-files.js';
-import type { DiskFault } from './plan.js';
+import { onFlushesIn, setFreeBytesIn } from './open-files.js';
+import type { DiskFault, Sickness } from './plan.js';
 import { Random } from './random.js';
 import type { End } from './sockets.js';
 import { Process, type World } from './world.js';
@@ -41,6 +41,10 @@ const JOIN_INTERVAL = 20;
 const JOIN_PATIENCE = 10_000;
 /** The bytes that each worker has for history, and by default for retained values. */
 const STORE_BYTES = 256 * 1024;
+
+/** The free bytes of a disk: usually, and with each sickness that has fewer. */
+const FREE_BYTES = 100 * 2 ** 30;
+const FREE_WHEN: Partial<Record<Sickness, number>> = { cramped: 2 ** 21, full: 0 };
 
 /** The time until a killed process is replaced (ms). */
 const RESTART = [80, 200] as const;
@@ -101,6 +105,8 @@ export class SimulatedNode {
   #segment: AttachedSegment;
   readonly #disk: SimulatedDisk;
   hasFailedFlush = false;
+  /** See sick.ts. */
+  sickness: { readonly kind: Sickness; readonly until: number } | null = null;
   /** Each is called when a flush begins. */
   readonly #flushListeners: (() => void)[] = [];
   #diskFault: DiskFault | null;
@@ -131,6 +137,10 @@ export class SimulatedNode {
     this.#segment = this.#newSegment();
     this.#disk = new SimulatedDisk(this.#config.dataDir!, new Random(world.seed, `disk of ${name}`));
     onFlushesIn(this.#config.dataDir!, (fd, done) => this.#flush(fd, done));
+    setFreeBytesIn(
+      this.#config.dataDir!,
+      () => (this.sickness && FREE_WHEN[this.sickness.kind]) ?? FREE_BYTES,
+    );
     this.#diskFault = null;
     this.fullSince = Number.POSITIVE_INFINITY;
   }
@@ -228,18 +238,39 @@ export class SimulatedNode {
       end(false);
       return;
     }
-    const error = this.#diskFault === 'broken' ? new Error('the disk is broken') : null;
+    const error =
+      this.#diskFault === 'broken' || this.#has('read-only') ? new Error('the disk is broken') : null;
     this.hasFailedFlush ||= error !== null;
     for (const listener of this.#flushListeners.splice(0)) this.#world.after(0, listener, this.#world.test);
     const finish = (): void => {
       end(error !== null);
       done(error);
     };
-    this.#world.after(this.#delays.between(...this.flushTime), finish, process);
+    this.#world.after(this.#hangTime + this.#delays.between(...this.flushTime), finish, process);
   }
 
-  /** Kills a process like `kill -9`. The other workers are notified, and a new process replaces it. */
-  async crash(slot: number): Promise<void> {
+  #has(...kinds: Sickness[]): boolean {
+    return this.sickness !== null && kinds.includes(this.sickness.kind);
+  }
+
+  /** How long the disk will still hang (ms). */
+  get #hangTime(): number {
+    return this.#has('hung', 'frozen') ? Math.max(0, this.sickness!.until - this.#world.now) : 0;
+  }
+
+  #probe(process: Process): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const finish = (): void => (this.#has('read-only') ? reject(new Error('read-only')) : resolve());
+      this.#world.after(this.#hangTime + this.flushTime[0], finish, process);
+    });
+  }
+
+  isRunning(slot: number): boolean {
+    return this.#workers[slot]?.isReady === true;
+  }
+
+  /** Kills a process like `kill -9`. The other workers are notified, and a new process replaces it after `delay` ms. */
+  async crash(slot: number, delay = 0): Promise<void> {
     if (!this.#workers[slot]?.isReady) return;
     const incarnation = this.#incarnations[slot];
     this.#kill(slot);
@@ -250,7 +281,7 @@ export class SimulatedNode {
           () => other.peerDown(slot, incarnation),
           other.process,
         );
-    await this.#world.sleep(this.#delays.between(...RESTART));
+    await this.#world.sleep(delay + this.#delays.between(...RESTART));
     await this.#begin(slot);
     await this.#world.sleep(0);
   }
@@ -466,7 +497,7 @@ export class SimulatedNode {
     const { slot } = boot;
     const { buffer, offset } = this.#segment.metrics(slot);
     const gateway = new Gateway(
-      boot,
+      { ...boot, probe: () => this.#probe(process) },
       this.#links.of(slot, process),
       attachBlock(buffer, offset),
       this.#log,
@@ -506,7 +537,9 @@ export class SimulatedNode {
       maxBytes: journalSize,
       write: ((fd: number, bytes: Uint8Array, at: number, length: number, position: number) => {
         if (process.isDead) throw new Error('a dead process writes nothing');
-        if (this.#diskFault === 'full') throw Object.assign(new Error('no space left'), { code: 'ENOSPC' });
+        if (this.#has('frozen')) process.stillUntil = Math.max(process.stillUntil, this.sickness!.until);
+        if (this.#diskFault === 'full' || this.#has('full', 'read-only'))
+          throw Object.assign(new Error('no space left'), { code: 'ENOSPC' });
         const written = writeSync(fd, bytes, at, length, position);
         if (bytes !== PADDING) this.#disk.wrote(fd, position, written);
         return written;
@@ -516,12 +549,13 @@ export class SimulatedNode {
     const runner: Runner = (call) =>
       new Promise((resolve) => {
         const commit = (): void => {
-          const isRefused = this.#diskFault !== null && (call[0] === 'add' || call[0] === 'import');
+          const isSpoilt = this.#diskFault !== null || this.#has('full', 'read-only');
+          const isRefused = isSpoilt && (call[0] === 'add' || call[0] === 'import');
           const outcome = isRefused ? { error: 'the disk has refused' } : carryOut(store, call);
           this.#world.after(1, () => resolve(outcome), process);
         };
         // SQLite flushes each commit. So a power cut finds a call either undone, or done and not yet answered.
-        this.#world.after(this.flushTime[1] / 3, commit, process);
+        this.#world.after(this.#hangTime + this.flushTime[1] / 3, commit, process);
       });
     shard.archive.open({ dataDir: dataDir!, log: { warn() {} }, runner });
     shard.recover(settings);

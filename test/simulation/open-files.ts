@@ -38,7 +38,21 @@ for (const name of ['fsync', 'fdatasync', 'fsyncSync', 'fdatasyncSync'] as const
   };
   Object.assign(fs, { [name]: flush });
 }
+
+/** By data directory: its free bytes. Those of the real disk would make a run depend on other programs. */
+const freeBytes = new Map<string, () => number>();
+const { statfsSync } = fs;
+
+fs.statfsSync = ((path: string) => {
+  const stats = statfsSync(path);
+  const free = [...freeBytes].find(([dir]) => `${path}/`.startsWith(`${dir}/`))?.[1];
+  return free === undefined ? stats : Object.assign(stats, { bavail: Math.floor(free() / stats.bsize) });
+}) as typeof statfsSync;
 syncBuiltinESMExports();
+
+export function setFreeBytesIn(dataDir: string, free: () => number): void {
+  freeBytes.set(dataDir, free);
+}
 
 export function onFlushesIn(dataDir: string, flush: Flush): void {
   disks.set(dataDir, flush);
@@ -53,5 +67,6 @@ export function pathOf(fd: number): string {
 /** The system would close the files of a killed process. A simulated process leaves them open. */
 export function closeFiles(dataDir: string): void {
   for (const [fd, path] of paths) if (path.startsWith(dataDir)) fs.closeSync(fd);
-  for (const dir of disks.keys()) if (dir.startsWith(dataDir)) disks.delete(dir);
+  for (const byDir of [disks, freeBytes])
+    for (const dir of byDir.keys()) if (dir.startsWith(dataDir)) byDir.delete(dir);
 }

@@ -88,6 +88,15 @@ export type Action = { readonly at: number } & (
 const DISK_FAULTS = ['full', 'broken'] as const;
 export type DiskFault = (typeof DISK_FAULTS)[number];
 
+/**
+ * `cramped`: the disk has no room for new work, but takes writes. `full`: it takes none. `read-only`: flushes fail too.
+ * `hung`: no flush ends. `frozen`: a write also stops its shard. `dead-shard`: a shard is killed, and does not start.
+ */
+const SICKNESSES = ['cramped', 'full', 'read-only', 'hung', 'frozen', 'dead-shard'] as const;
+export type Sickness = (typeof SICKNESSES)[number];
+/** From shorter than the node's patience to much longer (ms). */
+const SICK_TIME = [1000, 40_000] as const;
+
 export type NodeAction =
   /** Scripts set a retained value `count` times, each on its own connection and on the next node. */
   | { readonly do: 'set'; readonly topic: string; readonly priority: Priority; readonly count: number }
@@ -105,6 +114,8 @@ export type NodeAction =
   | { readonly do: 'blackout'; readonly flushes: number; readonly isTotal: boolean; readonly time: number }
   /** For `time` ms, writes fail (`full`) or flushes fail (`broken`). */
   | { readonly do: 'disk'; readonly fault: DiskFault; readonly time: number }
+  /** The node cannot store for `time` ms. See sick.ts. */
+  | { readonly do: 'sicken'; readonly kind: Sickness; readonly slot: number; readonly time: number }
   /** Two nodes are partitioned for `time` ms. */
   | { readonly do: 'part'; readonly other: number; readonly time: number }
   /** The node and the `other`, which may be the same, are cut off from all others. */
@@ -348,6 +359,10 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'disk': {
       const fault = random.pick(DISK_FAULTS);
       return { at, node, do: name, fault, time: random.magnitude(...shape.outages) };
+    }
+    case 'sicken': {
+      const kind = random.pick(SICKNESSES);
+      return { at, node, do: name, kind, slot: random.below(ANY), time: random.between(...SICK_TIME) };
     }
     case 'part':
     case 'isolate':

@@ -73,6 +73,8 @@ function describeNode(plan: Plan, action: Extract<Action, { node: number }>): st
       return `${node} loses power, and restarts after ${action.time.toFixed(0)} ms`;
     case 'disk':
       return `the disk of ${node} is ${action.fault} for ${action.time.toFixed(0)} ms`;
+    case 'sicken':
+      return `${node} is sick (${action.kind}) for ${action.time.toFixed(0)} ms`;
     case 'freeze':
       return `${node} is paused for ${action.time.toFixed(0)} ms`;
     case 'wipe':

@@ -16,6 +16,7 @@ import { Operator } from './operator.js';
 import { type Action, hasTasks, type NodeAction, type Plan } from './plan.js';
 import { describe } from './report.js';
 import { SCENARIOS } from './scenarios.js';
+import { Sicknesses } from './sick.js';
 import { Network } from './sockets.js';
 import { Team } from './team.js';
 import { ALL_VALUES, TOPICS, WORK } from './topics.js';
@@ -63,6 +64,7 @@ class Run {
   readonly #plan: Plan;
   readonly #stage: Stage;
   readonly #operator: Operator;
+  readonly #sicknesses: Sicknesses;
   /** Takes the place of the members in a scenario with tasks. */
   readonly #team: Team | null;
   /** By topic: the last script that sets its value. */
@@ -106,6 +108,7 @@ class Run {
     if (this.#team === null)
       for (const agent of plan.agents) this.#stage.members.push(new SimulatedAgent(this.#stage, agent));
     this.#operator = new Operator(world);
+    this.#sicknesses = new Sicknesses(this.#stage);
     this.#setting = new Map();
     this.#calls = new Set();
   }
@@ -162,6 +165,7 @@ class Run {
     if (!ORDERLY.has(action.do)) {
       this.#stage.model.work.onBreak();
       this.#stage.model.priorities.onFault('time' in action ? action.time : 0);
+      if (action.do !== 'sicken') this.#sicknesses.disturb('time' in action ? action.time : 0);
     }
     switch (action.do) {
       case 'set':
@@ -196,6 +200,14 @@ class Run {
       case 'disk':
         if (action.fault === 'full') this.#hadFullDisk.add(node);
         return node.spoilDisk(action.fault, action.time);
+      case 'sicken':
+        if (action.kind === 'dead-shard') this.#endSessions(node);
+        return this.#sicknesses.strike(
+          node,
+          action.kind,
+          action.slot % this.#plan.config.shards!,
+          action.time,
+        );
       case 'part': {
         const other = this.#nodeOf(action.other);
         if (other !== node) await this.#stage.mesh.part(node.name, other.name, action.time);

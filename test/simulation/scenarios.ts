@@ -257,6 +257,16 @@ export const SCENARIOS = {
     outages: [2000, 30_000],
     copyShare: 1,
   },
+  /** Tasks with copies, while nodes cannot store. In slow runs a sickness often comes alone, and must end in a takeover. */
+  sick: {
+    ...TASKS,
+    nodes: [3, 5],
+    actions: [20, 35],
+    pace: [500, 6000],
+    weights: { task: 20, sicken: 4, isolate: 0.6, part: 0.5, freeze: 0.3, fall: 0.6, crash: 1, die: 0.3 },
+    outages: [2000, 30_000],
+    copyShare: 1,
+  },
   /** Durable tasks on one node or on three, while the power fails around their flushes. */
   power: {
     ...TASKS,
@@ -377,7 +387,8 @@ export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
 export const DRAWN = SCENARIO_NAMES.filter(
-  (name) => !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'power', 'power-jobs'].includes(name),
+  (name) =>
+    !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'sick', 'power', 'power-jobs'].includes(name),
 );
 
 /** The kinds of actions that some scenario draws. */

@@ -65,6 +65,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 10 runs with sick nodes (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'sick', '--from', '1', '--runs', '10');
+    assert.equal(status, 0, text);
+  });
+
   it('calls no task unknown that is on its way to a partial copy which has taken over (long)', async () => {
     const { status, text } = await simulate('--scenario', 'partitions', '--seed', '9100665');
     assert.equal(status, 0, text);

@@ -3,12 +3,15 @@
  *
  * A suspect node counts as away, so its mailboxes fail over. Its connection still keeps live messages for it.
  *
+ * A sick node that gives up is present, but its mailboxes fail over too: see ../health.ts.
+ *
  * Gossip takes detours, but messages do not. So two nodes can both be alive and have no connection. One of them then
  * steps down: it hands its mailboxes over, and sends its agents to other nodes.
  */
 import { brokenAfter, type NodeState } from '../../../lib/mesh.js';
 import { isAmong, type Member, type Reach } from '../../control/placement.js';
 import type { ForeignMailboxes } from '../foreign-mailboxes.js';
+import type { Health } from '../health.js';
 import type { Majority } from '../majority.js';
 import type { RemoteNode } from '../remote-node.js';
 
@@ -23,6 +26,7 @@ export interface Surroundings {
   readonly connected: ReadonlyMap<string, RemoteNode>;
   readonly foreign: Pick<ForeignMailboxes, 'hosts'>;
   readonly majority: Pick<Majority, 'hearsAll'>;
+  readonly health: Pick<Health, 'sickness' | 'givesUp'>;
 }
 
 export class ReachWatch {
@@ -61,7 +65,7 @@ export class ReachWatch {
   }
 
   look(now: number, lost: readonly Member[]): Reach {
-    const { connected, foreign, majority } = this.#around;
+    const { connected, foreign, majority, health } = this.#around;
     const others = [...connected.values()].filter(
       ({ status }) => status?.journal && !isAmong(status.member ?? '', lost),
     );
@@ -88,13 +92,17 @@ export class ReachWatch {
     return {
       present: isLost ? [] : [this.#self, ...voters.map(memberOfNode)],
       suspects: others.filter(({ isSuspect }) => isSuspect).flatMap(({ status }) => status!.member ?? []),
+      sick: [
+        ...(health.givesUp ? [this.#self] : []),
+        ...voters.filter(({ status }) => status!.givesUp).map(memberOfNode),
+      ],
       hosts: voters.filter(({ name }) => foreign.hosts(name)).map(memberOfNode),
       awaited: isSettled ? unheard.filter((node) => disconnectedFor(node) < patience) : null,
       lost,
       allVote: this.#allVote(others, now) && this.hasJoined,
       hearsAll,
       stepsDown: stepsDownFor !== undefined,
-      trouble: troubleOf(isLost, isAlone, stepsDownFor),
+      trouble: troubleOf(isLost, isAlone, stepsDownFor) ?? troubleOfHealth(health),
     };
   }
 
@@ -127,6 +135,10 @@ export class ReachWatch {
 
 function memberOfNode({ status }: RemoteNode): Member {
   return status!.member!;
+}
+
+function troubleOfHealth({ sickness, givesUp }: Surroundings['health']): string | null {
+  return givesUp ? `this node leaves its work to the others, because ${sickness}` : null;
 }
 
 function troubleOf(isLost: boolean, isAlone: boolean, unreachable: string | undefined): string | null {

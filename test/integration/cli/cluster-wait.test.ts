@@ -20,6 +20,8 @@ describe('flowbus cluster wait', function () {
     ['has a cold standby', { cold: 1 }, /standbys of c/],
     ['has not reported', { uncopied: undefined }, /c has not reported/],
     ['is not ready', { trouble: 'it gives way' }, /c .* it gives way/],
+    ['cannot store', { sick: 'its disk is full' }, /c cannot store, because its disk is full/],
+    ['has a wrong clock', { clockAhead: 600_000 }, /clock of c/],
     ['has never answered', { state: 'joining' }, /2 of 3 nodes/],
   ] as const)
     it(`fails while the third node ${fault}`, async () => {
@@ -27,7 +29,7 @@ describe('flowbus cluster wait', function () {
       try {
         const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0, addresses: [] };
         const sound = { state: 'alive', since: 0, incarnation: 1, replicas: 2, uncopied: 0, ...traffic };
-        const rows = [{}, {}, third].map((row, i) => ({ node: 'abc'[i], ...sound, ...row }));
+        const rows = [{}, { clockAhead: 0 }, third].map((row, i) => ({ node: 'abc'[i], ...sound, ...row }));
         server.joinCluster().nodes = rows as ClusterNode[];
         const command = wait(server.url('/'));
         assert.equal(await command.exit(), 1);

@@ -62,8 +62,10 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
   { title: 'Node', class: 'wide', cell: ({ node }) => node },
   {
     title: 'State',
-    cell: ({ state, retiring, trouble }) => (
-      <Badge tone={trouble ? 'bad' : TONES[state]}>{retiring ? `${state}, retiring` : state}</Badge>
+    cell: ({ state, retiring, trouble, sick }) => (
+      <Badge tone={trouble || sick ? 'bad' : TONES[state]}>
+        {[state, sick && 'sick', retiring && 'retiring'].filter(Boolean).join(', ')}
+      </Badge>
     ),
   },
   { title: 'For', class: 'number minor', cell: ({ since }) => showAge(since) },

@@ -54,6 +54,19 @@ describe('the findings of a check', () => {
     assert.match(message, /16MiB on a, c; 1MiB on b/);
   });
 
+  it('name a sick node once', () => {
+    const sick = { sick: 'its disk is full', givesUp: true, trouble: 'its disk is full', uncopied: 2 };
+    assert.deepEqual(found({}, sick, {}), ['node-sick b']);
+  });
+
+  it('name the clock that differs from the others, also on the node that was asked', () => {
+    assert.deepEqual(found({}, { clockAhead: 4000 }, { clockAhead: -900 }), []);
+    assert.deepEqual(found({}, { clockAhead: 3 }, { clockAhead: -600_000 }), ['clock-wrong c']);
+    const [{ message }, ...others] = findings({}, { clockAhead: -600_000 }, { clockAhead: -600_003 });
+    assert.match(message, /^The clock of a is 10.* ahead/);
+    assert.deepEqual(others, []);
+  });
+
   it('include the contradictions that a node reports', () => {
     const contradictions = ['retryBase', 'announce'].map((setting) => ({ setting, message: 'x' }));
     assert.deepEqual(found({}, { setup: { settings: {}, contradictions } }, {}), [

@@ -1,0 +1,136 @@
+/**
+ * Judges whether this node can store. A *sick* node cannot: its disk is full, unwritable or hung, or a shard is silent.
+ *
+ * A sick node *gives up* its mailboxes and copies if two other nodes can take them. It only says so in its status. The
+ * others then act as if it were away, so nothing depends on its disk or its shards. See `Reach.sick`.
+ */
+import type { NodeStatus } from '../../lib/mesh.js';
+import type { Logger } from '../../lib/telemetry/log.js';
+import { type DiskFault, type DiskState, hungAfter } from '../control/disk-state.js';
+import { RunningTime } from '../runtime/running-time.js';
+
+/** An idle node writes nothing else, so it tries its disk after each such pause (ms). */
+const PROBE_PAUSE = 1000;
+/** A fault must last this long (ms). By then the other nodes have said whether they have it too. */
+const GIVE_UP_AFTER = 2000;
+/** A node that has given up stays sick until it has had no fault for this long (ms). */
+const WELL_AFTER = 5000;
+/** A home and a copy. */
+const HEIRS = 2;
+
+const SYMPTOMS: Readonly<Record<DiskFault, string>> = {
+  full: 'its disk is full: free some space',
+  unwritable: 'its disk refuses writes: check the disk, and whether it is read-only',
+  hung: 'its disk does not answer: check the disk',
+};
+
+export interface HealthParts {
+  readonly failoverAfter: number;
+  readonly log: Pick<Logger, 'info' | 'warn'>;
+  /** Resolves when a small write has reached the disk. */
+  readonly probe?: (() => Promise<void>) | undefined;
+  /** The shards that should be running. */
+  awake(): number[];
+  /** The status of each other node that could take this node's mailboxes. */
+  hosts(): NodeStatus[];
+}
+
+export class Health {
+  /** Why the node cannot store, with the remedy. Null while it is well. */
+  sickness: string | null = null;
+  givesUp = false;
+  readonly #parts: HealthParts;
+  readonly #time = new RunningTime();
+  /** By slot: the last report of each shard that should be running, and its time. */
+  readonly #shards = new Map<number, { disk: DiskState | null; at: number }>();
+  #probeSince: number | null = null;
+  #probeAt = 0;
+  #hasProbeFailed = false;
+  /** The last times with and without a fault. */
+  #faultyAt = 0;
+  #soundAt = 0;
+
+  constructor(parts: HealthParts) {
+    this.#parts = parts;
+  }
+
+  get status(): Pick<NodeStatus, 'sick' | 'givesUp' | 'room'> {
+    const rooms = this.#disks.map(({ room }) => room);
+    return {
+      ...(this.sickness !== null && { sick: this.sickness }),
+      ...(this.givesUp && { givesUp: true }),
+      // Each change of the status is sent to all nodes, so the figure is rough.
+      ...(rooms.length > 0 && { room: 2 ** Math.floor(Math.log2(Math.max(1, Math.min(...rooms)))) }),
+    };
+  }
+
+  /** The disk may hang, and would then stop a process that writes to it. */
+  get isProbing(): boolean {
+    return this.#probeSince !== null;
+  }
+
+  /**
+   * Whether the node would give up for a fault of its disk. A backlog that has filled this disk must stay unless it fits
+   * elsewhere: here workers can still drain it, while a takeover without room would never end.
+   */
+  get canGiveUp(): boolean {
+    const isFull = !this.givesUp && this.#disks.some(({ fault }) => fault === 'full');
+    const needed = isFull ? this.#disks.reduce((sum, { bytes }) => sum + bytes, 0) : 0;
+    // A node of 0.4.0 reports no room, and would not take over.
+    return this.#parts.hosts().filter(({ sick, room = -1 }) => !sick && room >= needed).length >= HEIRS;
+  }
+
+  get #disks(): DiskState[] {
+    return [...this.#shards.values()].flatMap(({ disk }) => disk ?? []);
+  }
+
+  heard(slot: number, disk: DiskState): void {
+    this.#shards.set(slot, { disk, at: this.#time.now });
+  }
+
+  /** Called periodically. */
+  check(clock: number): void {
+    const now = this.#time.advance(clock);
+    for (const slot of this.#parts.awake())
+      if (!this.#shards.has(slot)) this.#shards.set(slot, { disk: null, at: now });
+    const symptom = this.#symptom(now);
+    if (symptom === null) this.#soundAt = now;
+    else this.#faultyAt = now;
+    const isRecovering = this.givesUp && now - this.#faultyAt < WELL_AFTER;
+    const givesUp = (isRecovering || now - this.#soundAt >= GIVE_UP_AFTER) && this.canGiveUp;
+    this.#become(symptom ?? (givesUp ? this.sickness : null), givesUp);
+    if (!this.isProbing && now >= this.#probeAt) void this.#probe();
+  }
+
+  #symptom(now: number): string | null {
+    const limit = hungAfter(this.#parts.failoverAfter);
+    if (now - (this.#probeSince ?? now) >= limit) return SYMPTOMS.hung;
+    for (const [slot, { disk, at }] of this.#shards) {
+      if (now - at >= limit) return `its shard ${slot} does not start, or hangs: see its log`;
+      if (disk?.fault) return SYMPTOMS[disk.fault];
+    }
+    return this.#hasProbeFailed ? SYMPTOMS.unwritable : null;
+  }
+
+  #become(sickness: string | null, givesUp: boolean): void {
+    const { log } = this.#parts;
+    if (sickness !== this.sickness) {
+      if (sickness === null) log.info({}, 'this node can store again');
+      else log.warn({}, `this node cannot store, because ${sickness}`);
+    }
+    this.sickness = sickness;
+    this.givesUp = givesUp;
+  }
+
+  async #probe(): Promise<void> {
+    const { probe } = this.#parts;
+    if (probe === undefined) return;
+    this.#probeSince = this.#time.now;
+    this.#hasProbeFailed = await probe().then(
+      () => false,
+      () => true,
+    );
+    this.#probeSince = null;
+    this.#probeAt = this.#time.now + PROBE_PAUSE;
+  }
+}
