@@ -1,6 +1,7 @@
 /** A shard's side of cluster/health.ts. It reports its disk to the gateway, and each of the two notices the other's silence. */
-import { type DiskFault, hungAfter } from '../control/disk-state.js';
+
 import { encodeControlMessage } from '../control/messages.js';
+import { type DiskFault, hungAfter } from '../journal/disk-state.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { Exchange } from '../routing/exchange.js';
 import { RunningTime } from '../runtime/running-time.js';

@@ -6,7 +6,7 @@
  */
 import type { NodeStatus } from '../../lib/mesh.js';
 import type { Logger } from '../../lib/telemetry/log.js';
-import { type DiskFault, type DiskState, hungAfter } from '../control/disk-state.js';
+import { type DiskFault, type DiskState, hungAfter } from '../journal/disk-state.js';
 import { RunningTime } from '../runtime/running-time.js';
 
 /** An idle node writes nothing else, so it tries its disk after each such pause (ms). */
