@@ -4,22 +4,28 @@
  */
 import { isAmong, memberOf, nodeOf } from '../control/placement.js';
 import type { Copy } from '../mailboxes/copy.js';
+import type { ArchiveHooks } from '../mailboxes/task-hooks.js';
 import type { Steps } from '../queues/chores.js';
-import type { Relocation } from './relocation.js';
+import type { Placements } from './placements.js';
 
 /** A node that is away for longer (ms) is not just restarting, and open work must go on. */
 const HOME_WAIT = 300_000;
 /** The node of an earlier copy may still have the tasks. It sends them within this time (ms) after a takeover. */
 const CATCH_UP = 10_000;
 
+export interface PartialCopiesHost {
+  readonly archive: ArchiveHooks;
+  readonly placements: Placements;
+}
+
 export class PartialCopies {
-  readonly #relocation: Relocation;
+  readonly #relocation: PartialCopiesHost;
   /** Each with the end of its wait (monotonic ms), or null while its home is there. */
   readonly #waits = new Map<Copy, number | null>();
   /** The mailboxes that a partial copy has just taken over. */
   readonly catchingUp = new Set<string>();
 
-  constructor(relocation: Relocation) {
+  constructor(relocation: PartialCopiesHost) {
     this.#relocation = relocation;
   }
 

@@ -1,5 +1,6 @@
 /** Logs the changes of roles and the refused requests of a shard. A lost node can cause thousands, so both are bounded. */
 import type { Logger } from '../../lib/telemetry/log.js';
+import type { StageChange } from '../mailboxes/copy-stage.js';
 import { isPossible, type RoleChange } from '../mailboxes/role.js';
 import type { Refusal } from './requests.js';
 
@@ -21,6 +22,14 @@ export class ReplicationLog {
     const text = `the home of ${change.mailbox} is now ${change.to}: ${change.cause}`;
     if (isPossible(change)) this.#log.info(change, text);
     else this.#log.error({ ...change, code: 'INTERNAL' }, `${text}, which should be impossible`);
+  }
+
+  /** The possible changes of a copy's stage are too many to log. */
+  impossible(change: StageChange): void {
+    if (++this.#counts.changes > MAX_LINES.changes) return;
+    const { mailbox, from, to } = change;
+    const text = `the copy of ${mailbox} went from ${from} to ${to}, which should be impossible`;
+    this.#log.error({ ...change, code: 'INTERNAL' }, text);
   }
 
   refused(refusal: Refusal): void {

@@ -168,7 +168,7 @@ export class Transfers {
       if (clock < transfer.retryAt) return;
       transfer.retryAt = clock + RETRY;
       this.#replication.replace(replica, to);
-    } else if (replica.isWhole || (replica.stream === null && clock - replica.brokenSince >= STANDSTILL)) {
+    } else if (replica.isWhole || (!replica.stage.hasStream && clock - replica.brokenSince >= STANDSTILL)) {
       transfer.retryAt = clock + RETRY;
       this.#keep(home);
     }

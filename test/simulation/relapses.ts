@@ -222,7 +222,7 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'retirements',
     seed: 1,
     file: 'shards/replication/replication.js',
-    right: 'this.#passLeasesOf(replica, MAX_LEASE_REQUESTS);',
+    right: 'this.#handovers.passLeases(replica, MAX_LEASE_REQUESTS);',
     wrong: '',
   },
   /** Home and copy each form a new pair without a vote, so both sides of a partition work on the same tasks. */

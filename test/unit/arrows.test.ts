@@ -29,7 +29,15 @@ const ROOMS: Record<string, string> = {
   discovery: 'mesh node admission options network link directory schemas',
 };
 
-const WITHOUT_CIRCLES = ['lib/client', 'shards/routing', 'shards/tasks'];
+const WITHOUT_CIRCLES = [
+  'lib/client',
+  'shards/cluster',
+  'shards/replication',
+  'shards/routing',
+  'shards/tasks',
+];
+/** The most files outside test/ that may lie in circles of imports. Types count too. */
+const MAX_IN_CIRCLES = 60;
 
 const IMPORT =
   /(?:^|\n)\s*(?:import|export)\b[^'"`;]*?from\s*['"]([^'"]+)['"]|import\(\s*['"]([^'"]+)['"]|(?:^|\n)\s*import\s*['"]([^'"]+)['"]/g;
@@ -68,6 +76,12 @@ function target(file: string, specifier: string): string {
   return existsSync(join(ROOT, `${name}.d.ts`)) ? `${name}.d.ts` : `${name}.ts`;
 }
 
+function filesImportedBy(file: string): string[] {
+  return importsOfFile(file)
+    .filter((name) => name.startsWith('.'))
+    .map((name) => target(file, name));
+}
+
 /** From `entry` on: every file of the checkout, and whatever is imported from elsewhere. */
 function reached(
   entry: string,
@@ -98,6 +112,16 @@ function circlesAmong(files: readonly string[], importedBy: (file: string) => st
   };
   for (const file of files) visit(file, []);
   return circles;
+}
+
+/** The files from which a chain of imports leads back to the file itself. */
+function inCircles(files: readonly string[], importedBy: (file: string) => string[]): string[] {
+  const imports = new Map(files.map((file) => [file, importedBy(file)]));
+  return files.filter((file) => {
+    const found = new Set(imports.get(file));
+    for (const next of found) for (const further of imports.get(next) ?? []) found.add(further);
+    return found.has(file);
+  });
 }
 
 describe('import arrows', () => {
@@ -145,18 +169,27 @@ describe('import arrows', () => {
       circlesAmong(Object.keys(imports), (file) => imports[file]),
       ['d → e → d'],
     );
+    assert.deepEqual(
+      inCircles(Object.keys(imports), (file) => imports[file]),
+      ['d', 'e'],
+    );
   });
 
   for (const folder of WITHOUT_CIRCLES) {
     it(`no files of ${folder}/ form a circle`, () => {
-      const importedBy = (file: string): string[] =>
-        importsOfFile(file)
-          .filter((name) => name.startsWith('.'))
-          .map((name) => target(file, name));
       assert.ok(sources(folder).length > 0);
-      assert.deepEqual(circlesAmong(sources(folder), importedBy), []);
+      assert.deepEqual(circlesAmong(sources(folder), filesImportedBy), []);
     });
   }
+
+  it(`at most ${MAX_IN_CIRCLES} source files lie in circles`, () => {
+    const folders = Object.keys(ARROWS).filter((folder) => folder !== 'test');
+    const files = inCircles(folders.flatMap(sources), filesImportedBy);
+    assert.ok(
+      files.length <= MAX_IN_CIRCLES,
+      `${files.length} files lie in circles. Let one of them declare the members that it needs, and not import the class that has them:\n${files.join('\n')}`,
+    );
+  });
 
   it('at most five files lie loose in shards/', () => {
     assert.ok(sources('shards').filter((file) => dirname(file) === 'shards').length <= 5);
