@@ -42,11 +42,11 @@ export class PartialCopies {
   mustWait(copy: Copy, now: number): boolean {
     const { archive, placements } = this.#relocation;
     const { name, copyOf, disk } = copy.record;
-    const { present, lost } = placements.reach;
+    const { present, lost, sick } = placements.reach;
     if (
       this.#isComplete(copy) ||
       isAmong(memberOf(copyOf!, disk!), lost) ||
-      present.map(nodeOf).includes(copyOf!)
+      present.some((member) => nodeOf(member) === copyOf && !sick.includes(member))
     )
       return false;
     const until = this.#waits.get(copy) ?? now + HOME_WAIT;

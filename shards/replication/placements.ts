@@ -44,14 +44,18 @@ export class Placements {
     this.#exchange = exchange;
   }
 
-  /** The member is away, and not expected back soon. */
+  /** The member is away and not expected back soon, or it is sick. */
   isGone(member: Member): boolean {
-    const { present, awaited } = this.reach;
+    const { present, awaited, sick } = this.reach;
+    if (sick.includes(member)) return true;
     return !present.includes(member) && awaited?.includes(nodeOf(member)) === false;
   }
 
+  /** A home on a sick node acts as if it were cut off. Otherwise it would compete with its copy, which takes over. */
   lacksMajority({ notice: { placement } }: Home): boolean {
-    return placement !== undefined && !hasQuorum(placement, this.reach);
+    if (placement === undefined) return false;
+    const { present, sick } = this.reach;
+    return !hasQuorum(placement, this.reach) || (sick.includes(present[0]) && !this.isGone(placement.copy));
   }
 
   /** Whether a home should get its first placement, or a better witness. */

@@ -7,10 +7,10 @@ describe('a copy that lacks archived tasks', () => {
   const copy = {
     record: { name: 'capability:a', copyOf: 'a', disk: '11111111', archived: { source: 's', last: 1 } },
   } as Copy;
-  const beside = (present: string[]) =>
+  const beside = (present: string[], sick: string[] = []) =>
     new PartialCopies({
       archive: { hasReached: () => false, warn: () => {} },
-      placements: { reach: { present, lost: [] } },
+      placements: { reach: { present, sick, lost: [] } },
     } as unknown as Relocation);
 
   it('waits five minutes for its home, and anew after each return', () => {
