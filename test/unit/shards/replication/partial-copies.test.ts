@@ -21,6 +21,10 @@ describe('a copy that lacks archived tasks', () => {
     assert.equal(waitsAt(400), true);
   });
 
+  it('waits for a sick home, which may still send the tasks', () => {
+    assert.equal(beside(['a/11111111'], ['a/11111111']).mustWait(copy, 0), true);
+  });
+
   it('does not wait for a home whose node is back with another disk', () => {
     assert.equal(beside(['a/22222222']).mustWait(copy, 0), false);
   });
