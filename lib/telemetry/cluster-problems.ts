@@ -168,7 +168,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
     }
     // `node-sick` has the same reason.
     if (trouble !== undefined && !givesUp) add('trouble', [node], `${node} is not ready: ${trouble}`);
-    if (archiveUncopied && replicas === 2) {
+    if (archiveUncopied && replicas === 2 && !givesUp) {
       const tasks = `the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}`;
       add(
         'archive-uncopied',

@@ -33,6 +33,8 @@ export interface HealthParts {
   awake(): number[];
   /** The status of each other node that could take this node's mailboxes. */
   hosts(): NodeStatus[];
+  /** Called once for a shard that is silent while the node gives up. A hung disk can keep a killed process from ending. */
+  abandon(slot: number): void;
 }
 
 export class Health {
@@ -42,7 +44,7 @@ export class Health {
   readonly #parts: HealthParts;
   readonly #time = new RunningTime();
   /** By slot: the last report of each shard that should be running, and its time. */
-  readonly #shards = new Map<number, { disk: DiskState | null; at: number }>();
+  readonly #shards = new Map<number, { disk: DiskState | null; at: number; isAbandoned?: true }>();
   #probeSince: number | null = null;
   #probeAt = 0;
   #hasProbeFailed = false;
@@ -99,6 +101,7 @@ export class Health {
     const isRecovering = this.givesUp && now - this.#faultyAt < WELL_AFTER;
     const givesUp = (isRecovering || now - this.#soundAt >= GIVE_UP_AFTER) && this.canGiveUp;
     this.#become(symptom ?? (givesUp ? this.sickness : null), givesUp);
+    if (givesUp) this.#abandonSilent(now);
     if (!this.isProbing && now >= this.#probeAt) void this.#probe();
   }
 
@@ -110,6 +113,14 @@ export class Health {
       if (disk?.fault) return SYMPTOMS[disk.fault];
     }
     return this.#hasProbeFailed ? SYMPTOMS.unwritable : null;
+  }
+
+  #abandonSilent(now: number): void {
+    for (const [slot, shard] of this.#shards) {
+      if (shard.isAbandoned || now - shard.at < hungAfter(this.#parts.failoverAfter)) continue;
+      shard.isAbandoned = true;
+      this.#parts.abandon(slot);
+    }
   }
 
   #become(sickness: string | null, givesUp: boolean): void {

@@ -6,13 +6,19 @@ import { Cluster } from '../../bench/failover/cluster.js';
 import { canMount, fillDisk } from '../../bench/failover/disks.js';
 import { flowbus, urlsOf } from '../../bench/failover/flowbus.js';
 import type { ClusterNode } from '../../lib/mesh.js';
+import { HttpClient } from '../../ops/cli/http-client.js';
+import { checkMayStop } from '../../ops/deploy/safe-stop.js';
 import { closeAgents, join } from '../integration/broker/node.js';
-import { Command } from '../integration/cli/run.js';
+import { Command, endAll, type Run } from '../integration/cli/run.js';
+import { Member, untilComplete } from '../integration/member.js';
+import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { descendantsOf, signalAll } from './process-tree.js';
 import { PATIENT } from './proxied-cluster.js';
 
 const TO = { capability: 'review' };
+
+const endpointOf = (url: string) => ({ name: url, client: new HttpClient({ url: [url] }) });
 
 describe('A sick node of three', function () {
   this.timeout(240_000);
@@ -54,6 +60,7 @@ describe('A sick node of three', function () {
     assert.deepEqual([await check.exit(), await wait.exit()], [1, 1]);
     assert.match(check.out, reason);
     assert.match(wait.err, reason);
+    await assert.rejects(checkMayStop([endpointOf(other)]), reason);
   }
 
   /** The former home gets the copy back when a second node stops, and no task could be stored without it. */
@@ -125,5 +132,27 @@ describe('A sick node of three', function () {
     rmdirSync(journal);
     renameSync(`${journal}.away`, journal);
     await expectRecovery();
+  });
+});
+
+describe('A node whose clock is ten minutes ahead', function () {
+  this.timeout(120_000);
+  const runs: Run[] = [];
+
+  after(() => endAll(runs));
+
+  it('is named by the check, and stops a rollout', async () => {
+    const dir = tempDir('clock');
+    const a = new Member(dir, runs, 'a', '--shards=1', '--mesh-port=0');
+    await a.start();
+    const b = new Member(dir, runs, 'b', '--shards=1', '--mesh-port=0', `--join=${a.address}`);
+    b.env = { NODE_OPTIONS: '--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+600000' };
+    await b.start();
+    await untilComplete([a, b]);
+    await until('a reading', async () => (await a.nodes())[1].clockAhead !== undefined);
+    const check = new Command(['cluster', 'check'], a.url);
+    assert.equal(await check.exit(), 1);
+    assert.match(check.out, /The clock of b is .* ahead/);
+    await assert.rejects(checkMayStop([endpointOf(a.url)]), /The clock of b/);
   });
 });

@@ -16,11 +16,13 @@ class Patient {
   isReadOnly = false;
   clock = 0;
   hasGivenUp = false;
+  readonly abandoned: number[] = [];
   #probe: { since: number; end(): void } | null = null;
   readonly health = new Health({
     failoverAfter: 2500,
     log: { info() {}, warn() {} },
     awake: () => [0],
+    abandon: (slot) => this.abandoned.push(slot),
     hosts: () => this.hosts as NodeStatus[],
     probe: () =>
       new Promise((resolve, reject) => {
@@ -60,6 +62,7 @@ describe('The health of a node', () => {
       await node.pass(11_000);
       assert.match(node.health.status.sick!, reason);
       assert.ok(node.health.status.givesUp);
+      assert.deepEqual(node.abandoned, node.disk === null ? [0] : []);
       Object.assign(node, { disk, isReadOnly: false, probeTime: 0 });
       await node.pass(4000);
       assert.ok(node.health.givesUp, 'a short break of the fault is no recovery');
