@@ -17,6 +17,7 @@ import { AskerShares } from './asker-shares.js';
 import type { Forward } from './forward.js';
 import { isDone } from './life.js';
 import { Parents } from './parents.js';
+import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { Task } from './task.js';
 
 /** Read tasks are evicted when less than this share of the node's journal is free. That keeps compaction cheap. */
@@ -241,7 +242,7 @@ export class Eviction {
   }
 
   /** The next task that is too old, or exceeds the limits of its asker, the shard and the node. */
-  surplus({ room, size, disk }: Journal, isCramped: boolean): Task | null {
+  surplus({ room, size, disk }: Journal, writer: Pick<MailboxWriter, 'isCramped' | 'expectsTakeover'>): Task | null {
     if (this.#evictable.size === 0) return null;
     const { settings, memory } = this.#exchange;
     const order = this.#inShard;
@@ -254,8 +255,8 @@ export class Eviction {
     const { surplus } = this.#ofAskers;
     if (surplus !== undefined) return surplus;
     if (this.#evictable.size === 1) return null;
-    if (disk.mustEvictFinished(this.#bytes, read.size > 0)) return order.first;
-    const keepsMuch = isCramped || this.#bytes > (size * FOR_NEWEST) / settings.shards;
+    if (disk.mustEvictFinished(this.#bytes, read.size > 0) && !writer.expectsTakeover) return order.first;
+    const keepsMuch = writer.isCramped || this.#bytes > (size * FOR_NEWEST) / settings.shards;
     return keepsMuch && room < size * (read.size > 0 ? FREE_FOR_READ : FREE_FOR_UNREAD) ? order.first : null;
   }
 }

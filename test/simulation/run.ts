@@ -108,7 +108,7 @@ class Run {
     if (this.#team === null)
       for (const agent of plan.agents) this.#stage.members.push(new SimulatedAgent(this.#stage, agent));
     this.#operator = new Operator(world);
-    this.#sicknesses = new Sicknesses(this.#stage);
+    this.#sicknesses = new Sicknesses(this.#stage, () => this.#team?.onArchiveInDoubt());
     this.#setting = new Map();
     this.#calls = new Set();
   }

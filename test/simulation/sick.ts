@@ -12,10 +12,13 @@ const AFTERMATH = 20_000;
 
 export class Sicknesses {
   readonly #stage: Stage;
+  readonly #onEviction: () => void;
   #faults = 0;
   #calmFrom = 0;
 
-  constructor(stage: Stage) {
+  /** `onEviction`: a full disk may have had to evict finished tasks, because no other nodes could take over. */
+  constructor(stage: Stage, onEviction: () => void) {
+    this.#onEviction = onEviction;
     this.#stage = stage;
   }
 
@@ -31,6 +34,7 @@ export class Sicknesses {
     if (node.sickness !== null) return;
     const isCalm = world.now >= this.#calmFrom;
     this.disturb(time);
+    const faults = this.#faults;
     node.sickness = { kind, until: world.now + time };
     const isStruck = kind !== 'dead-shard' || node.isRunning(slot);
     await Promise.all([
@@ -39,6 +43,8 @@ export class Sicknesses {
       isCalm && isStruck && time > GIVES_UP_WITHIN + ANSWER_TIME && this.#expectEmpty(node, kind),
     ]);
     node.sickness = null;
+    const wasAlone = isCalm && faults === this.#faults;
+    if (!wasAlone && (kind === 'full' || kind === 'cramped')) this.#onEviction();
   }
 
   async #expectEmpty(node: SimulatedNode, kind: Sickness): Promise<void> {
