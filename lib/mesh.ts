@@ -74,6 +74,20 @@ export interface NodeStatus {
   readonly unreachable?: readonly string[];
   /** Why it sends its agents to other nodes. Missing if it can serve them. */
   readonly trouble?: string;
+  /** Missing if it has never found damage in its data directory. */
+  readonly damage?: NodeDamage | undefined;
+}
+
+/** What a node's data directory has lost, up to a week before the latest damage. */
+export interface NodeDamage {
+  /** When the latest damage was found (Unix ms). */
+  readonly at: number;
+  /** The bytes of journals that are unreadable or missing. */
+  readonly bytes: number;
+  /** The directory came from a snapshot, which lacks the writes of this many ms. Otherwise 0. */
+  readonly behind: number;
+  /** The mailboxes that had no whole copy. They may lack messages, and repeat finished ones. */
+  readonly lost: MailboxSample;
 }
 
 /** Some mailboxes: their number, and the first of their names. */

@@ -1,4 +1,5 @@
 /** Chooses the node on which a mailbox or a copy is created, and tracks whether this node can take one. */
+import type { DamageLog } from '../journal/damage-log.js';
 import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
@@ -106,9 +107,11 @@ export class OwnStatus {
   /** The latest counts of each shard, by slot. */
   readonly counts = new Map<number, MailboxCounts>();
   readonly #settings: StatusSettings;
+  readonly #damage: Pick<DamageLog, 'report'> | null;
   readonly #membership: Pick<Membership, 'status' | 'reach'> | null;
 
-  constructor(settings: StatusSettings, membership: Pick<Membership, 'status' | 'reach'> | null) {
+  constructor(settings: StatusSettings, membership: Pick<Membership, 'status' | 'reach'> | null, damage: Pick<DamageLog, 'report'> | null) {
+    this.#damage = damage;
     this.#membership = membership;
     this.#settings = settings;
   }
@@ -124,6 +127,7 @@ export class OwnStatus {
       sum.cold += cold;
     }
     const journal = dataDir !== undefined;
+    const damage = this.#damage?.report;
     return {
       version,
       replicas,
@@ -135,6 +139,7 @@ export class OwnStatus {
       ...this.#settings.site,
       ...(announce !== undefined && { announce }),
       ...this.#membership?.status,
+      ...(damage && { damage }),
     };
   }
 

@@ -19,7 +19,12 @@ export interface Placement {
   /** The two sets of messages that count. Their nodes may also have outdated or half-filled ones. */
   readonly homeStore: string;
   readonly copyStore: string;
+  /** For each of the two: its `Reach.damagedAt` when it last had all messages. Missing if neither ever found damage. */
+  readonly wholeAt?: Readonly<Record<Keeper, number>> | undefined;
 }
+
+/** The two members that keep a mailbox's messages. */
+export type Keeper = 'home' | 'copy';
 
 /** The other nodes as the gateway sees them. Only `lost` changes the outcome of a vote. The rest says when to act. */
 export interface Reach {
@@ -31,6 +36,8 @@ export interface Reach {
   readonly hosts: readonly Member[];
   /** Where the present members run. */
   readonly sites?: Readonly<Record<Member, Site>>;
+  /** By disk: when this node and the connected members last found damage. Only those that ever did are listed. */
+  readonly damagedAt?: Readonly<Record<string, number>>;
   /** The nodes whose connection may come back soon. Null while that holds for any node. */
   readonly awaited: readonly string[] | null;
   /** The members that an operator has declared lost. */
@@ -68,10 +75,32 @@ export function nodeOf(member: Member): string {
   return member.slice(0, member.lastIndexOf('/'));
 }
 
+export function diskIn(member: Member): string {
+  return member.slice(-DISK_DIGITS);
+}
+
 /** A vote belongs to a disk, so a node that gets another name keeps it. */
 export function isAmong(member: Member, members: readonly Member[]): boolean {
-  const disk = member.slice(-DISK_DIGITS);
-  return members.some((other) => other.slice(-DISK_DIGITS) === disk);
+  const disk = diskIn(member);
+  return members.some((other) => diskIn(other) === disk);
+}
+
+export function damagedAt(member: Member, reach: Reach): number {
+  return reach.damagedAt?.[diskIn(member)] ?? 0;
+}
+
+/** Whether the keeper has found damage since this placement was proposed. It may then lack acked messages. */
+export function isDamaged(placement: Placement, keeper: Keeper, reach: Reach): boolean {
+  return damagedAt(placement[keeper], reach) > (placement.wholeAt?.[keeper] ?? 0);
+}
+
+/** A damaged keeper leaves the mailbox to the other one, unless that is damaged too, was declared lost, or has a new disk. */
+export function yields(placement: Placement, keeper: Keeper, reach: Reach): boolean {
+  if (!isDamaged(placement, keeper, reach)) return false;
+  const other = keeper === 'home' ? 'copy' : 'home';
+  const member = placement[other];
+  const hasNewDisk = !isAmong(member, reach.present) && reach.present.map(nodeOf).includes(nodeOf(member));
+  return !isDamaged(placement, other, reach) && !isAmong(member, reach.lost) && !hasNewDisk;
 }
 
 export function membersOf({ home, copy, witness }: Placement): Member[] {

@@ -36,6 +36,7 @@ export const placement = shape<Placement>({
   witness: orNull(text),
   homeStore: text,
   copyStore: text,
+  wholeAt: orNothing(object({ home: count, copy: count })),
 });
 
 export const homeRecord = shape<HomeRecord>({

@@ -31,7 +31,7 @@ export interface OlderLetter {
 }
 
 /** The letters in the directory of a slot, oldest first. */
-export function readOlderLetters(slotDir: string, onDamage: SegmentSettings['cutOff']): OlderLetter[] {
+export function readOlderLetters(slotDir: string, onDamage: SegmentSettings['onDamage']): OlderLetter[] {
   const letters = new Map<number, OlderLetter>();
   const parts = new Map<number, Map<number, ReadMessage>>();
   const visitor: JournalVisitor = {
@@ -67,8 +67,8 @@ export function readOlderLetters(slotDir: string, onDamage: SegmentSettings['cut
   const dir = lettersDir(slotDir);
   for (const path of segmentsIn(dir).map((number) => segmentPath(dir, number))) {
     const file = readFileSync(path);
-    const { damaged, torn } = readSegment(file, visitor, file);
-    if (damaged + torn > 0) onDamage?.(path, damaged + torn);
+    const { damaged } = readSegment(file, visitor, file);
+    if (damaged > 0) onDamage?.(path, { kind: 'unreadable', bytes: damaged });
   }
   for (const [number, letter] of letters)
     letter.parts = [...(parts.get(number)?.values() ?? [])].sort((a, b) => a.mailbox - b.mailbox);

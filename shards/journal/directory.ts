@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { flushSync } from '../../lib/flush.js';
+import { FLUSHED_FILE } from './flushed-sizes.js';
 
 const DISK = 'disk';
 
@@ -37,6 +38,8 @@ export function segmentsIn(dir: string): number[] {
 /** Whether a slot has ever stored a mailbox or a dead letter that its files may still hold. */
 export function hasRecords(dataDir: string, slot: number): boolean {
   const dir = journalDir(dataDir, slot);
+  // A file that the disk has emptied needs its shard, which finds the damage.
+  if (existsSync(join(dir, FLUSHED_FILE))) return true;
   // The compaction of a running shard may just have replaced a file.
   return [dir, lettersDir(dir)].some((journal) =>
     segmentsIn(journal).some(

@@ -108,6 +108,7 @@ export class Flusher {
   bytes = 0;
   readonly #sync: Sync;
   readonly #write: typeof writeSync;
+  readonly #onFlushed: (path: string, size: number) => void;
   /** Oldest first. Only the last file is written to. The others are closed once they are flushed. */
   #files: OpenFile[] = [];
   #isUnderWay = false;
@@ -118,7 +119,8 @@ export class Flusher {
   /** File removals, in order. Each waits until all earlier writes are flushed. */
   #removals: (() => void)[] = [];
 
-  constructor(sync: Sync, write: typeof writeSync) {
+  constructor(sync: Sync, write: typeof writeSync, onFlushed: (path: string, size: number) => void) {
+    this.#onFlushed = onFlushed;
     this.#sync = sync;
     this.#write = write;
   }
@@ -231,6 +233,7 @@ export class Flusher {
         if (file.hasFailed) file.writeAgain(this.#write);
         if (file.flushed < file.size) fdatasyncSync(file.fd);
         file.has(file.size);
+        if (areNamesSafe) this.#onFlushed(file.path, file.size);
       } catch {
         file.fails();
         safe = false;
@@ -268,8 +271,10 @@ export class Flusher {
       this.#flushFile(file, (error) => {
         // The file was closed meanwhile.
         if (!this.#files.includes(file)) return;
-        if (error === null) file.has(size);
-        else file.fails();
+        if (error === null) {
+          file.has(size);
+          this.#onFlushed(file.path, size);
+        } else file.fails();
         safe &&= error === null;
         ended();
       });

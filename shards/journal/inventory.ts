@@ -11,6 +11,8 @@ import { existsSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { basename, join, relative } from 'node:path';
 import { flush, flushSync, replaceFile } from '../../lib/flush.js';
+import type { DamageLog } from './damage-log.js';
+import { FlushedSizes } from './flushed-sizes.js';
 import { journalDir, journalsOf, segmentPath, segmentsIn, slotsIn } from './directory.js';
 
 const INVENTORY_FILE = 'inventory';
@@ -40,18 +42,35 @@ function readLines(dataDir: string): (Line & { position: number })[] {
   }));
 }
 
-/** Names the missing files. Without a current inventory, only the gaps between files show. */
-export function missingFiles(dataDir: string, isCurrent = true): string[] {
+/** The runs of missing files. Without a current inventory, only the gaps between files show. */
+function gapsIn(dataDir: string, isCurrent: boolean): Line[] {
   const lines = isCurrent ? readLines(dataDir) : [];
   return (lines.length > 0 ? lines : linesOfFiles(dataDir)).flatMap(({ journal, first, last }) => {
     const present = segmentsIn(join(dataDir, journal)).filter((number) => number >= first && number <= last);
     return [...present, last + 1].flatMap((next, i) => {
       const from = i === 0 ? first : present[i - 1] + 1;
-      if (from >= next) return [];
-      const path = segmentPath(journal, from);
-      return from === next - 1 ? path : `${path} to ${basename(segmentPath(journal, next - 1))}`;
+      return from < next ? { journal, first: from, last: next - 1 } : [];
     });
   });
+}
+
+function nameOf({ journal, first, last }: Line): string {
+  const path = segmentPath(journal, first);
+  return first === last ? path : `${path} to ${basename(segmentPath(journal, last))}`;
+}
+
+export function missingFiles(dataDir: string, isCurrent = true): string[] {
+  return gapsIn(dataDir, isCurrent).map(nameOf);
+}
+
+/** A running shard may be deleting a file, so each shard looks only at its own `slot`. */
+export function noteMissingFiles(dataDir: string, damage: DamageLog, slot?: number): void {
+  for (const gap of gapsIn(dataDir, true)) {
+    const ofSlot = Number(/\d+/.exec(gap.journal));
+    if (ofSlot !== (slot ?? ofSlot)) continue;
+    const sizes = new FlushedSizes(join(dataDir, gap.journal));
+    damage.found({ kind: 'missing', file: nameOf(gap), bytes: sizes.sum(gap.first, gap.last), slot });
+  }
 }
 
 function linesOfFiles(dataDir: string): Line[] {

@@ -135,7 +135,7 @@ export class LetterWriter {
 
   /** Takes over the letters of an older release. Call this when all mailboxes are recovered. */
   addOlder(settings: JournalSettings): void {
-    const letters = readOlderLetters(settings.dir, settings.cutOff);
+    const letters = readOlderLetters(settings.dir, settings.onDamage);
     let left = letters.length + 1;
     const done = (): void => {
       // If that fails, the next start writes the same sheets again, and the box ignores those that it has.

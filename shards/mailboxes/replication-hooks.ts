@@ -18,6 +18,7 @@ export interface ReplicationHooks {
   readonly feeds: { review(home: Home): void } | null;
   readonly placements: { confirm(home: Home, done: (isCurrent: boolean) => void): void };
   readonly succession: { finished(home: Home, session: number, first: number, count: number): void };
+  readonly takesPlacements: boolean;
   recovered(record: HomeRecord): HomeRecord;
   allot(): number;
   replicate(home: Home, wasThere?: boolean): void;

@@ -1,7 +1,8 @@
 /** Refuses a data directory that lacks journal files, before any shard opens its journal. */
 import { FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
-import { doubtfulSlots, missingFiles, removeInventory, writeInventory } from '../journal/inventory.js';
+import { DamageLog } from '../journal/damage-log.js';
+import { doubtfulSlots, missingFiles, noteMissingFiles, removeInventory, writeInventory } from '../journal/inventory.js';
 import { finishResharding } from '../resharding/resharding.js';
 
 /** The caller holds the lock of `dataDir`. Throws JOURNAL_MISSING, unless it `acceptsMissing`. */
@@ -13,7 +14,7 @@ export function checkJournals(dataDir: string, acceptsMissing: boolean, log: Nod
   if (missing.length === 0) return;
   const problem = `${dataDir} lacks ${missing.join(', ')}`;
   if (!acceptsMissing) throw new FlowbusError('JOURNAL_MISSING', problem);
-  log.warn({ missing }, `${problem}: their messages are lost, and finished work may run again`);
+  noteMissingFiles(dataDir, new DamageLog(dataDir, log));
 }
 
 /** A node must be able to start on a full disk, so a failure is only logged. */

@@ -12,12 +12,14 @@
  */
 import { once } from 'node:events';
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, relative } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { FlowbusError } from '../../lib/errors.js';
 import { flushSync } from '../../lib/flush.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { journalDir, slotsIn } from '../journal/directory.js';
+import { DamageLog } from '../journal/damage-log.js';
+import type { LostBytes } from '../journal/flushed-sizes.js';
 import { removeInventory } from '../journal/inventory.js';
 import type { Rewrite } from './rewrite.js';
 
@@ -70,13 +72,12 @@ export async function reshard(
  */
 export async function rewriteInThread(
   job: Rewrite,
-  log: Pick<NodeLog, 'warn'>,
+  log: Pick<NodeLog, 'error'>,
   closed: Promise<unknown>,
 ): Promise<void> {
   const thread = new Worker(new URL('./thread.js', import.meta.url), { workerData: job, execArgv: [] });
-  thread.on('message', ([path, bytes]: [string, number]) =>
-    log.warn({ path, bytes }, 'a part of a journal cannot be read: a torn write, or a damaged disk'),
-  );
+  const damage = new DamageLog(job.from, log);
+  thread.on('message', ([path, lost]: [string, LostBytes]) => damage.found({ ...lost, file: relative(job.from, path) }));
   if (await Promise.race([closed.then(() => false), once(thread, 'exit')])) return;
   await thread.terminate();
   throw new FlowbusError('SHUTTING_DOWN', 'stopped before it accepted agents');

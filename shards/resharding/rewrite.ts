@@ -25,6 +25,7 @@ import {
 } from '../journal/records.js';
 import { readInto, SEGMENT_BYTES } from '../journal/segments.js';
 import { readHomeRecord } from '../mailboxes/home-record.js';
+import { FlushedSizes, type LostBytes } from '../journal/flushed-sizes.js';
 import { HomeSlots } from '../mailboxes/home-slots.js';
 
 export interface Rewrite {
@@ -32,19 +33,20 @@ export interface Rewrite {
   readonly from: string;
   readonly to: string;
   readonly shards: number;
+  /** See `SegmentSettings.salvages`. */
+  readonly salvages?: boolean;
 }
 
-/** Reports unreadable bytes in a file. */
-type OnDamage = (path: string, bytes: number) => void;
+type OnDamage = (path: string, lost: LostBytes) => void;
 
 /** A block is written before it exceeds this size, unless a single record is larger. */
 const BLOCK_BYTES = 32 * 1024;
 
 /** Returns once the new journals are flushed. Throws errors of the file system. */
-export function rewriteJournals({ from, to, shards }: Rewrite, onDamage: OnDamage = () => {}): void {
+export function rewriteJournals({ from, to, shards, salvages = true }: Rewrite, onDamage: OnDamage = () => {}): void {
   const sources = slotsIn(from).map((slot) => journalDir(from, slot));
   const targets = Array.from({ length: shards }, (_, slot) => journalDir(to, slot));
-  const reader = new JournalReader(onDamage);
+  const reader = new JournalReader(onDamage, salvages);
   for (const dir of targets) mkdirSync(lettersDir(dir), { recursive: true, mode: 0o700 });
   copyMailboxes(reader, sources, targets);
   copyOlderLetters(sources, targets, onDamage);
@@ -120,14 +122,17 @@ function copyOlderLetters(sources: readonly string[], targets: readonly string[]
 /** Reads files one after another into the same buffer. */
 class JournalReader {
   readonly #onDamage: OnDamage;
+  readonly #salvages: boolean;
   #memory: Buffer;
 
-  constructor(onDamage: OnDamage) {
+  constructor(onDamage: OnDamage, salvages: boolean) {
+    this.#salvages = salvages;
     this.#onDamage = onDamage;
     this.#memory = Buffer.alloc(0);
   }
 
   read(dir: string, onRecord: OnRecord, onDamage: OnDamage = this.#onDamage): void {
+    const flushed = new FlushedSizes(dir);
     for (const number of segmentsIn(dir)) {
       const path = segmentPath(dir, number);
       const { size } = statSync(path);
@@ -135,8 +140,8 @@ class JournalReader {
       const fd = openSync(path, 'r');
       const file = readInto(fd, this.#memory);
       closeSync(fd);
-      const { damaged, torn } = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop));
-      if (damaged + torn > 0) onDamage(path, damaged + torn);
+      const contents = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop), this.#salvages);
+      for (const lost of flushed.lossesOf(number, contents)) onDamage(path, lost);
     }
   }
 }

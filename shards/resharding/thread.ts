@@ -2,4 +2,4 @@
 import { parentPort, workerData } from 'node:worker_threads';
 import { type Rewrite, rewriteJournals } from './rewrite.js';
 
-rewriteJournals(workerData as Rewrite, (path, bytes) => parentPort?.postMessage([path, bytes]));
+rewriteJournals(workerData as Rewrite, (path, lost) => parentPort?.postMessage([path, lost]));

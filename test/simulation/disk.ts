@@ -94,6 +94,15 @@ export class SimulatedDisk {
     this.#names.clear();
   }
 
+  /** All files count as flushed, as they are now. */
+  keepAll(dir = this.#dir): void {
+    const names = this.#filesIn(dir);
+    this.#names.set(dir, names);
+    for (const file of names.values()) Object.assign(file, { flushedSize: statSync(file.link).size, writes: [], forgotten: [] });
+    for (const entry of readdirSync(dir, { withFileTypes: true }))
+      if (entry.isDirectory() && entry.name !== 'archive') this.keepAll(join(dir, entry.name));
+  }
+
   losePower(dir = this.#dir): void {
     if (!existsSync(dir)) return;
     if (this.#chance.chance(0.5)) {

@@ -14,6 +14,7 @@ import { Gateway } from '../../shards/cluster/gateway.js';
 import type { MoveMessage } from '../../shards/connections/moved-socket.js';
 import { History, historyName } from '../../shards/history/history.js';
 import { Retained } from '../../shards/history/retained.js';
+import { DamageLog } from '../../shards/journal/damage-log.js';
 import { hasRecords, journalDir } from '../../shards/journal/directory.js';
 import { PADDING } from '../../shards/journal/padding.js';
 import { segmentBytes } from '../../shards/memory/layout.js';
@@ -85,6 +86,7 @@ export class SimulatedNode {
   readonly #log = {
     info: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
     warn: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
+    error: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
   };
   #placement: Placement;
   /** The shards that have not been needed since the node started. */
@@ -133,6 +135,10 @@ export class SimulatedNode {
     onFlushesIn(this.#config.dataDir!, (fd, done) => this.#flush(fd, done));
     this.#diskFault = null;
     this.fullSince = Number.POSITIVE_INFINITY;
+  }
+
+  get dataDir(): string {
+    return this.#config.dataDir!;
   }
 
   get resumeWindow(): number {
@@ -203,14 +209,28 @@ export class SimulatedNode {
 
   /** Cuts the power, and restarts the node after `time` ms. Does nothing while a process is starting. */
   async fall(time: number, losesDisk = false): Promise<void> {
-    const awake = [...this.#workers.keys()].filter((slot) => !this.#asleep.has(slot));
-    if (!awake.every((slot) => this.#workers[slot]?.isReady)) return;
-    for (const slot of awake) this.#kill(slot);
-    this.#asleep.clear();
+    if (!this.#killAll()) return;
     this.#disk.losePower();
     await this.#world.sleep(time);
     if (losesDisk) this.#disk.replace();
     await this.start();
+  }
+
+  /** Like `fall`, but the disk keeps its power. `change` alters the files just before the start. */
+  async restartAfter(time: number, change: () => void): Promise<void> {
+    if (!this.#killAll()) return;
+    await this.#world.sleep(time);
+    change();
+    this.#disk.keepAll();
+    await this.start();
+  }
+
+  #killAll(): boolean {
+    const awake = [...this.#workers.keys()].filter((slot) => !this.#asleep.has(slot));
+    if (!awake.every((slot) => this.#workers[slot]?.isReady)) return false;
+    for (const slot of awake) this.#kill(slot);
+    this.#asleep.clear();
+    return true;
   }
 
   /** Resolves within `flushTime` of the start of the next flush: during it, or just after its answers have left. */
@@ -524,6 +544,6 @@ export class SimulatedNode {
         this.#world.after(this.flushTime[1] / 3, commit, process);
       });
     shard.archive.open({ dataDir: dataDir!, log: { warn() {} }, runner });
-    shard.recover(settings);
+    shard.recover(settings, new DamageLog(dataDir!, this.#log));
   }
 }

@@ -88,6 +88,9 @@ export type Action = { readonly at: number } & (
 const DISK_FAULTS = ['full', 'broken'] as const;
 export type DiskFault = (typeof DISK_FAULTS)[number];
 
+const DAMAGES = ['bit', 'sector', 'shortened', 'missing', 'snapshot'] as const;
+export type Damage = (typeof DAMAGES)[number];
+
 export type NodeAction =
   /** Scripts set a retained value `count` times, each on its own connection and on the next node. */
   | { readonly do: 'set'; readonly topic: string; readonly priority: Priority; readonly count: number }
@@ -111,6 +114,8 @@ export type NodeAction =
   | { readonly do: 'isolate'; readonly other: number; readonly time: number }
   /** The same in one direction: the two hear nothing, or nobody hears them. */
   | { readonly do: 'deafen' | 'mute'; readonly other: number; readonly time: number }
+  /** The node is killed, and restarts after `time` ms with damaged files. A snapshot is `age` ms older. One node gets all the damage of a run. */
+  | { readonly do: 'damage'; readonly kind: Damage; readonly age: number; readonly time: number }
   /** All processes of the node are paused. */
   | { readonly do: 'freeze'; readonly time: number }
   /** Like `fall`, but the first such node of a run returns with an empty disk. */
@@ -341,6 +346,11 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'freeze':
     case 'wipe':
       return { at, node, do: name, time: random.magnitude(...shape.outages) };
+    case 'damage': {
+      // After most of these restarts, no copy has taken over yet.
+      const time = random.magnitude(100, 8000);
+      return { at, node, do: name, kind: random.pick(DAMAGES), age: random.magnitude(500, 20_000), time };
+    }
     case 'blackout': {
       const time = random.magnitude(...shape.outages);
       return { at, node, do: name, flushes: random.integer(1, 8), isTotal: random.chance(0.5), time };

@@ -77,6 +77,8 @@ function describeNode(plan: Plan, action: Extract<Action, { node: number }>): st
       return `${node} is paused for ${action.time.toFixed(0)} ms`;
     case 'wipe':
       return `${node} loses power, and its disk if no node has before, and restarts after ${action.time.toFixed(0)} ms`;
+    case 'damage':
+      return `the first damaged node, such as ${node}, gets the damage "${action.kind}", and restarts after ${action.time.toFixed(0)} ms`;
     case 'isolate':
     case 'deafen':
     case 'mute': {

@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { makeConfig } from '../../lib/config/index.js';
 import { type Body, ClientError } from './clients.js';
+import { damageJournal, Snapshot } from './damage.js';
+import { Random } from './random.js';
 import type { Finding } from './findings.js';
 import { inWorld } from './globals.js';
 import { call } from './http.js';
@@ -69,6 +71,7 @@ class Run {
   readonly #setting: Map<string, Promise<void>>;
   /** Names of the calls that have not settled. */
   readonly #calls: Set<string>;
+  #damaged: { node: SimulatedNode; random: Random } | null = null;
   readonly #hadFullDisk = new Set<SimulatedNode>();
 
   constructor(
@@ -89,6 +92,7 @@ class Run {
       const config = { ...plan.config, dataDir: join(dataDir, name), meshPort: 0, zone };
       const node = new SimulatedNode(world, name, PORT + i, config, plan.links, plan.nodes > 1 ? mesh : null);
       if ('blackout' in SCENARIOS[plan.scenario].weights) slowDown(node);
+      if (plan.scenario === 'damage' && plan.seed % 2 === 0) node.segmentBytes = 16 * 1024;
       network.listen(node.port, (end) => node.accept(end));
       return node;
     });
@@ -159,6 +163,7 @@ class Run {
 
   async #beginOn(node: SimulatedNode, action: NodeAction): Promise<void> {
     if (action.do === 'blackout') return this.#blackout(node, action);
+    if (action.do === 'damage') return this.#damage(node, action);
     if (!ORDERLY.has(action.do)) {
       this.#stage.model.work.onBreak();
       this.#stage.model.priorities.onFault('time' in action ? action.time : 0);
@@ -210,6 +215,25 @@ class Run {
     const fall = (node: SimulatedNode): Promise<void> =>
       this.#beginOn(node, { do: 'fall', time: action.time });
     await Promise.all((action.isTotal ? nodes : [first]).map(fall));
+  }
+
+  async #damage(named: SimulatedNode, { kind, age, time }: Extract<NodeAction, { do: 'damage' }>): Promise<void> {
+    const { world, model, nodes } = this.#stage;
+    this.#damaged ??= { node: named, random: new Random(world.seed, 'damage') };
+    const { node, random } = this.#damaged;
+    const others = nodes.filter((other) => other !== node).map(({ dataDir }) => dataDir);
+    const snapshot = kind === 'snapshot' ? new Snapshot(node.dataDir, `snapshot-${random.below(2 ** 30)}`) : null;
+    if (snapshot !== null) await world.sleep(age);
+    model.work.onBreak();
+    model.priorities.onFault(time);
+    model.work.onKill(node.fullSince);
+    this.#endSessions(node);
+    await node.restartAfter(time, () => {
+      if (kind !== 'snapshot') damageJournal(node.dataDir, kind, random);
+      else if (snapshot!.isOlderFor(others)) snapshot!.restore();
+      else return;
+      world.trace(`${node.name} has the damage "${kind}"`);
+    });
   }
 
   async #isolate(

@@ -257,6 +257,16 @@ export const SCENARIOS = {
     outages: [2000, 30_000],
     copyShare: 1,
   },
+  /** The same, while one node returns with damaged journals, or from an older snapshot. */
+  damage: {
+    ...TASKS,
+    nodes: [3, 4],
+    actions: [20, 35],
+    pace: [300, 2000],
+    weights: { task: 20, damage: 4, isolate: 0.7, part: 0.7, freeze: 0.3, fall: 0.7, crash: 1, die: 0.3 },
+    outages: [2000, 20_000],
+    copyShare: 1,
+  },
   /** Durable tasks on one node or on three, while the power fails around their flushes. */
   power: {
     ...TASKS,
@@ -377,7 +387,7 @@ export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
 export const DRAWN = SCENARIO_NAMES.filter(
-  (name) => !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'power', 'power-jobs'].includes(name),
+  (name) => !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'damage', 'power', 'power-jobs'].includes(name),
 );
 
 /** The kinds of actions that some scenario draws. */

@@ -53,7 +53,7 @@ export class Team {
     this.#tasks = new Tasks(
       stage,
       SCENARIOS[scenario].isDurable ? new Replays(stage) : null,
-      scenario === 'partitions',
+      scenario === 'partitions' || scenario === 'damage',
     );
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
     const ballast = scenario === 'payloads' ? BALLAST : undefined;

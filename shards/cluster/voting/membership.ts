@@ -14,6 +14,7 @@ import type { Logger } from '../../../lib/telemetry/log.js';
 import { nameOfCopy } from '../../control/consume-spec.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import {
+  diskIn,
   isAmong,
   type Member,
   memberOf,
@@ -23,6 +24,7 @@ import {
   supersedes,
 } from '../../control/placement.js';
 import { type Site, siteOf } from '../../control/sites.js';
+import type { DamageLog } from '../../journal/damage-log.js';
 import { diskOf } from '../../journal/directory.js';
 import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
 import { inPieces, type Steps } from '../../queues/chores.js';
@@ -34,6 +36,7 @@ import { NameFile } from '../name-file.js';
 import type { NodeMessage } from '../node-messages.js';
 import type { RemoteNode } from '../remote-node.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
+import { Stamps, type StampsByDisk } from './stamps.js';
 import { Voter } from './voter.js';
 import { countByMember, lossOf, outlookOf, waitingIn, withWaiting } from './waiting.js';
 
@@ -50,6 +53,7 @@ interface Parts extends Surroundings {
   readonly foreign: ForeignMailboxes;
   readonly majority: Majority;
   readonly site: Site;
+  readonly damage: DamageLog | null;
   readonly log: Pick<Logger, 'info' | 'warn'>;
   tell(node: RemoteNode, message: NodeMessage): void;
   /** Takes forgotten mailboxes out of all tables. */
@@ -59,6 +63,7 @@ interface Parts extends Surroundings {
 export class Membership {
   readonly voter: Voter;
   readonly watch: ReachWatch;
+  readonly stamps: Stamps;
   reach: Reach = NO_REACH;
   /** The node shuts down, so the end of its connections is no trouble. */
   isLeaving = false;
@@ -80,6 +85,7 @@ export class Membership {
     const { node } = exchange.settings;
     this.#parts = parts;
     this.#self = memberOf(node, diskOf(dataDir));
+    this.stamps = new Stamps(dataDir, this.#self);
     this.#lostFile = new NameFile(join(dataDir, LOST_FILE));
     this.#lost = this.#lostFile.read();
     this.watch = new ReachWatch(node, this.#self, parts, exchange.settings.failoverAfter, exchange.clock);
@@ -145,7 +151,7 @@ export class Membership {
     const { exchange, log } = this.#parts;
     if (this.#lostFile.isOutdated) this.saving = this.#lostFile.save(this.#lost);
     if (this.isLeaving) return;
-    const reach = { ...this.watch.look(exchange.clock, this.#lost), sites: this.#sites() };
+    const reach = { ...this.watch.look(exchange.clock, this.#lost), sites: this.#sites(), damagedAt: this.#damagedAt() };
     if (isDeepStrictEqual(reach, this.reach)) return;
     if (reach.trouble !== this.reach.trouble)
       log[reach.trouble === null ? 'info' : 'warn']({}, reach.trouble ?? 'this node can serve its agents');
@@ -161,6 +167,21 @@ export class Membership {
       if (status?.member !== undefined && (status.zone ?? status.machine) !== undefined)
         sites[status.member] = siteOf(status);
     return sites;
+  }
+
+  #damagedAt(): Record<string, number> {
+    const foundAt = this.#parts.damage?.foundAt;
+    const times = foundAt ? { [diskIn(this.#self)]: foundAt } : {};
+    for (const { status } of this.#parts.connected.values())
+      if (status?.member !== undefined && status.damage) times[diskIn(status.member)] = status.damage.at;
+    return times;
+  }
+
+  /** Returns true if the `stamps` that another node remembers show that the data directory is older. */
+  isOlderThan(stamps: StampsByDisk): boolean {
+    const behind = this.stamps.compare(stamps[diskIn(this.#self)] ?? 0);
+    if (behind > 0) this.#parts.damage!.found({ kind: 'older', behind });
+    return behind > 0;
   }
 
   joined(): void {

@@ -3,7 +3,9 @@ import type { ClusterNode, NodeLoss } from '../../../lib/mesh.js';
 import {
   hasQuorum,
   isAmong,
+  type Keeper,
   type Member,
+  yields,
   membersOf,
   nodeOf,
   type Placement,
@@ -29,10 +31,11 @@ const FORGOTTEN_NODE = {
 type Outlook = Exclude<keyof NodeLoss, 'nodes'>;
 
 export function outlookOf(placement: Placement, reach: Reach): Outlook {
-  const keepers = [placement.home, placement.copy];
-  if (keepers.every((member) => isAmong(member, reach.lost))) return 'emptied';
-  const goesOn = hasQuorum(placement, reach) && keepers.some((member) => isAmong(member, reach.present));
-  return goesOn ? 'resumed' : 'waiting';
+  const keepers = ['home', 'copy'] as const;
+  if (keepers.every((keeper) => isAmong(placement[keeper], reach.lost))) return 'emptied';
+  const canServe = (keeper: Keeper): boolean =>
+    isAmong(placement[keeper], reach.present) && !yields(placement, keeper, reach);
+  return hasQuorum(placement, reach) && keepers.some(canServe) ? 'resumed' : 'waiting';
 }
 
 export function* waitingIn(table: MailboxTable, reach: Reach): Steps<Placement[]> {

@@ -147,7 +147,7 @@ describe('a data directory with another number of shards', () => {
   it('stays unchanged when the node is stopped during the move', async () => {
     const dataDir = await fill(4);
     const before = contentsOf(dataDir, 4);
-    const stopped = reshard(dataDir, 1, QUIET, (job) => rewriteInThread(job, QUIET, Promise.resolve()));
+    const stopped = reshard(dataDir, 1, QUIET, (job) => rewriteInThread(job, { error() {} }, Promise.resolve()));
     await assert.rejects(stopped, { code: 'SHUTTING_DOWN' });
     await move(dataDir, 4);
     assert.deepEqual(contentsOf(dataDir, 4), before);
@@ -160,9 +160,9 @@ describe('a data directory with another number of shards', () => {
     // The first match is the id in the record. The second is in the frame.
     bytes[bytes.indexOf('taken', bytes.indexOf('taken') + 1)] ^= 1;
     writeFileSync(path, bytes);
-    const warn = mock.fn();
-    await reshard(dataDir, 4, QUIET, (job) => rewriteInThread(job, { warn }, new Promise(() => {})));
-    assert.equal(warn.mock.callCount(), 1);
+    const error = mock.fn();
+    await reshard(dataDir, 4, QUIET, (job) => rewriteInThread(job, { error }, new Promise(() => {})));
+    assert.equal(error.mock.callCount(), 1);
     const node = await cluster.add('a', 4, settingsOf('a'));
     const letters = node.shards.reduce((sum, { mailboxes }) => sum + mailboxes.letters.size, 0);
     assert.deepEqual([held(node), letters], [1.5 * GROUPS - 1, 0.5 * GROUPS + 1]);

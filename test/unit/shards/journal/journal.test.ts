@@ -53,8 +53,8 @@ describe('Journal', () => {
   type Found = Omit<RecoveredMailbox, 'entries'> & { entries: MailboxEntry[] };
 
   function begin(): { journal: Journal; mailboxes: Found[] } {
-    const cutOff = (_path: string, bytes: number) => unread.push(bytes);
-    const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, cutOff });
+    const onTorn = (_path: string, bytes: number) => unread.push(bytes);
+    const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, onTorn });
     open.push(journal);
     const recovery = new Recovery();
     journal.open(recovery, (segment) => recovery.begin(segment));

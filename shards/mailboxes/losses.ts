@@ -1,0 +1,73 @@
+/** Reports the damage of a shard's journal, and the mailboxes that go on without a whole copy. */
+import { relative } from 'node:path';
+import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
+import type { DamageLog } from '../journal/damage-log.js';
+import type { LostBytes } from '../journal/flushed-sizes.js';
+import type { Exchange } from '../routing/exchange.js';
+import type { Peer } from '../routing/peer.js';
+import { C } from '../telemetry/counters.js';
+
+export class Losses {
+  readonly #exchange: Exchange;
+  readonly #dataDir: string;
+  readonly #log: DamageLog;
+  /** The mailboxes for the next report. A vote that is repeated must not count one twice. */
+  readonly #lost = new Set<string>();
+  /** How many entries the log had when the other workers were last told. */
+  #told = 0;
+
+  constructor(exchange: Exchange, dataDir: string, log: DamageLog) {
+    this.#exchange = exchange;
+    this.#dataDir = dataDir;
+    this.#log = log;
+  }
+
+  /** When the node last found damage, or 0. */
+  get foundAt(): number {
+    return this.#log.foundAt;
+  }
+
+  get #slot(): number {
+    return this.#exchange.settings.slot;
+  }
+
+  found(path: string, lost: LostBytes): void {
+    this.#log.found({ ...lost, file: relative(this.#dataDir, path), slot: this.#slot });
+  }
+
+  /** Call this after recovery, with the mailboxes that have no copy. */
+  recovered(uncopied: readonly string[]): void {
+    const slot = this.#slot;
+    if (this.#log.hasHit(slot, this.#log.reportedAt(slot))) this.#log.lost(slot, uncopied);
+    this.check();
+  }
+
+  /** A mailbox goes on with the messages of this shard. They were last known to be whole at the time `wholeAt`. */
+  goesOn(mailbox: string, wholeAt: number): void {
+    if (this.#log.hasHit(this.#slot, wholeAt)) this.#lost.add(mailbox);
+  }
+
+  heard(message: ControlMessage): void {
+    if (message.t === 'damage') this.#log.learn([message.entry]);
+  }
+
+  sync(peer: Peer): void {
+    for (const entry of this.#log.entries) peer.tell(encodeControlMessage({ t: 'damage', entry }));
+  }
+
+  /** Called periodically. */
+  check(): void {
+    if (this.#lost.size > 0) this.#log.lost(this.#slot, [...this.#lost]);
+    this.#lost.clear();
+    if (this.#told === this.#log.entries.length) return;
+    this.#told = this.#log.entries.length;
+    for (const peer of this.#exchange.peers) if (peer !== null) this.sync(peer);
+    const { report } = this.#log;
+    // These figures are the node's, so only one worker shows them. Shard 0 always runs.
+    if (this.#slot !== 0 || report === undefined) return;
+    const { counters } = this.#exchange;
+    counters[C.damageFoundAt] = report.at / 1000;
+    counters[C.damagedBytes] = report.bytes;
+    counters[C.damagedMailboxes] = report.lost.count;
+  }
+}
