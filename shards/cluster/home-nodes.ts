@@ -1,11 +1,12 @@
 /** Chooses the node on which a mailbox or a copy is created, and tracks whether this node can take one. */
-import type { DamageLog } from '../journal/damage-log.js';
+
 import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
 import { nodeOf } from '../control/placement.js';
 import { heaviest } from '../control/rendezvous.js';
 import { farthest, type Site } from '../control/sites.js';
+import type { DamageLog } from '../journal/damage-log.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
 import type { RemoteNode } from './remote-node.js';
 import type { Membership } from './voting/membership.js';
@@ -110,7 +111,11 @@ export class OwnStatus {
   readonly #damage: Pick<DamageLog, 'report'> | null;
   readonly #membership: Pick<Membership, 'status' | 'reach'> | null;
 
-  constructor(settings: StatusSettings, membership: Pick<Membership, 'status' | 'reach'> | null, damage: Pick<DamageLog, 'report'> | null) {
+  constructor(
+    settings: StatusSettings,
+    membership: Pick<Membership, 'status' | 'reach'> | null,
+    damage: Pick<DamageLog, 'report'> | null,
+  ) {
     this.#damage = damage;
     this.#membership = membership;
     this.#settings = settings;

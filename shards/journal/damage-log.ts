@@ -31,7 +31,13 @@ export type Finding = OfFile | OfDirectory;
 export type DamageEntry = (Finding | Loss) & { readonly at: number };
 
 const isEntry = either(
-  object({ at: count, kind: oneOf('unreadable', 'missing'), file: text, bytes: count, slot: orNothing(count) }),
+  object({
+    at: count,
+    kind: oneOf('unreadable', 'missing'),
+    file: text,
+    bytes: count,
+    slot: orNothing(count),
+  }),
   either(
     object({ at: count, kind: oneOf('older'), behind: count }),
     object({ at: count, kind: oneOf('loss'), slot: count, count, names: list(text) }),

@@ -37,7 +37,8 @@ export class FlushedSizes {
     const at = positionOf(segment);
     if (at + ENTRY_BYTES > this.#found.length) return 0;
     const entry = this.#found.subarray(at, at + ENTRY_BYTES);
-    const isRight = entry.readUInt32LE(0) === segment && entry.readUInt32LE(8) === crc32(entry.subarray(0, 8));
+    const isRight =
+      entry.readUInt32LE(0) === segment && entry.readUInt32LE(8) === crc32(entry.subarray(0, 8));
     return isRight ? entry.readUInt32LE(4) : 0;
   }
 

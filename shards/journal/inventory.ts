@@ -12,8 +12,8 @@ import { open } from 'node:fs/promises';
 import { basename, join, relative } from 'node:path';
 import { flush, flushSync, replaceFile } from '../../lib/flush.js';
 import type { DamageLog } from './damage-log.js';
-import { FlushedSizes } from './flushed-sizes.js';
 import { journalDir, journalsOf, segmentPath, segmentsIn, slotsIn } from './directory.js';
+import { FlushedSizes } from './flushed-sizes.js';
 
 const INVENTORY_FILE = 'inventory';
 /** No line crosses a sector of the disk, so a power cut tears none. */

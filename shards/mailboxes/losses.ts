@@ -22,11 +22,6 @@ export class Losses {
     this.#log = log;
   }
 
-  /** When the node last found damage, or 0. */
-  get foundAt(): number {
-    return this.#log.foundAt;
-  }
-
   get #slot(): number {
     return this.#exchange.settings.slot;
   }

@@ -16,7 +16,10 @@ export interface ReplicationHooks {
   readonly standbys: StandbySide;
   /** Null outside a cluster. */
   readonly feeds: { review(home: Home): void } | null;
-  readonly placements: { confirm(home: Home, done: (isCurrent: boolean) => void): void };
+  readonly placements: {
+    open(disk: string, foundDamageAt: number): void;
+    confirm(home: Home, done: (isCurrent: boolean) => void): void;
+  };
   readonly succession: { finished(home: Home, session: number, first: number, count: number): void };
   readonly takesPlacements: boolean;
   recovered(record: HomeRecord): HomeRecord;

@@ -2,7 +2,13 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { DamageLog } from '../journal/damage-log.js';
-import { doubtfulSlots, missingFiles, noteMissingFiles, removeInventory, writeInventory } from '../journal/inventory.js';
+import {
+  doubtfulSlots,
+  missingFiles,
+  noteMissingFiles,
+  removeInventory,
+  writeInventory,
+} from '../journal/inventory.js';
 import { finishResharding } from '../resharding/resharding.js';
 
 /** The caller holds the lock of `dataDir`. Throws JOURNAL_MISSING, unless it `acceptsMissing`. */

@@ -8,6 +8,8 @@
  * 3. The proposer fills its new copy before it proposes. So whichever proposal wins, two nodes have those messages.
  * 4. One proposal wins, see cluster/voting/ballots.ts. A home or copy that it leaves out is deleted, never merged.
  *
+ * Rule 2 fails for a keeper whose disk has lost data. So a damaged keeper does not propose, see yielding.ts.
+ *
  * The journal does not say whether a home has stopped. So a restarted home acks nothing before the next vote.
  */
 
@@ -15,8 +17,11 @@ import type { MailboxNotice } from '../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import { freshRef, PendingRequests } from '../control/pending-requests.js';
 import {
+  damagedAt,
+  diskIn,
   hasQuorum,
   isAmong,
+  isDamaged,
   type Member,
   memberOf,
   membersOf,
@@ -28,20 +33,44 @@ import {
 import { heaviest } from '../control/rendezvous.js';
 import { farthest, type Site } from '../control/sites.js';
 import type { Home } from '../mailboxes/home.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import type { MailboxReplica } from '../mailboxes/replica.js';
 import type { Exchange } from '../routing/exchange.js';
+import { Yielding } from './yielding.js';
 
 /** About two seconds. */
 const CONFIRM_LIMIT = { checks: 8 };
 
 export class Placements {
-  reach: Reach = NO_REACH;
   readonly #exchange: Exchange;
+  readonly #yielding: Yielding;
+  #reach = NO_REACH;
+  /** The damage that this shard knew when it started. The gateway may not have heard of it yet. */
+  #own: { readonly member: Member; readonly damagedAt: number } | null = null;
   /** The limits on open calls and on mailboxes bound these. */
   readonly #questions = new PendingRequests<(isCurrent: boolean) => void>((done) => done(false), freshRef());
 
-  constructor(exchange: Exchange) {
+  constructor(exchange: Exchange, table: MailboxTable) {
     this.#exchange = exchange;
+    this.#yielding = new Yielding(table);
+  }
+
+  get reach(): Reach {
+    return this.#reach;
+  }
+
+  set reach(reach: Reach) {
+    const own = this.#own;
+    this.#reach =
+      own === null || own.damagedAt <= damagedAt(own.member, reach)
+        ? reach
+        : { ...reach, damagedAt: { ...reach.damagedAt, [diskIn(own.member)]: own.damagedAt } };
+  }
+
+  /** Call this before any mailbox is restored. */
+  open(disk: string, foundDamageAt: number): void {
+    this.#own = { member: memberOf(this.#exchange.settings.node, disk), damagedAt: foundDamageAt };
+    this.reach = this.#reach;
   }
 
   /** The member is away, and not expected back soon. */
@@ -50,14 +79,21 @@ export class Placements {
     return !present.includes(member) && awaited?.includes(nodeOf(member)) === false;
   }
 
-  lacksMajority({ notice: { placement } }: Home): boolean {
-    return placement !== undefined && !hasQuorum(placement, this.reach);
+  /** See yielding.ts. */
+  yields(home: Home): boolean {
+    return this.#yielding.applies(home, this.reach, this.#exchange.clock);
   }
 
-  /** Whether a home should get its first placement, or a better witness. */
+  cannotPropose(home: Home): boolean {
+    const { placement } = home.notice;
+    return this.yields(home) || (placement !== undefined && !hasQuorum(placement, this.reach));
+  }
+
+  /** Whether a home should get its first placement, a better witness, or one that trusts a damaged keeper again. */
   needsNew({ placement }: MailboxNotice): boolean {
     const { allVote, hosts, present } = this.reach;
     if (placement === undefined) return allVote;
+    if (isDamaged(placement, 'home', this.reach) || isDamaged(placement, 'copy', this.reach)) return true;
     const { home, copy, witness } = placement;
     const isUnfit =
       witness === null || (present.includes(witness) ? !hosts.includes(witness) : this.isGone(witness));
@@ -109,6 +145,7 @@ export class Placements {
       former[0] ??
       null;
     const id = placement?.id ?? `${Date.now().toString(36).padStart(9, '0')}${randomId()}`;
+    const wholeAt = { home: damagedAt(pair[0], this.reach), copy: damagedAt(pair[1], this.reach) };
     return {
       name,
       id,
@@ -118,6 +155,7 @@ export class Placements {
       witness,
       homeStore: home.store ?? '',
       copyStore: copy.store!,
+      ...(wholeAt.home + wholeAt.copy > 0 && { wholeAt }),
     };
   }
 
@@ -139,7 +177,7 @@ export class Placements {
       if (!isCurrent && home.notice.placement !== placement) this.confirm(home, done);
       else done(isCurrent);
     };
-    if (placement.witness !== null && this.lacksMajority(home)) done(false);
+    if (placement.witness === null ? this.yields(home) : this.cannotPropose(home)) done(false);
     else this.#tell({ t: 'confirm', ref: this.#questions.add(0, answered, CONFIRM_LIMIT), placement });
   }
 

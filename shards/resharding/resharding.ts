@@ -17,8 +17,8 @@ import { Worker } from 'node:worker_threads';
 import { FlowbusError } from '../../lib/errors.js';
 import { flushSync } from '../../lib/flush.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
-import { journalDir, slotsIn } from '../journal/directory.js';
 import { DamageLog } from '../journal/damage-log.js';
+import { journalDir, slotsIn } from '../journal/directory.js';
 import type { LostBytes } from '../journal/flushed-sizes.js';
 import { removeInventory } from '../journal/inventory.js';
 import type { Rewrite } from './rewrite.js';
@@ -77,7 +77,9 @@ export async function rewriteInThread(
 ): Promise<void> {
   const thread = new Worker(new URL('./thread.js', import.meta.url), { workerData: job, execArgv: [] });
   const damage = new DamageLog(job.from, log);
-  thread.on('message', ([path, lost]: [string, LostBytes]) => damage.found({ ...lost, file: relative(job.from, path) }));
+  thread.on('message', ([path, lost]: [string, LostBytes]) =>
+    damage.found({ ...lost, file: relative(job.from, path) }),
+  );
   if (await Promise.race([closed.then(() => false), once(thread, 'exit')])) return;
   await thread.terminate();
   throw new FlowbusError('SHUTTING_DOWN', 'stopped before it accepted agents');

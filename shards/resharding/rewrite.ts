@@ -12,6 +12,7 @@ import { nameOfCopy } from '../control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
 import { type OlderLetter, readOlderLetters, recordsOf } from '../dead-letters/older-letters.js';
 import { journalDir, lettersDir, segmentPath, segmentsIn, slotsIn } from '../journal/directory.js';
+import { FlushedSizes, type LostBytes } from '../journal/flushed-sizes.js';
 import {
   BLOCK_HEADER,
   crc32,
@@ -25,7 +26,6 @@ import {
 } from '../journal/records.js';
 import { readInto, SEGMENT_BYTES } from '../journal/segments.js';
 import { readHomeRecord } from '../mailboxes/home-record.js';
-import { FlushedSizes, type LostBytes } from '../journal/flushed-sizes.js';
 import { HomeSlots } from '../mailboxes/home-slots.js';
 
 export interface Rewrite {
@@ -43,7 +43,10 @@ type OnDamage = (path: string, lost: LostBytes) => void;
 const BLOCK_BYTES = 32 * 1024;
 
 /** Returns once the new journals are flushed. Throws errors of the file system. */
-export function rewriteJournals({ from, to, shards, salvages = true }: Rewrite, onDamage: OnDamage = () => {}): void {
+export function rewriteJournals(
+  { from, to, shards, salvages = true }: Rewrite,
+  onDamage: OnDamage = () => {},
+): void {
   const sources = slotsIn(from).map((slot) => journalDir(from, slot));
   const targets = Array.from({ length: shards }, (_, slot) => journalDir(to, slot));
   const reader = new JournalReader(onDamage, salvages);
@@ -140,7 +143,12 @@ class JournalReader {
       const fd = openSync(path, 'r');
       const file = readInto(fd, this.#memory);
       closeSync(fd);
-      const contents = walkSegment(file, onRecord, (start, stop) => file.subarray(start, stop), this.#salvages);
+      const contents = walkSegment(
+        file,
+        onRecord,
+        (start, stop) => file.subarray(start, stop),
+        this.#salvages,
+      );
       for (const lost of flushed.lossesOf(number, contents)) onDamage(path, lost);
     }
   }

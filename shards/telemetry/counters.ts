@@ -388,9 +388,18 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'archive_lost',
     'Finished tasks that were dropped because the archive could not store them.',
   ),
-  damageFoundAt: gauge('damage_found_timestamp_seconds', 'When the node last found damage in its data directory, or 0.'),
-  damagedBytes: gauge('damaged_bytes', 'Bytes of journals that were unreadable or missing, up to a week before that.'),
-  damagedMailboxes: gauge('damaged_mailboxes', 'Mailboxes that went on without a whole copy after that damage.'),
+  damageFoundAt: gauge(
+    'damage_found_timestamp_seconds',
+    'When the node last found damage in its data directory, or 0.',
+  ),
+  damagedBytes: gauge(
+    'damaged_bytes',
+    'Bytes of journals that were unreadable or missing, up to a week before that.',
+  ),
+  damagedMailboxes: gauge(
+    'damaged_mailboxes',
+    'Mailboxes that went on without a whole copy after that damage.',
+  ),
   budgetRefusals: counter('budget_refusals', 'Times that a budget has refused model calls or a subtask.'),
   budgetFailures: counter('budget_failures', 'Tasks that have failed with the cause budget.'),
   tasksAsked: counter('tasks_asked', 'New tasks that were stored.'),

@@ -41,7 +41,8 @@ export class Snapshot {
   constructor(dataDir: string, name: string) {
     this.#dataDir = dataDir;
     this.#copy = `${dataDir}.${name}`;
-    for (const one of namesIn(dataDir)) cpSync(join(dataDir, one), join(this.#copy, one), { recursive: true });
+    for (const one of namesIn(dataDir))
+      cpSync(join(dataDir, one), join(this.#copy, one), { recursive: true });
   }
 
   /** Nothing can tell a snapshot from the present directory, unless the nodes in `others` have heard a later stamp. */
@@ -49,7 +50,9 @@ export class Snapshot {
     const disk = readFileSync(join(this.#dataDir, 'disk'), 'utf8').slice(0, 8);
     const stampIn = (dir: string): number => {
       const path = join(dir, 'stamps');
-      return existsSync(path) ? (new Map<string, number>(JSON.parse(readFileSync(path, 'utf8'))).get(disk) ?? 0) : 0;
+      return existsSync(path)
+        ? (new Map<string, number>(JSON.parse(readFileSync(path, 'utf8'))).get(disk) ?? 0)
+        : 0;
     };
     return others.every((dir) => stampIn(dir) > stampIn(this.#copy));
   }

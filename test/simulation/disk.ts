@@ -98,7 +98,8 @@ export class SimulatedDisk {
   keepAll(dir = this.#dir): void {
     const names = this.#filesIn(dir);
     this.#names.set(dir, names);
-    for (const file of names.values()) Object.assign(file, { flushedSize: statSync(file.link).size, writes: [], forgotten: [] });
+    for (const file of names.values())
+      Object.assign(file, { flushedSize: statSync(file.link).size, writes: [], forgotten: [] });
     for (const entry of readdirSync(dir, { withFileTypes: true }))
       if (entry.isDirectory() && entry.name !== 'archive') this.keepAll(join(dir, entry.name));
   }

@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { makeConfig } from '../../lib/config/index.js';
 import { type Body, ClientError } from './clients.js';
 import { damageJournal, Snapshot } from './damage.js';
-import { Random } from './random.js';
 import type { Finding } from './findings.js';
 import { inWorld } from './globals.js';
 import { call } from './http.js';
@@ -16,6 +15,7 @@ import { SimulatedNode } from './node.js';
 import { closeFiles, DATA_PREFIX } from './open-files.js';
 import { Operator } from './operator.js';
 import { type Action, hasTasks, type NodeAction, type Plan } from './plan.js';
+import { Random } from './random.js';
 import { describe } from './report.js';
 import { SCENARIOS } from './scenarios.js';
 import { Network } from './sockets.js';
@@ -217,12 +217,16 @@ class Run {
     await Promise.all((action.isTotal ? nodes : [first]).map(fall));
   }
 
-  async #damage(named: SimulatedNode, { kind, age, time }: Extract<NodeAction, { do: 'damage' }>): Promise<void> {
+  async #damage(
+    named: SimulatedNode,
+    { kind, age, time }: Extract<NodeAction, { do: 'damage' }>,
+  ): Promise<void> {
     const { world, model, nodes } = this.#stage;
     this.#damaged ??= { node: named, random: new Random(world.seed, 'damage') };
     const { node, random } = this.#damaged;
     const others = nodes.filter((other) => other !== node).map(({ dataDir }) => dataDir);
-    const snapshot = kind === 'snapshot' ? new Snapshot(node.dataDir, `snapshot-${random.below(2 ** 30)}`) : null;
+    const snapshot =
+      kind === 'snapshot' ? new Snapshot(node.dataDir, `snapshot-${random.below(2 ** 30)}`) : null;
     if (snapshot !== null) await world.sleep(age);
     model.work.onBreak();
     model.priorities.onFault(time);

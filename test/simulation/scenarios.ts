@@ -387,7 +387,8 @@ export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
 export const DRAWN = SCENARIO_NAMES.filter(
-  (name) => !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'damage', 'power', 'power-jobs'].includes(name),
+  (name) =>
+    !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'damage', 'power', 'power-jobs'].includes(name),
 );
 
 /** The kinds of actions that some scenario draws. */

@@ -151,7 +151,11 @@ export class Membership {
     const { exchange, log } = this.#parts;
     if (this.#lostFile.isOutdated) this.saving = this.#lostFile.save(this.#lost);
     if (this.isLeaving) return;
-    const reach = { ...this.watch.look(exchange.clock, this.#lost), sites: this.#sites(), damagedAt: this.#damagedAt() };
+    const reach = {
+      ...this.watch.look(exchange.clock, this.#lost),
+      sites: this.#sites(),
+      damagedAt: this.#damagedAt(),
+    };
     if (isDeepStrictEqual(reach, this.reach)) return;
     if (reach.trouble !== this.reach.trouble)
       log[reach.trouble === null ? 'info' : 'warn']({}, reach.trouble ?? 'this node can serve its agents');

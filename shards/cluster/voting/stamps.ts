@@ -53,7 +53,8 @@ export class Stamps {
 
   /** Returns by how many ms the directory is behind what another node remembers. Each gap counts once. */
   compare(remembered: number): number {
-    const isKnown = remembered <= this.#startedWith || (remembered >= this.#first && remembered <= this.#latest);
+    const isKnown =
+      remembered <= this.#startedWith || (remembered >= this.#first && remembered <= this.#latest);
     if (isKnown) return 0;
     // A directory without a stamp does not show its age.
     const behind = this.#startedWith === 0 ? 1 : remembered - this.#startedWith;
@@ -88,7 +89,8 @@ export class Stamps {
   #set(disk: string, stamp: number): void {
     this.#known.delete(disk);
     this.#known.set(disk, stamp);
-    if (this.#known.size > MAX_MEMBERS) this.#known.delete([...this.#known.keys()].find((one) => one !== this.#self)!);
+    if (this.#known.size > MAX_MEMBERS)
+      this.#known.delete([...this.#known.keys()].find((one) => one !== this.#self)!);
     this.#isOutdated = true;
   }
 }

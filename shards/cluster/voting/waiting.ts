@@ -5,11 +5,11 @@ import {
   isAmong,
   type Keeper,
   type Member,
-  yields,
   membersOf,
   nodeOf,
   type Placement,
   type Reach,
+  yields,
 } from '../../control/placement.js';
 import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
 import type { Steps } from '../../queues/chores.js';

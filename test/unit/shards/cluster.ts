@@ -352,7 +352,11 @@ export class Node implements Mesh {
       config,
       adoptsReplicas: this.#adoptsReplicas,
     };
-    const log = { info: () => {}, error: () => {}, warn: (_: unknown, line?: string) => void this.warnings.push(line) };
+    const log = {
+      info: () => {},
+      error: () => {},
+      warn: (_: unknown, line?: string) => void this.warnings.push(line),
+    };
     const history = this.#history(slot);
     const retained = new Retained(slot, this.#segment, this.#clockOffset, true);
     const gateway = new Gateway(boot, this.wires.linksOf(slot), this.blocks[slot], log, history, retained);

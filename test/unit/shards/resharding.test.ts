@@ -147,7 +147,9 @@ describe('a data directory with another number of shards', () => {
   it('stays unchanged when the node is stopped during the move', async () => {
     const dataDir = await fill(4);
     const before = contentsOf(dataDir, 4);
-    const stopped = reshard(dataDir, 1, QUIET, (job) => rewriteInThread(job, { error() {} }, Promise.resolve()));
+    const stopped = reshard(dataDir, 1, QUIET, (job) =>
+      rewriteInThread(job, { error() {} }, Promise.resolve()),
+    );
     await assert.rejects(stopped, { code: 'SHUTTING_DOWN' });
     await move(dataDir, 4);
     assert.deepEqual(contentsOf(dataDir, 4), before);
