@@ -8,16 +8,15 @@ import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { flushSync } from '../../lib/flush.js';
-import type { MailboxSample, NodeDamage } from '../../lib/mesh.js';
+import { DAMAGE_REPORTED_FOR, type MailboxSample, type NodeDamage } from '../../lib/mesh.js';
+import { showSample } from '../../lib/telemetry/damage-reports.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { count, either, list, object, oneOf, orNothing, text } from '../control/shape.js';
 import type { LostBytes } from './flushed-sizes.js';
 
 const FILE = 'damage';
 /** A report names this many mailboxes. */
-export const MAX_NAMED = 20;
-/** A report covers the entries of this time (ms) before the latest one. */
-export const REPORTED_FOR = 7 * 86_400_000;
+const MAX_NAMED = 20;
 
 /** `file` is relative to the data directory. Without `slot`, the damage may concern any shard. */
 type OfFile = LostBytes & { readonly file: string; readonly slot?: number | undefined };
@@ -90,7 +89,7 @@ export class DamageLog {
     const { bytes, behind } = this.report!;
     this.#log.error(
       { code: 'DATA_LOST', slot, bytes, behind, ...sample },
-      `no node has a whole copy of ${sample.count} mailboxes, so they may lack messages and repeat finished ones: ${sample.names.join(', ')}`,
+      `no node has a whole copy of ${showSample(sample)}, so messages may be missing or come again`,
     );
   }
 
@@ -108,7 +107,7 @@ export class DamageLog {
     if (this.foundAt === 0) return undefined;
     const report = { at: this.foundAt, bytes: 0, behind: 0, lost: { count: 0, names: [] as string[] } };
     for (const entry of this.#entries) {
-      if (entry.at < this.foundAt - REPORTED_FOR) continue;
+      if (entry.at < this.foundAt - DAMAGE_REPORTED_FOR) continue;
       if (entry.kind === 'older') report.behind += entry.behind;
       else if (entry.kind !== 'loss') report.bytes += entry.bytes;
       else {

@@ -73,9 +73,10 @@ export class Placements {
     this.reach = this.#reach;
   }
 
-  /** The member is away, and not expected back soon. */
+  /** The member is away and not expected back soon, or it is sick. */
   isGone(member: Member): boolean {
-    const { present, awaited } = this.reach;
+    const { present, awaited, sick } = this.reach;
+    if (sick.includes(member)) return true;
     return !present.includes(member) && awaited?.includes(nodeOf(member)) === false;
   }
 
@@ -84,9 +85,13 @@ export class Placements {
     return this.#yielding.applies(home, this.reach, this.#exchange.clock);
   }
 
+  /** A home on a sick node acts as if it were cut off. Otherwise it would compete with its copy, which takes over. */
   cannotPropose(home: Home): boolean {
     const { placement } = home.notice;
-    return this.yields(home) || (placement !== undefined && !hasQuorum(placement, this.reach));
+    if (placement === undefined) return false;
+    const { present, sick } = this.reach;
+    const isSick = sick.includes(present[0]) && !this.isGone(placement.copy);
+    return this.yields(home) || isSick || !hasQuorum(placement, this.reach);
   }
 
   /** Whether a home should get its first placement, a better witness, or one that trusts a damaged keeper again. */

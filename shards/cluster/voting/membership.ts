@@ -3,6 +3,7 @@
  *
  *   ballots.ts      has the rules of a vote; voter.ts carries its messages, and vote-file.ts stores it
  *   reach-watch.ts  says which members are there, and whether this node can serve
+ *   stamps.ts       finds out whether the data directory comes from an older snapshot
  *   waiting.ts      says which mailboxes lack a majority
  *
  * It also keeps the members that were declared lost. Each node stores that list, and passes it on in its status.
@@ -36,7 +37,7 @@ import { NameFile } from '../name-file.js';
 import type { NodeMessage } from '../node-messages.js';
 import type { RemoteNode } from '../remote-node.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
-import { Stamps, type StampsByDisk } from './stamps.js';
+import { type ReplaceFile, Stamps, type StampsByDisk } from './stamps.js';
 import { Voter } from './voter.js';
 import { countByMember, lossOf, outlookOf, waitingIn, withWaiting } from './waiting.js';
 
@@ -54,6 +55,7 @@ interface Parts extends Surroundings {
   readonly majority: Majority;
   readonly site: Site;
   readonly damage: DamageLog | null;
+  readonly replaceFile: ReplaceFile | undefined;
   readonly log: Pick<Logger, 'info' | 'warn'>;
   tell(node: RemoteNode, message: NodeMessage): void;
   /** Takes forgotten mailboxes out of all tables. */
@@ -85,7 +87,7 @@ export class Membership {
     const { node } = exchange.settings;
     this.#parts = parts;
     this.#self = memberOf(node, diskOf(dataDir));
-    this.stamps = new Stamps(dataDir, this.#self);
+    this.stamps = new Stamps(dataDir, this.#self, parts.replaceFile);
     this.#lostFile = new NameFile(join(dataDir, LOST_FILE));
     this.#lost = this.#lostFile.read();
     this.watch = new ReachWatch(node, this.#self, parts, exchange.settings.failoverAfter, exchange.clock);

@@ -17,12 +17,15 @@ const MAX_MEMBERS = 256;
 /** By the disk of a member. */
 export type StampsByDisk = Readonly<Record<string, number>>;
 
+export type ReplaceFile = (path: string, text: string) => Promise<void>;
+
 export class Stamps {
   /** The node has stored something since its last stamp. */
   isDue = false;
   /** The latest stamp that is on the disk. */
   own: number;
   readonly #path: string;
+  readonly #replace: ReplaceFile;
   readonly #self: string;
   readonly #known: Map<string, number>;
   /** The stamp with which this process started, and the first one that it has made. It knows none in between. */
@@ -31,7 +34,8 @@ export class Stamps {
   #isOutdated = false;
   #isSaving = false;
 
-  constructor(dataDir: string, self: Member) {
+  constructor(dataDir: string, self: Member, replace: ReplaceFile = replaceFile) {
+    this.#replace = replace;
     this.#path = join(dataDir, FILE);
     this.#self = diskIn(self);
     this.#known = new Map(readStamps(this.#path));
@@ -77,7 +81,7 @@ export class Stamps {
     this.#isOutdated = false;
     this.#isSaving = true;
     try {
-      await replaceFile(this.#path, JSON.stringify([...this.#known]));
+      await this.#replace(this.#path, JSON.stringify([...this.#known]));
       this.own = stamp;
     } catch {
       this.#isOutdated = true;

@@ -1,0 +1,31 @@
+/** Describes what the data directories of a cluster have lost lately. Browsers load this file. */
+import { type ClusterNode, DAMAGE_REPORTED_FOR, type MailboxSample } from '../mesh.js';
+import { counted, showBytes, showDuration } from './format.js';
+
+export interface DamageReport {
+  readonly node: string;
+  /** The other nodes have made up for all of it. */
+  readonly isHealed: boolean;
+  readonly message: string;
+}
+
+export function showSample({ count, names }: MailboxSample): string {
+  return `${counted(count, 'mailbox', 'mailboxes')} (${names.join(', ')}${count > names.length ? ', …' : ''})`;
+}
+
+export function damageReports(rows: readonly ClusterNode[], now: number): DamageReport[] {
+  return rows.flatMap(({ node, replicas, damage }) => {
+    if (damage === undefined || now - damage.at > DAMAGE_REPORTED_FOR) return [];
+    const { at, bytes, behind, lost } = damage;
+    const amounts = [
+      ...(bytes > 0 || behind === 0 ? [`${showBytes(bytes)} of its journals`] : []),
+      ...(behind > 0 ? [`the writes of ${showDuration(behind)}`] : []),
+    ];
+    const isHealed = lost.count === 0 && replicas === 2;
+    const outcome = isHealed
+      ? 'The other nodes had whole copies. Check its disk.'
+      : `No node had a whole copy${lost.count > 0 ? ` of ${showSample(lost)}` : ''}, so messages may be missing or come again. Submit missing work again, and check its disk.`;
+    const message = `${node} found damage at ${new Date(at).toISOString()}, and has lost ${amounts.join(' and ')}. ${outcome}`;
+    return { node, isHealed, message };
+  });
+}
