@@ -20,6 +20,7 @@ const MAIN_FAULTS = [
   'assured',
   'kill',
   'disk',
+  'damage',
   'shutdown',
   'mesh-mailboxes',
   'partition',

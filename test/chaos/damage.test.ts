@@ -145,7 +145,7 @@ describe('A damaged node of three', function () {
     await home.start();
     const waiting = new RegExp(`1 mailbox waits for ${copy.name}`);
     await until('the wait', async () => waiting.test((await check(home)).out), PATIENT);
-    const declare = () => new Command(['cluster', 'declare-lost', copy.name, '--force'], home.url).exit();
+    const declare = () => new Command(['cluster', 'declare-lost', copy.name, '--yes'], home.url).exit();
     await until('the declaration', async () => (await declare()) === 0, PATIENT);
     await until('the loss', async () => (await home.metric('flowbus_damaged_mailboxes')) === 1, PATIENT);
     assert.ok((await home.metric('flowbus_damaged_bytes')) - bytesBefore > (TASKS / 4) * 8000);
