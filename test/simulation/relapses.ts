@@ -238,7 +238,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'damaged-home-goes-on': {
     finding: 'task-never-ends',
     scenario: 'damage',
-    seed: 1,
+    seed: 2,
     file: 'shards/control/placement.js',
     right: 'if (!isDamaged(placement, keeper, reach))',
     wrong: 'if (true)',
