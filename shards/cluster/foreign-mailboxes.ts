@@ -27,6 +27,12 @@ export interface ForeignLocation {
   readonly life: number;
 }
 
+/** A mailbox that its node no longer lists, by its handle there and its local one. */
+export interface Unlisted {
+  readonly there: number;
+  readonly here: number;
+}
+
 /** The facts that another node has reported about its mailboxes. */
 class KnownNode {
   /** Maps the node's handles to local handles. */
@@ -138,18 +144,18 @@ export class ForeignMailboxes {
 
   /**
    * The node has ended its complete list. Each step looks at one mailbox. It forgets an unlisted mailbox and
-   * yields its local handle, or yields null for a listed one.
+   * yields its handles, or yields null for a listed one.
    */
-  end(node: string): Iterable<number | null> {
+  end(node: string): Iterable<Unlisted | null> {
     const known = this.#nodeOf(node);
     known.isComplete = true;
     known.wasGivenUp = false;
     return this.#forgetBefore(node, known, known.round);
   }
 
-  *#forgetBefore(node: string, { handles }: KnownNode, round: number): Generator<number | null> {
+  *#forgetBefore(node: string, { handles }: KnownNode, round: number): Generator<Unlisted | null> {
     for (const [there, here] of handles)
-      yield this.#locations.get(here)!.round < round ? this.forget(node, there)! : null;
+      yield this.#locations.get(here)!.round < round ? { there, here: this.forget(node, there)! } : null;
   }
 
   /** Whether all mailboxes of that node are known. */

@@ -17,12 +17,14 @@ import { encodeControlMessage } from '../../control/messages.js';
 import {
   diskIn,
   isAmong,
+  isDamaged,
   type Member,
   memberOf,
   NO_REACH,
   nodeOf,
   type Reach,
   supersedes,
+  yields,
 } from '../../control/placement.js';
 import { type Site, siteOf } from '../../control/sites.js';
 import type { DamageLog } from '../../journal/damage-log.js';
@@ -237,7 +239,12 @@ export class Membership {
     const location = foreign.location(handle);
     if (notice?.placement === undefined || location === undefined) return null;
     const isOutdated = supersedes(table.named(notice.name)!.notice.placement, notice.placement);
-    if (!isOutdated && outlookOf(notice.placement, this.reach) !== 'emptied') return null;
+    // A damaged node has lost this home, see lost-mailboxes.ts. Now its copy is damaged or lost too.
+    const isGivenUp =
+      isAmong(location.node, this.reach.present) &&
+      isDamaged(notice.placement, 'home', this.reach) &&
+      !yields(notice.placement, 'home', this.reach);
+    if (!isOutdated && !isGivenUp && outlookOf(notice.placement, this.reach) !== 'emptied') return null;
     return foreign.forget(location.node, location.handle) ?? null;
   }
 
