@@ -3,6 +3,7 @@
  * A process that serves agents must not wait for the disk, so `flushSync` is for starts, stops and threads.
  */
 import { closeSync, fsync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs';
+import { rename, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 /** Some network file systems cannot flush a directory. */
@@ -46,6 +47,13 @@ export async function replaceByDraft(path: string): Promise<void> {
 export async function replaceFile(path: string, data: string | Uint8Array): Promise<void> {
   writeFileSync(draftOf(path), data, { mode: 0o600 });
   await replaceByDraft(path);
+}
+
+/** Like `replaceFile`, but threads make all calls. So a disk that hangs does not stop the process. */
+export async function replaceFileInThread(path: string, data: string): Promise<void> {
+  await writeFile(draftOf(path), data, { mode: 0o600, flush: true });
+  await rename(draftOf(path), path);
+  await flush(dirname(path));
 }
 
 /** Like `replaceFile` for one path, but calls may overlap. Of the calls that wait, only the last is written. */

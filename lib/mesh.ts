@@ -80,6 +80,23 @@ export interface NodeStatus {
   readonly givesUp?: boolean;
   /** At least so many bytes of new work fit on its disk. Missing until a shard has measured that. */
   readonly room?: number;
+  /** Missing if it has never found damage in its data directory. */
+  readonly damage?: NodeDamage | undefined;
+}
+
+/** Damage is reported for a week (ms). */
+export const DAMAGE_REPORTED_FOR = 7 * 86_400_000;
+
+/** What a node's data directory has lost, up to a week before the latest damage. */
+export interface NodeDamage {
+  /** When the latest damage was found (Unix ms). */
+  readonly at: number;
+  /** The bytes of journals that are unreadable or missing. */
+  readonly bytes: number;
+  /** The directory came from a snapshot, which lacks the writes of this many ms. Otherwise 0. */
+  readonly behind: number;
+  /** The mailboxes that had no whole copy. They may lack messages, and repeat finished ones. */
+  readonly lost: MailboxSample;
 }
 
 /** Some mailboxes: their number, and the first of their names. */

@@ -2,6 +2,7 @@
 import type { ClusterNode } from '../mesh.js';
 import { rightsOfCluster } from '../security/cluster-rights.js';
 import { LOOPBACK, parseAddress } from '../wire/addresses.js';
+import { damageReports } from './damage-reports.js';
 import { counted, showDuration } from './format.js';
 
 export interface ClusterProblem {
@@ -10,6 +11,7 @@ export interface ClusterProblem {
     | 'trouble'
     | 'node-sick'
     | 'clock-wrong'
+    | 'data-lost'
     | 'mailboxes-wait'
     | 'archive-uncopied'
     | 'zone-missing'
@@ -144,6 +146,12 @@ export function wrongClocks(rows: Rows): ClusterProblem[] {
   });
 }
 
+function lostData(rows: Rows, now: number): ClusterProblem[] {
+  return damageReports(rows, now).flatMap(({ node, isHealed, message }) =>
+    isHealed ? [] : { event: 'data-lost', nodes: [node], message },
+  );
+}
+
 /** The problems that `flowbus cluster` prints below its table. */
 export function problemsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
   // Both ends may report a link, so the message is the key.
@@ -195,6 +203,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
   return [
     ...sickNodes(rows),
     ...wrongClocks(rows),
+    ...lostData(rows, now),
     ...problems.values(),
     ...differencesOfSettings(rows),
     ...rows.flatMap((row) => [...problemsOfSetup(row, now)]),

@@ -1,14 +1,17 @@
 /** Chooses the node on which a mailbox or a copy is created, and tracks whether this node can take one. */
+
 import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
 import { nodeOf } from '../control/placement.js';
 import { heaviest } from '../control/rendezvous.js';
 import { farthest, type Site } from '../control/sites.js';
+import type { DamageLog } from '../journal/damage-log.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
 import type { Health } from './health.js';
 import type { RemoteNode } from './remote-node.js';
 import type { Membership } from './voting/membership.js';
+import type { ReplaceFile } from './voting/stamps.js';
 
 export class HomeNodes {
   readonly #node: string;
@@ -103,6 +106,7 @@ export interface StatusSettings {
   readonly dataDir: string | undefined;
   /** See `HealthParts`. */
   readonly probe?: (() => Promise<void>) | undefined;
+  readonly replaceFile?: ReplaceFile | undefined;
   readonly awake: () => number[];
   /** A function, because the rights file may change. */
   readonly rights: () => NodeRights;
@@ -117,6 +121,7 @@ export class OwnStatus {
   /** The latest counts of each shard, by slot. */
   readonly counts = new Map<number, MailboxCounts>();
   readonly #settings: StatusSettings;
+  readonly #damage: Pick<DamageLog, 'report'> | null;
   readonly #membership: Pick<Membership, 'status' | 'reach'> | null;
   readonly #health: Pick<Health, 'status' | 'givesUp'>;
 
@@ -124,8 +129,10 @@ export class OwnStatus {
     settings: StatusSettings,
     membership: Pick<Membership, 'status' | 'reach'> | null,
     health: Pick<Health, 'status' | 'givesUp'>,
+    damage: Pick<DamageLog, 'report'> | null,
   ) {
     this.#health = health;
+    this.#damage = damage;
     this.#membership = membership;
     this.#settings = settings;
   }
@@ -141,6 +148,7 @@ export class OwnStatus {
       sum.cold += cold;
     }
     const journal = dataDir !== undefined;
+    const damage = this.#damage?.report;
     return {
       version,
       replicas,
@@ -153,6 +161,7 @@ export class OwnStatus {
       ...(announce !== undefined && { announce }),
       ...this.#membership?.status,
       ...this.#health.status,
+      ...(damage && { damage }),
     };
   }
 

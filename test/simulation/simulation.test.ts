@@ -65,6 +65,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 10 runs with a damaged node (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'damage', '--from', '1', '--runs', '10');
+    assert.equal(status, 0, text);
+  });
+
   it('finds nothing in 10 runs with sick nodes (long)', async () => {
     const { status, text } = await simulate('--scenario', 'sick', '--from', '1', '--runs', '10');
     assert.equal(status, 0, text);
