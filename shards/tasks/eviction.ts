@@ -9,6 +9,7 @@ import { FleetingMap } from '../../lib/queues/fleeting-map.js';
 import type { TaskRecord } from '../../lib/wire/task.js';
 import type { Journal } from '../journal/journal.js';
 import type { Home } from '../mailboxes/home.js';
+import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import { inPartsOf } from '../mailboxes/part-frames.js';
 import type { Steps } from '../queues/chores.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
@@ -17,7 +18,6 @@ import { AskerShares } from './asker-shares.js';
 import type { Forward } from './forward.js';
 import { isDone } from './life.js';
 import { Parents } from './parents.js';
-import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { Task } from './task.js';
 
 /** Read tasks are evicted when less than this share of the node's journal is free. That keeps compaction cheap. */
@@ -242,7 +242,10 @@ export class Eviction {
   }
 
   /** The next task that is too old, or exceeds the limits of its asker, the shard and the node. */
-  surplus({ room, size, disk }: Journal, writer: Pick<MailboxWriter, 'isCramped' | 'expectsTakeover'>): Task | null {
+  surplus(
+    { room, size, disk }: Journal,
+    writer: Pick<MailboxWriter, 'isCramped' | 'expectsTakeover'>,
+  ): Task | null {
     if (this.#evictable.size === 0) return null;
     const { settings, memory } = this.#exchange;
     const order = this.#inShard;
