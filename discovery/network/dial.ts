@@ -56,7 +56,7 @@ export async function dial(
     if (cause === null) throw error;
     throw new DialRefusal(
       'MESH_REFUSED',
-      `${other} ${cause}: give all nodes the same meshSecret. A restored node links only with nodes of its own clusterId`,
+      `${other} ${cause}: give all nodes the same meshSecret. A new node of a restored cluster also needs the clusterId that the file cluster-id of a restored node has`,
       true,
     );
   }
@@ -117,7 +117,8 @@ function secretProblem(
   if (isSecretHere !== isSecretThere)
     return isSecretHere ? 'has no mesh secret' : 'asks for a mesh secret, and this node has none';
   // A node with another secret hangs up at once. A timeout means that one of the two nodes stalled.
-  return isSecretHere && !hasTimedOut ? 'has another mesh secret' : null;
+  // The id of a restored cluster is part of the secret, so the two causes look alike.
+  return isSecretHere && !hasTimedOut ? 'has another mesh secret or another clusterId' : null;
 }
 
 /**

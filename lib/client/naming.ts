@@ -62,6 +62,6 @@ function ownerFor(owner: string | undefined, agentId: string, token: string): st
 }
 
 function needsManyAgents(cause: unknown): FlowbusError {
-  const message = `Each instance of an owner needs a name of its own, but the token allows only ${namesIn(cause)[0]}. Start the broker with --many-agents.`;
+  const message = `Each instance of an owner needs a name of its own, but the token allows only ${namesIn(cause)[0]}. Start the broker with --many-agents, or with the setting manyAgents.`;
   return new FlowbusError('UNAUTHORIZED', message, { cause });
 }

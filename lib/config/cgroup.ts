@@ -53,10 +53,13 @@ export function usableCores(read: ReadFile = readOrEmpty, cores: number = availa
   return Math.min(cores, ...quotas.filter((quota) => quota > 0));
 }
 
-/** A group's memory limit (bytes). Without one, version 2 says "max", and version 1 has a number near 2 ** 63. */
+/**
+ * A group's memory limit (bytes). Above `memory.high` the kernel kills nothing, but slows the processes almost to a halt.
+ * Without a limit, version 2 says "max", and version 1 has a number near 2 ** 63.
+ */
 function memoryLimitOf(readGroup: ReadGroup): number {
-  const limit = Number.parseInt(readGroup('memory.max', 'memory.limit_in_bytes'), 10);
-  return Number.isSafeInteger(limit) && limit > 0 ? limit : Number.POSITIVE_INFINITY;
+  const texts = [readGroup('memory.max', 'memory.limit_in_bytes'), readGroup('memory.high')];
+  return Math.min(...texts.map(Number).filter((limit) => Number.isSafeInteger(limit) && limit > 0));
 }
 
 /** macOS counts its caches as used, so a Mac with gigabytes to spare may report 100 MiB. */

@@ -112,6 +112,12 @@ function* unusableAddresses(rows: Rows): Generator<ClusterProblem> {
   }
 }
 
+/** Ends a sentence. A node does not know who has installed it, and `flowbus deploy` must also drop the host from its file. */
+export function stepsForLost(nodes: readonly string[]): string {
+  const removals = nodes.map((node) => `"flowbus deploy remove ${node} --lost"`).join(' and ');
+  return `run "flowbus cluster declare-lost ${nodes.join(' ')}", or ${removals} if you use flowbus deploy.`;
+}
+
 /** The problems that `flowbus cluster` prints below its table. */
 export function problemsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
   // Both ends may report a link, so the message is the key.
@@ -137,7 +143,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
     if (!waiting) continue;
     const count = waiting === 1 ? '1 mailbox waits' : `${waiting} mailboxes wait`;
     const awaited = state === 'alive' ? `the former data directory of ${node}` : node;
-    const advice = `If ${awaitedNodes.length > 1 ? 'none can' : 'it cannot'} return, run "flowbus cluster declare-lost ${awaitedNodes.join(' ')}".`;
+    const advice = `If ${awaitedNodes.length > 1 ? 'none can' : 'it cannot'} return, ${stepsForLost(awaitedNodes)}`;
     add('mailboxes-wait', [node], `${count} for ${awaited}. ${advice}`);
   }
   const voters = rows.filter(({ replicas }) => replicas === 2);
@@ -183,7 +189,7 @@ function* missingNodesAndCopies(rows: Rows): Generator<ClusterProblem> {
     const { node, state, waiting, uncopied } = row;
     // `mailboxes-wait` already names a node for which mailboxes wait.
     if (isDown(row) && !waiting) {
-      const forGood = hasVotes ? ` If it cannot return, run "flowbus cluster declare-lost ${node}".` : '';
+      const forGood = hasVotes ? ` If it cannot return, ${stepsForLost([node])}` : '';
       const fault =
         state === 'left' ? 'has stopped. Start it again' : `is ${state}. Start it, or check its network`;
       const message = `${node} ${fault}.${forGood}`;

@@ -36,17 +36,30 @@ export interface Manifest {
   hasDeletedTasks?: true;
 }
 
+/** Lets the backups of several nodes take their cuts at one moment. The cut lies between the two calls. */
+export interface Moment {
+  begin(): Promise<void>;
+  end(): Promise<void>;
+}
+
 /** Leaves `target` empty if it throws. */
-export async function backUp(dataDir: string, target: string, progress: Progress): Promise<Manifest> {
+export async function backUp(
+  dataDir: string,
+  target: string,
+  progress: Progress,
+  moment?: Moment,
+): Promise<Manifest> {
   readFormat(dataDir);
   if (slotsIn(dataDir).length === 0)
     throw new FlowbusError('BACKUP_FAILED', `${dataDir} has no journals: name the --data-dir of a node`);
   const isErased = !isErasing(dataDir) || (await untilErased(dataDir));
+  await moment?.begin();
   const begunAt = new Date().toISOString();
   const { shards, files } = cutJournals(dataDir);
   let draft: Draft | undefined;
   try {
     for (const name of otherFiles(dataDir)) files.push(openFile(dataDir, name));
+    await moment?.end();
     const archive = currentArchive(dataDir);
     progress.total = files.reduce(
       (sum, { size }) => sum + size,

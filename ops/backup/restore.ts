@@ -22,6 +22,7 @@ export async function restore(
   backups: readonly string[],
   dataDirs: readonly string[],
   progress: Progress,
+  clusterId: string = randomUUID(),
 ): Promise<string> {
   const sources = backups.map((dir) => ({ dir, format: readFormat(dir), ...contentsOf(dir) }));
   const disks = sources
@@ -30,7 +31,6 @@ export async function restore(
   if (new Set(disks).size < disks.length)
     throw new FlowbusError('BACKUP_FAILED', 'two backups are of the same node: name one for each node');
   progress.total = sources.flatMap(({ files }) => Object.values(files)).reduce((sum, size) => sum + size, 0);
-  const clusterId = randomUUID();
   const drafts: Draft[] = [];
   try {
     for (const dir of dataDirs) drafts.push(new Draft(dir));
@@ -50,7 +50,7 @@ export async function restore(
 }
 
 /** Throws BACKUP_INCOMPLETE unless the backup has all files of its manifest. */
-function contentsOf(backup: string): z.infer<typeof CONTENTS> {
+export function contentsOf(backup: string): z.infer<typeof CONTENTS> {
   const path = join(backup, MANIFEST_FILE);
   if (!existsSync(path))
     throw new FlowbusError(

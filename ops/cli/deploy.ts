@@ -30,6 +30,10 @@ const REMOVE = `The node first moves its mailboxes to the others. Its data direc
 --lost is for a host that will never return. That cannot be undone.`;
 const ROTATE = `No node restarts. Tokens of the old secret work until you run the command with --finish.
 Certificates keep their authority. Replace the files of your own certificates, and run "flowbus deploy apply".`;
+const BACKUP = `The backup has all that was confirmed before the command began. The nodes pause together for a moment, at most a second.
+Each host needs room for a copy of its data. The backup has neither cluster.yaml nor secrets/.`;
+const RESTORE = `The command sends each host its backup, stops all nodes, and starts them on the restored data.
+It deletes nothing: the former data stays on each host, in /var/lib/flowbus/before-restore-TIME. It is safe to repeat.`;
 
 async function init(hosts: string[], { dir }: Options, output: Output): Promise<void> {
   const { Folder } = await import('../deploy/folder.js');
@@ -89,13 +93,32 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
   onHosts('remove')
     .summary('take a host out of the cluster')
     .description('Take a host out of the cluster and out of cluster.yaml.')
-    .argument('<host>', 'its name in cluster.yaml')
+    .argument('<host>', 'its name in cluster.yaml, or that of its node')
     .option('--lost', 'the host is dead, and will never return')
     .option('--yes', 'with --lost: accept that data may be lost with it')
     .addHelpText('after', help(REMOVE, 'remove bus-4', 'remove bus-2 --lost'))
     .action(async (host: string, options: Options & Removal) => {
       const { remove } = await import('../deploy/remove.js');
       await remove(await open(options, output), host, options);
+    });
+  inFolder('backup')
+    .summary('back up all nodes to this machine')
+    .description('Write a backup of the whole cluster, as of one moment, to this machine.')
+    .argument('<backup>', 'a new or empty directory')
+    .addHelpText('after', help(BACKUP, 'backup /backups/monday'))
+    .action(async (target: string, options: Options) => {
+      const { backUpCluster } = await import('../deploy/backup.js');
+      await backUpCluster(await open(options, output), target);
+    });
+  onHosts('restore')
+    .summary('restore all nodes from a backup')
+    .description('Take the whole cluster back to a backup, on its own hosts or on new ones.')
+    .argument('<backup>', 'the directory that "flowbus deploy backup" wrote')
+    .option('--yes', 'go on although hosts have data, which is then set aside')
+    .addHelpText('after', help(RESTORE, 'restore /backups/monday --yes'))
+    .action(async (source: string, options: Options & { yes?: boolean }) => {
+      const { restoreCluster } = await import('../deploy/restore.js');
+      await restoreCluster(await open(options, output), source, options.yes === true);
     });
   onHosts('rotate')
     .summary('replace secrets and certificates')

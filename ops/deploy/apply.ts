@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { shellWord } from '../cli/text.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
-import { describePlan, type HostPlan, planFor } from './plan.js';
+import { clusterIdOf, describePlan, type HostPlan, planFor } from './plan.js';
 import { Release } from './release.js';
 import { restartSafely } from './rolling.js';
 import { checkComplete, checkCopies, Lack, lackAfter, viewOf } from './safe-stop.js';
@@ -13,11 +13,12 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const { folder, say } = deployment;
   const { hosts } = folder.file;
   const facts = await deployment.survey();
+  const clusterId = clusterIdOf(hosts, facts);
   const release = new Release();
   for (const host of hosts.filter((one) => folder.needsCertificate(one)))
     if (isDryRun) say(`${host.name} gets a new certificate`);
     else await folder.renewCertificate(host);
-  const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports));
+  const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports, clusterId));
   for (const plan of plans) say(`${plan.host.name}: ${describePlan(plan)}`);
   if (isDryRun) return say('This was a dry run, so nothing has changed');
   if (plans.some(({ needsRelease }) => needsRelease)) say(`packing ${release.name} with npm`);
@@ -62,15 +63,9 @@ async function warnOfProblems({ folder, timeout, say }: Deployment, nodes: Deplo
 }
 
 /** Does all that needs no restart. */
-async function prepare({ say }: Deployment, release: Release, plan: HostPlan): Promise<void> {
+async function prepare(deployment: Deployment, release: Release, plan: HostPlan): Promise<void> {
   const { host, facts, files } = plan;
-  const { cluster, ports } = plan.start.deployed;
-  if (plan.needsRelease) {
-    const archive = await release.archiveFor(facts.platform);
-    const deployed = facts.deployed?.cluster === cluster ? facts.deployed : { cluster, ports };
-    await onHost(host, 'install', { release: release.name, archive, deployed });
-    say(`${host.name} has ${release.name}`);
-  }
+  await deployment.install(release, host, facts);
   if (Object.keys(files).length > 0) await onHost(host, 'write', { files });
 }
 

@@ -15,7 +15,7 @@ import { mistakesIn } from './shared-settings.js';
 export interface Host {
   /** The name or IPv4 address at which agents and the other nodes reach it. */
   readonly name: string;
-  /** The name of its node, which may have no dots. */
+  /** The name of its node. It follows from `name`, unless the host is to get the backup of another. */
   readonly node: string;
   /** The destination for ssh. */
   readonly ssh: string;
@@ -36,10 +36,10 @@ export interface ClusterFile {
 const HOST_NAME = /^[a-z\d](?:[a-z\d.-]{0,62}[a-z\d])?$/i;
 /** With a leading "-", ssh would take the destination for an option. */
 const DESTINATION = /^\w[\w.@:/-]*$/;
-const HOST_FIELDS = ['ssh', 'zone', 'cert', 'key'];
+const HOST_FIELDS = ['ssh', 'zone', 'node', 'cert', 'key'];
 /** `deploy` sets these for each node. */
 const MANAGED =
-  /^(node|zone|announce|join|mdns|meshAnnounce|dataDir|logFormat|tls.*|(old)?(auth|mesh)Secret(File)?)$/i;
+  /^(node|zone|announce|join|mdns|meshAnnounce|clusterId|dataDir|logFormat|tls.*|(old)?(auth|mesh)Secret(File)?)$/i;
 
 export function hostNameProblem(name: string): string | null {
   const isAddress = /^[\d.]+$/.test(name);
@@ -70,10 +70,12 @@ ${hosts.join('')}
 settings:
   replicas: ${destinations.length < 3 ? '1 # Failover needs 2, and three hosts.' : 2}
   adminNeedsClaim: true
+  manyAgents: true # Several agents may share a token, as the instances of an owner do.
 `;
 }
 
-function nodeNameOf(host: string): string {
+/** A node's name may have no dots. */
+export function nodeNameOf(host: string): string {
   return host.toLowerCase().replaceAll('.', '-');
 }
 
@@ -118,12 +120,19 @@ export function readClusterFile(path: string): ClusterFile {
       return false;
     });
   };
-  const checkSetting = (entry: Entry): void => {
+  /** A zone such as 01 keeps its spelling, although YAML reads a number. */
+  const textIn = (entry: Entry): unknown =>
+    isScalar(entry.value) && typeof entry.value.value === 'number' ? entry.value.source : valueIn(entry);
+  const checkSetting = (entry: Entry, value = valueIn(entry)): void => {
     const key = CONFIG_KEYS.find(({ name }) => name === entry.key.value)!;
-    const misreading = misreadingOf(key, valueIn(entry));
+    const misreading = misreadingOf(key, value);
+    const fits = (one: unknown): boolean => key.kind.schema.safeParse(one).success;
     if (misreading !== null) refuse(entry.key, `${key.name} ${misreading}`);
-    else if (!key.kind.schema.safeParse(valueIn(entry)).success)
-      refuse(entry.key, `${key.name} must be ${key.kind.allowed}`);
+    else if (!fits(value))
+      refuse(
+        entry.key,
+        `${key.name} must be ${key.kind.allowed}${value !== null && fits(String(value)) ? ', in quotes' : ''}`,
+      );
   };
 
   const top = entriesOf(document.contents, 'the file', ['id', 'hosts', 'settings']);
@@ -135,22 +144,24 @@ export function readClusterFile(path: string): ClusterFile {
     const name = key.value;
     const node = nodeNameOf(name);
     const problem =
-      hostNameProblem(name) ?? (hosts.some((one) => one.node === node) ? 'is there twice' : null);
+      hostNameProblem(name) ?? (hosts.some((one) => nodeNameOf(one.name) === node) ? 'is there twice' : null);
     if (problem !== null) refuse(key, `${JSON.stringify(name)} ${problem}`);
     const fields = entriesOf(value, `the host ${name}`, HOST_FIELDS);
     for (const field of fields)
-      if (field.key.value === 'zone') checkSetting(field);
-      else if (typeof valueIn(field) !== 'string') refuse(field.key, `${field.key.value} must be a string`);
+      if (['zone', 'node'].includes(field.key.value)) checkSetting(field, textIn(field));
+      else if (typeof textIn(field) !== 'string') refuse(field.key, `${field.key.value} must be a string`);
     const host: Host = {
       name,
       node,
       ssh: name,
-      ...Object.fromEntries(fields.map((one) => [one.key.value, valueIn(one)])),
+      ...Object.fromEntries(fields.map((one) => [one.key.value, textIn(one)])),
     };
     if (host.ssh !== name && !DESTINATION.test(host.ssh))
       refuse(key, 'ssh must be a destination such as admin@bus-1; put options into ~/.ssh/config');
     const twin = hosts.find(({ ssh }) => ssh === host.ssh);
     if (twin) refuse(key, `${name} has the same ssh as ${twin.name}, and a machine can be only one host`);
+    if (problem === null && hosts.some((one) => one.node === host.node))
+      refuse(key, `${name} has the node ${host.node}, as another host does`);
     if ((host.cert === undefined) !== (host.key === undefined))
       refuse(key, 'cert and key must be given together');
     hosts.push(host);

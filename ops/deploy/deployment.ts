@@ -1,4 +1,4 @@
-/** What `apply`, `remove` and `rotate` share: the survey of the hosts, the way to their nodes, and the wait for them. */
+/** What the commands share: the survey of the hosts, the way to their nodes, and the wait for them. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
@@ -11,8 +11,9 @@ import type { Host } from './cluster-file.js';
 import type { Folder } from './folder.js';
 import type { Facts } from './on-host.js';
 import { checkFiles, checkFit, portsOf } from './plan.js';
+import type { Release } from './release.js';
 import { ask, checkComplete, type Endpoint, Lack, lackAfter, viewOf } from './safe-stop.js';
-import { onHost } from './ssh.js';
+import { onHost, type Remote } from './ssh.js';
 
 const PROGRAM = fileURLToPath(new URL('../cli/main.js', import.meta.url));
 /** The token of one command lasts this long (ms). */
@@ -23,11 +24,20 @@ export interface DeployedNode extends Endpoint {
 }
 
 /** Runs `work` for all at once, and lets each end. Then it throws one error that names every failure. */
-export async function forAll<T, R>(all: readonly T[], work: (one: T) => Promise<R>): Promise<R[]> {
+export async function forAll<T, R>(
+  all: readonly T[],
+  work: (one: T, index: number) => Promise<R>,
+): Promise<R[]> {
   const outcomes = await Promise.allSettled(all.map(work));
   const errors = new Set(outcomes.flatMap((one) => (one.status === 'rejected' ? [one.reason] : [])));
-  if (errors.size > 0) throw new CommandErrors([...errors].map(failureOf));
+  if (errors.size > 0) throw new CommandErrors([...errors].map(failureOf).flatMap((one) => one.parts ?? one));
   return outcomes.map((one) => (one as PromiseFulfilledResult<R>).value);
+}
+
+/** Ends a program of a host after the `transfer` from or to it. A failure on one side breaks the other too, so it names both. */
+export async function endAfter(transfer: Promise<void>, remote: Remote): Promise<void> {
+  const end = (): Promise<void> => remote.end();
+  await forAll([transfer, transfer.then(end, end)], (side) => side);
 }
 
 /** Throws unless systemd runs the node of this host. */
@@ -92,6 +102,16 @@ export class Deployment {
         `the node ${escapeControl(unlisted.node)} runs in the cluster, but cluster.yaml lacks it`,
         'Put its host back into the file. To take a host out, run "flowbus deploy remove HOST".',
       );
+  }
+
+  /** Gives the host this release, unless it has it. Its node stays as it is. */
+  async install(release: Release, host: Host, facts: Facts): Promise<void> {
+    if (facts.releases.includes(release.name)) return;
+    const { id: cluster } = this.folder.file;
+    const archive = await release.archiveFor(facts.platform);
+    const deployed = facts.deployed?.cluster === cluster ? facts.deployed : { cluster, ports: this.ports };
+    await onHost(host, 'install', { release: release.name, archive, deployed });
+    this.say(`${host.name} has ${release.name}`);
   }
 
   async nodes(hosts = this.folder.file.hosts): Promise<DeployedNode[]> {

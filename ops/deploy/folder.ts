@@ -16,7 +16,13 @@ import { issueToken } from '../../lib/security/token.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { shellWord } from '../cli/text.js';
 import { newAuthority, newCertificate } from './certificates.js';
-import { type ClusterFile, draftClusterFile, type Host, readClusterFile } from './cluster-file.js';
+import {
+  type ClusterFile,
+  draftClusterFile,
+  type Host,
+  nodeNameOf,
+  readClusterFile,
+} from './cluster-file.js';
 
 export const SECRETS = ['auth-secret', 'mesh-secret'] as const;
 export type Secret = (typeof SECRETS)[number];
@@ -38,6 +44,9 @@ const OPERATOR = {
 };
 
 const newSecret = (): string => `${randomBytes(48).toString('base64url')}\n`;
+
+/** Its name in secrets/. */
+export const certificateFileOf = ({ name }: Host): string => `host-${nodeNameOf(name)}.pem`;
 
 export class Folder {
   readonly path: string;
@@ -112,13 +121,13 @@ export class Folder {
   /** Whether the host has no certificate of the user's, and lacks one of ours that lasts. */
   needsCertificate(host: Host): boolean {
     if (host.cert !== undefined) return false;
-    const pem = this.findSecret(`host-${host.node}.pem`);
+    const pem = this.findSecret(certificateFileOf(host));
     return pem === null || Date.parse(new X509Certificate(pem).validTo) < Date.now() + RENEWAL;
   }
 
   async renewCertificate(host: Host): Promise<void> {
     const authority = this.read('secrets/authority.pem');
-    this.#writeSecret(`host-${host.node}.pem`, await newCertificate(authority, host.name));
+    this.#writeSecret(certificateFileOf(host), await newCertificate(authority, host.name));
   }
 
   /**

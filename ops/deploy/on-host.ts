@@ -9,10 +9,18 @@ import { get } from 'node:https';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 
+/** Begins the line of an answer, because a login script may print other lines. */
+export const ANSWER = 'flowbus-answer ';
 export const CONFIG_DIR = '/etc/flowbus';
 export const CURRENT = '/opt/flowbus/current';
-const RELEASES = '/opt/flowbus/releases';
-const DATA_DIR = '/var/lib/flowbus';
+export const RELEASES = '/opt/flowbus/releases';
+export const DATA_DIR = '/var/lib/flowbus';
+/** A restore waits in this folder of DATA_DIR. That may be a disk of its own, which a rename can neither leave nor replace. */
+export const RESTORED = 'deploy-restored';
+/** With a time, this names the folder of DATA_DIR that has the data from before a restore. */
+export const SET_ASIDE = 'before-restore-';
+/** The entries of DATA_DIR that are not the node's. */
+const FOREIGN = new RegExp(`^(lost\\+found$|deploy-|${SET_ASIDE})`);
 const UNIT = '/etc/systemd/system/flowbus.service';
 const SERVICE = 'flowbus';
 /** It is not in CONFIG_DIR, whose files a removal deletes. It stays with the data directory. */
@@ -31,11 +39,15 @@ export interface Deployed {
 }
 
 export interface Facts {
+  /** The file of Node.js, and the path by which a shell finds it, if that leads to this very file. */
   readonly nodeProgram: string;
+  readonly nodeLink?: string | undefined;
   readonly platform: { readonly os: string; readonly cpu: string; readonly libc: string };
   readonly missingPrograms: readonly string[];
   readonly deployed: Deployed | null;
   readonly hasData: boolean;
+  /** Only data that comes from a restore has one. */
+  readonly clusterId?: string | undefined;
   readonly releases: readonly string[];
   /** The digests of the files in CONFIG_DIR, by name. */
   readonly files: Readonly<Record<string, string>>;
@@ -52,6 +64,7 @@ export function digestOf(text: string | Uint8Array): string {
 
 const succeeds = (program: string, ...words: string[]): boolean => spawnSync(program, words).status === 0;
 const namesIn = (dir: string): string[] => (fs.existsSync(dir) ? fs.readdirSync(dir) : []);
+const dataIn = (dir: string): string[] => namesIn(dir).filter((name) => !FOREIGN.test(name));
 
 function run(program: string, words: string[], input?: Uint8Array): string {
   const { status, stdout, stderr, error } = spawnSync(program, words, { input, encoding: 'utf8' });
@@ -62,13 +75,29 @@ function run(program: string, words: string[], input?: Uint8Array): string {
 /** The node rereads its secrets every second, and must never see half a file. */
 function replace(path: string, text: string, mode: number, owner?: readonly [number, number]): void {
   const draft = `${path}.new`;
-  fs.writeFileSync(draft, text, { mode, flush: true });
+  fs.rmSync(draft, { force: true });
+  fs.writeFileSync(draft, text, { flag: 'wx', mode, flush: true });
   if (owner) fs.chownSync(draft, ...owner);
   fs.renameSync(draft, path);
 }
 
 function record(deployed: Deployed): void {
   replace(RECORD, JSON.stringify(deployed), 0o644);
+}
+
+/** Creates the node's user if need be, and returns its uid and gid. */
+function serviceUser(): [number, number] {
+  if (!succeeds('id', SERVICE))
+    run('useradd', [
+      '--system',
+      '--user-group',
+      '--home-dir',
+      DATA_DIR,
+      '--shell',
+      '/usr/sbin/nologin',
+      SERVICE,
+    ]);
+  return [Number(run('id', ['-u', SERVICE])), Number(run('id', ['-g', SERVICE]))];
 }
 
 function isBusy(port: number): Promise<boolean> {
@@ -107,8 +136,14 @@ export const requests = {
     const busyPorts: number[] = [];
     if (!isRunning) for (const port of ports) if (await isBusy(port)) busyPorts.push(port);
     const files = namesIn(CONFIG_DIR).filter((name) => fs.statSync(join(CONFIG_DIR, name)).isFile());
+    const { FOUND_NODE = process.execPath } = process.env;
+    const idFile = join(DATA_DIR, 'cluster-id');
     return {
       nodeProgram: process.execPath,
+      nodeLink:
+        FOUND_NODE.startsWith('/') && fs.realpathSync(FOUND_NODE) === process.execPath
+          ? FOUND_NODE
+          : undefined,
       platform: {
         os: process.platform,
         cpu: process.arch,
@@ -116,7 +151,8 @@ export const requests = {
       },
       missingPrograms,
       deployed: fs.existsSync(RECORD) ? JSON.parse(fs.readFileSync(RECORD, 'utf8')) : null,
-      hasData: namesIn(DATA_DIR).length > 0,
+      hasData: dataIn(DATA_DIR).length > 0,
+      clusterId: fs.existsSync(idFile) ? fs.readFileSync(idFile, 'utf8').trim() : undefined,
       releases: namesIn(RELEASES),
       files: Object.fromEntries(
         files.map((name) => [name, digestOf(fs.readFileSync(join(CONFIG_DIR, name)))]),
@@ -141,17 +177,7 @@ export const requests = {
 
   /** Writes the files of CONFIG_DIR in their order, and removes those that are null. Only the node's user may read them. */
   write({ files }: { files: Readonly<Record<string, string | null>> }): void {
-    if (!succeeds('id', SERVICE))
-      run('useradd', [
-        '--system',
-        '--user-group',
-        '--home-dir',
-        DATA_DIR,
-        '--shell',
-        '/usr/sbin/nologin',
-        SERVICE,
-      ]);
-    const owner = [Number(run('id', ['-u', SERVICE])), Number(run('id', ['-g', SERVICE]))] as const;
+    const owner = serviceUser();
     fs.mkdirSync(CONFIG_DIR, { recursive: true });
     for (const [name, text] of Object.entries(files))
       if (text === null) fs.rmSync(join(CONFIG_DIR, name), { force: true });
@@ -187,9 +213,44 @@ export const requests = {
     for (const old of byUse.slice(KEPT_RELEASES)) fs.rmSync(old, { recursive: true });
   },
 
+  /** Stops the node until the next `start`, also across a reboot. */
+  stop(_: object): void {
+    if (fs.existsSync(UNIT)) run('systemctl', ['disable', '--now', SERVICE]);
+  },
+
+  /** Makes the data directory as systemd would, and removes what an interrupted restore has sent. */
+  expectRestore(_: object): void {
+    const owner = serviceUser();
+    fs.mkdirSync(DATA_DIR, { recursive: true });
+    fs.chmodSync(DATA_DIR, 0o700);
+    fs.chownSync(DATA_DIR, ...owner);
+    fs.rmSync(join(DATA_DIR, RESTORED), { recursive: true, force: true });
+  },
+
+  /** Moves the data of a stopped node into the folder `aside`, and puts RESTORED in its place, if the host has got that. */
+  exchangeData({ aside, deployed }: { aside: string; deployed: Deployed }): void {
+    const [old, restored, format] = [aside, RESTORED, 'format'].map((name) => join(DATA_DIR, name));
+    const move = (from: string, to: string): void => {
+      for (const name of dataIn(from)) if (name !== 'format') fs.renameSync(join(from, name), join(to, name));
+    };
+    record(deployed);
+    if (dataIn(DATA_DIR).length > 0) fs.mkdirSync(old, { mode: 0o700 });
+    if (fs.existsSync(format)) fs.linkSync(format, join(old, 'format'));
+    // No node starts on half of the files, see UNFINISHED in shards/journal/lock.ts.
+    replace(format, 'unfinished', 0o600, serviceUser());
+    move(DATA_DIR, old);
+    // The node's user can write here, so root follows no link.
+    if (fs.lstatSync(restored, { throwIfNoEntry: false })?.isDirectory()) {
+      move(restored, DATA_DIR);
+      fs.renameSync(join(restored, 'format'), format);
+      fs.rmdirSync(restored);
+    } else fs.rmSync(format);
+    run('sync', ['-f', DATA_DIR]);
+  },
+
   /** Stops the node for good, and takes its secrets away. The data directory stays. */
   remove({ deployed: { cluster, ports } }: { deployed: Deployed }): void {
-    if (fs.existsSync(UNIT)) run('systemctl', ['disable', '--now', SERVICE]);
+    requests.stop({});
     for (const path of [UNIT, CONFIG_DIR]) fs.rmSync(path, { recursive: true, force: true });
     record({ cluster, ports });
   },

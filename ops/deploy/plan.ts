@@ -10,14 +10,17 @@ import { FlowbusError } from '../../lib/errors.js';
 import { certificatesIn } from '../../lib/security/pem.js';
 import { parsePublicKeys } from '../../lib/security/public-keys.js';
 import { CommandError, Exit } from '../cli/exit.js';
+import { escapeControl } from '../cli/text.js';
 import type { Host } from './cluster-file.js';
-import { type Folder, SECRETS } from './folder.js';
+import { certificateFileOf, type Folder, SECRETS } from './folder.js';
 import { CONFIG_DIR, CURRENT, type Deployed, digestOf, type Facts } from './on-host.js';
 import type { Release } from './release.js';
 import { configOf } from './shared-settings.js';
 
 /** systemd kills a node that takes this much longer to stop than its settings allow (ms). */
 const STOP_MARGIN = 15_000;
+/** The unit hides these folders from the node, or they end with a login. Other characters would need quotes in it. */
+const UNUSABLE_PATH = /^\/(home|root|tmp|run)\/|[^\w./+@-]/;
 
 export interface HostPlan {
   readonly host: Host;
@@ -48,8 +51,8 @@ export function portsOf(folder: Folder): number[] {
  */
 function tlsOf(folder: Folder, host: Host): string {
   // A new host gets its certificate only after the survey, and not in a dry run.
-  if (host.cert === undefined && folder.findSecret(`host-${host.node}.pem`) === null) return '';
-  const { name, cert = `secrets/host-${host.node}.pem`, key } = host;
+  if (host.cert === undefined && folder.findSecret(certificateFileOf(host)) === null) return '';
+  const { name, cert = `secrets/${certificateFileOf(host)}`, key } = host;
   const pem =
     key === undefined ? folder.read(cert) : `${folder.read(cert).trim()}\n${folder.read(key).trim()}\n`;
   const refuse = (problem: string): never => {
@@ -102,7 +105,7 @@ function changedFiles(files: HostPlan['files'], facts: Facts): HostPlan['files']
 
 /** Throws if the host cannot become a node of this cluster. */
 export function checkFit(folder: Folder, host: Host, facts: Facts, ports: readonly number[]): void {
-  const { deployed, missingPrograms, busyPorts, unknownHosts, nodeProgram } = facts;
+  const { deployed, missingPrograms, busyPorts, unknownHosts } = facts;
   const refuse = (code: string, what: string, remedy: string): never => {
     throw new CommandError(Exit.failed, code, `${host.name} ${what}`, remedy);
   };
@@ -154,13 +157,35 @@ export function checkFit(folder: Folder, host: Host, facts: Facts, ports: readon
       `cannot resolve ${unknownHosts.join(', ')}`,
       'Use names that all hosts know, or addresses.',
     );
-  // The unit hides these folders from the node.
-  if (/^\/(home|root|tmp)\/|[^\w./+@-]/.test(nodeProgram))
+  if (UNUSABLE_PATH.test(facts.nodeProgram))
     refuse(
       'HOST_UNFIT',
       'has Node.js in a folder that a service cannot use',
       'Install it below /usr or /opt.',
     );
+}
+
+/** A path of Node.js that outlasts its updates. The link in /snap/bin does not start within the limits of the unit. */
+function lastingPathOf({ nodeProgram, nodeLink }: Facts): string {
+  if (nodeLink !== undefined && !UNUSABLE_PATH.test(nodeLink)) return nodeLink;
+  return nodeProgram.replace(/(?<=\/snap\/[^/]+\/)x?\d+(?=\/)/, 'current');
+}
+
+/** The id that the cluster has had since its last restore. Throws if its hosts differ, because their nodes would not link. */
+export function clusterIdOf(hosts: readonly Host[], facts: readonly Facts[]): string | undefined {
+  const used = hosts.flatMap(({ name }, i) => (facts[i].hasData ? { name, id: facts[i].clusterId } : []));
+  const ids = [...new Set(used.map(({ id }) => id))];
+  if (ids.length <= 1) return ids[0];
+  const groups = ids.map((id) => {
+    const names = used.flatMap((one) => (one.id === id ? one.name : [])).join(', ');
+    return `${id === undefined ? 'no restore' : `the restore ${escapeControl(id)}`} on ${names}`;
+  });
+  throw new CommandError(
+    Exit.failed,
+    'RESTORES_DIFFER',
+    `the data is from ${groups.join(', and from ')}`,
+    'If "flowbus deploy restore" was interrupted, run it again. Otherwise stop the node of the outdated host, and move the contents of its /var/lib/flowbus away.',
+  );
 }
 
 export function planFor(
@@ -169,6 +194,7 @@ export function planFor(
   host: Host,
   facts: Facts,
   ports: number[],
+  clusterId?: string,
 ): HostPlan {
   const { id: cluster, hosts } = folder.file;
   const meshAddressOf = ({ name }: Host): string => `${name}:${ports[1]}`;
@@ -186,13 +212,13 @@ export function planFor(
     tlsKeyFile: `${CONFIG_DIR}/tls.pem`,
   };
   const join = hosts.filter((other) => other !== host).map(meshAddressOf);
-  const settings = `# "flowbus deploy apply" replaces this file.\n${stringify(join.length > 0 ? { ...own, join } : own)}`;
+  const settings = `# "flowbus deploy apply" replaces this file.\n${stringify({ ...own, clusterId, ...(join.length > 0 && { join }) })}`;
   const { stopDelay, drainTimeout } = configOf(folder.file.settings);
   const unit = release
     .read('ops/systemd/flowbus.service')
     .replace(/(?<=TimeoutStopSec=)\d+/, `${Math.ceil((stopDelay + drainTimeout + STOP_MARGIN) / 1000)}`)
-    .replace('/usr/bin/env flowbus', `${facts.nodeProgram} ${CURRENT}/ops/flowbus.js`);
-  // Running nodes learn of a new one by gossip, so `join` is no reason to restart them.
+    .replace('/usr/bin/env flowbus', `${lastingPathOf(facts)} ${CURRENT}/ops/flowbus.js`);
+  // Running nodes learn of a new one by gossip, and have their `clusterId`. So neither is a reason to restart them.
   const digest = digestOf(release.name + unit + stringify(own, { sortMapEntries: true }));
   const isCurrent = facts.service !== 'stopped' && facts.deployed?.digest === digest;
   const live = {

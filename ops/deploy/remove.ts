@@ -17,7 +17,8 @@ export interface Removal {
 export async function remove(deployment: Deployment, name: string, removal: Removal): Promise<void> {
   const { folder, say } = deployment;
   const { hosts } = folder.file;
-  const host = hosts.find((one) => one.name === name);
+  // `flowbus cluster check` knows only the name of the node.
+  const host = hosts.find((one) => one.name === name) ?? hosts.find(({ node }) => node === name);
   if (host === undefined)
     throw new FlowbusError('BAD_OPTION', `cluster.yaml has no host ${JSON.stringify(name)}`);
   const others = hosts.filter((one) => one !== host);

@@ -2,17 +2,16 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { PassThrough, pipeline, type Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { CommandError, Exit } from '../cli/exit.js';
 import { escapeControl, shellWord } from '../cli/text.js';
 import type { Host } from './cluster-file.js';
-import type { requests } from './on-host.js';
+import { ANSWER, RELEASES, type requests } from './on-host.js';
 
 type Requests = typeof requests;
 
 const SshExit = { noNode: 90, oldNode: 91, noSudo: 92, ssh: 255 } as const;
-/** A login script may print other lines. */
-const ANSWER = 'flowbus-answer ';
 
 /** An old Node.js must be able to parse this. The mask keeps what it creates readable for the node's user. */
 const LOADER = `
@@ -24,15 +23,16 @@ require("stream/consumers").json(process.stdin).then(async ({ program, name, req
   console.log("\\n${ANSWER}" + JSON.stringify([await requests[name](request)]));
 }).catch((error) => { console.error(error.message); process.exitCode = 1; });`;
 
-/** The same for all hosts and requests. It is one line, because the login shell may be no POSIX shell. */
-const COMMAND = `sh -c ${shellWord(
-  [
+/** Runs Node.js as root. It is one line, because the login shell may be no POSIX shell. */
+function commandFor(words: readonly string[]): string {
+  const lines = [
     `node=$(command -v node) || exit ${SshExit.noNode}`,
     'sudo=',
     `[ "$(id -u)" = 0 ] || { sudo="sudo -n"; $sudo true || exit ${SshExit.noSudo}; }`,
-    `exec $sudo env PATH="$PATH:/usr/sbin:/sbin" "$node" -e ${shellWord(LOADER.replace(/\n */g, ' '))}`,
-  ].join('; '),
-)}`;
+    `exec $sudo env PATH="$PATH:/usr/sbin:/sbin" FOUND_NODE="$node" "$node" ${words.map(shellWord).join(' ')}`,
+  ];
+  return `sh -c ${shellWord(lines.join('; '))}`;
+}
 
 const OPTIONS = ['BatchMode=yes', 'ConnectTimeout=15', 'ServerAliveInterval=15'].flatMap((one) => [
   '-o',
@@ -64,6 +64,57 @@ function errorOf({ name, ssh }: Host, exit: number | null, errors: string): Comm
   }
 }
 
+/** A program of Node.js that runs on a host. Its methods reject with a CommandError that names the host. */
+export class Remote {
+  readonly input: Writable;
+  /** What the program writes after the answers that were read. */
+  readonly output: AsyncIterableIterator<Buffer>;
+  readonly #failure: Promise<CommandError | null>;
+  readonly #host: Host;
+
+  /** `words` show in the lists of processes, so they must have no secret. */
+  constructor(host: Host, words: readonly string[]) {
+    const ssh = spawn('ssh', [...OPTIONS, '-T', '--', host.ssh, commandFor(words)]);
+    this.#host = host;
+    // The exit code says why ssh has stopped reading.
+    this.input = ssh.stdin.on('error', () => {});
+    // Node.js drops what nobody reads when a child ends, but not what is in a stream behind it.
+    this.output = pipeline(ssh.stdout, new PassThrough(), () => {})[Symbol.asyncIterator]();
+    this.#failure = Promise.all([once(ssh, 'exit'), text(ssh.stderr)]).then(
+      ([[exit], errors]) => (exit === 0 ? null : errorOf(host, exit, errors)),
+      () =>
+        new CommandError(
+          Exit.failed,
+          'NO_SSH',
+          'the program ssh does not start',
+          "Install OpenSSH's client.",
+        ),
+    );
+  }
+
+  /** The program must write nothing more until it gets further input. */
+  async answer<T>(): Promise<T> {
+    for (let unread = Buffer.alloc(0); ; ) {
+      const { done, value } = await this.output.next();
+      if (done) throw (await this.#failure) ?? errorOf(this.#host, 0, 'it has given no answer');
+      unread = Buffer.concat([unread, value]);
+      const end = unread.lastIndexOf('\n') + 1;
+      const lines = unread.toString('utf8', 0, end).split('\n');
+      const answer = lines.find((line) => line.startsWith(ANSWER));
+      if (answer !== undefined) return JSON.parse(answer.slice(ANSWER.length))[0];
+      unread = unread.subarray(end);
+    }
+  }
+
+  /** Closes the input, and waits for the program to succeed. */
+  async end(): Promise<void> {
+    this.input.end();
+    for await (const _ of this.output);
+    const failure = await this.#failure;
+    if (failure) throw failure;
+  }
+}
+
 /** Rejects with a CommandError that names the host. */
 export async function onHost<Name extends keyof Requests>(
   host: Host,
@@ -71,22 +122,14 @@ export async function onHost<Name extends keyof Requests>(
   request: Parameters<Requests[Name]>[0],
 ): Promise<Awaited<ReturnType<Requests[Name]>>> {
   const program = readFileSync(new URL('./on-host.js', import.meta.url), 'utf8');
-  const ssh = spawn('ssh', [...OPTIONS, '-T', '--', host.ssh, COMMAND]);
-  // The exit code says why ssh has stopped reading.
-  ssh.stdin.on('error', () => {}).end(JSON.stringify({ program, name, request }));
-  const [[exit], output, errors] = await Promise.all([
-    once(ssh, 'close'),
-    text(ssh.stdout),
-    text(ssh.stderr),
-  ]).catch(() => {
-    throw new CommandError(
-      Exit.failed,
-      'NO_SSH',
-      'the program ssh does not start',
-      "Install OpenSSH's client.",
-    );
-  });
-  const answer = output.split('\n').findLast((line) => line.startsWith(ANSWER));
-  if (exit !== 0 || answer === undefined) throw errorOf(host, exit, errors);
-  return JSON.parse(answer.slice(ANSWER.length))[0];
+  const remote = new Remote(host, ['-e', LOADER.replace(/\n */g, ' ')]);
+  remote.input.end(JSON.stringify({ program, name, request }));
+  const answer = await remote.answer<Awaited<ReturnType<Requests[Name]>>>();
+  await remote.end();
+  return answer;
+}
+
+/** Starts host-backup.ts. Unlike on-host.ts, it needs the rest of flowbus, so the host must have the `release`. */
+export function startHostBackup(host: Host, release: string, ...words: string[]): Remote {
+  return new Remote(host, [`${RELEASES}/${release}/dist/ops/deploy/host-backup.js`, ...words]);
 }

@@ -7,7 +7,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode, MailboxBalance, MailboxMove } from '../../lib/mesh.js';
 import { sleep } from '../../lib/repeating.js';
-import { differenceOfReplicas } from '../../lib/telemetry/cluster-problems.js';
+import { differenceOfReplicas, stepsForLost } from '../../lib/telemetry/cluster-problems.js';
 import { nameOfCopy } from '../control/consume-spec.js';
 import { isLetterBox } from '../dead-letters/sheets.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from '../mailboxes/mailbox-table.js';
@@ -78,8 +78,7 @@ export function obstacleOf(
 ): string | null {
   // A node that has retired, or whose copies have taken over, stays in the list for an hour.
   if (state === 'joining' || ((state === 'left' || state === 'dead') && !isInUse)) return null;
-  if (state === 'dead')
-    return `Node ${node} is away (dead). If it is lost for good, run "flowbus cluster declare-lost ${node}".`;
+  if (state === 'dead') return `Node ${node} is away (dead). If it is lost for good, ${stepsForLost([node])}`;
   if (state !== 'alive') return `Node ${node} is away (${state}).`;
   if (retiring) return `Node ${node} is retiring.`;
   if (trouble !== undefined) return `Node ${node} is not ready.`;

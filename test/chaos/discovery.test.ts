@@ -272,7 +272,10 @@ describe('mesh', function () {
     await until('both know that they are refused', () =>
       [wrong, none].every(({ mesh }) => mesh.refusal !== null),
     );
-    assert.match(wrong.mesh.refusal!, /has another mesh secret: give all nodes the same meshSecret/);
+    assert.match(
+      wrong.mesh.refusal!,
+      /has another mesh secret or another clusterId: give all nodes the same meshSecret/,
+    );
     assert.match(none.mesh.refusal!, /asks for a mesh secret/);
     assert.ok(wrong.lines.some((line) => line.startsWith('MESH_REFUSED mesh: not ready')));
     const port = Number(target[0].split('/').at(-1));

@@ -48,6 +48,26 @@ describe('flowbus deploy', function () {
     return alive.sort((a, b) => a.node.localeCompare(b.node)).map((row) => row[field]);
   }
 
+  const startLoad = (): void => {
+    load = start(`. flowbus-cluster/env; exec node ${ROOT}dist/test/package/deploy-load.js`);
+  };
+  async function endLoad(): Promise<void> {
+    load!.child.stdin!.end();
+    await load!.ended;
+    load = undefined;
+  }
+  const LEDGER = `node ${ROOT}dist/test/package/deploy-ledger.js`;
+  /** How many tasks of the ledger were confirmed before the backup began, and how many in all. */
+  const ledger = { before: 0, all: 0 };
+  async function checkLedger(folder = 'flowbus-cluster'): Promise<void> {
+    const said = await desk(`. ${folder}/env; ${LEDGER} check ${ledger.all}`);
+    // One task was confirmed after the other. So a backup of one moment has no gap, whichever nodes they are on.
+    assert.match(said, /^\++-+$/m);
+    assert.ok(said.indexOf('-') >= ledger.before, `${ledger.before} were confirmed: ${said}`);
+  }
+  const wipe = (host: string): string =>
+    machines.shell(host, '/usr/local/bin/systemctl stop; rm -rf /var/lib/flowbus /etc/flowbus');
+
   before(async function () {
     if (!canMakeMachines()) this.skip();
     project = new Project();
@@ -144,7 +164,60 @@ describe('flowbus deploy', function () {
     await desk('node_modules/flowbus/ops/rolling-upgrade --help');
     assert.equal(machines.shell('bus-1', 'stat -c "%U %a" /etc/flowbus/* | sort -u'), 'flowbus 400\n');
     machines.shell('bus-1', '/usr/local/bin/flowbus backup --help');
-    load = start(`. flowbus-cluster/env; exec node ${ROOT}dist/test/package/deploy-load.js`);
+    assert.match(
+      machines.shell('bus-1', 'cat /etc/systemd/system/flowbus.service'),
+      /^ExecStart=\/usr\/local\/bin\/node /m,
+    );
+    startLoad();
+  });
+
+  it('backs up the cluster under load, and no task fails', async () => {
+    await operate('flowbus token web > web.token');
+    const asker = start(`. flowbus-cluster/env; exec ${LEDGER} submit`);
+    await until('some tasks', () => asker.lines.length > 20, { limit: 120_000 });
+    await operate('flowbus cluster rebalance');
+    ledger.before = asker.lines.length;
+    await desk('flowbus deploy backup monday');
+    const { length } = asker.lines;
+    await until('later tasks', () => asker.lines.length > length + 2, { limit: 60_000 });
+    asker.child.stdin!.end();
+    assert.equal(await asker.ended, 0, asker.err);
+    ledger.all = asker.lines.length;
+    assert.equal(await desk('find monday -perm /077'), '');
+    assert.doesNotMatch(machines.shell('bus-1', 'ls /var/lib/flowbus'), /deploy-/);
+    assert.match(await desk('flowbus deploy backup monday', 1), /not empty/);
+  });
+
+  it('leaves no backup and no paused node if one host fails', async () => {
+    machines.shell('bus-2', 'mkdir /var/lib/flowbus/resharding');
+    assert.match(await desk('flowbus deploy backup failed', 1), /bus-2 has failed: .*resharded/);
+    machines.shell('bus-2', 'rmdir /var/lib/flowbus/resharding');
+    assert.equal(await desk('ls failed'), '');
+    assert.match(await desk('flowbus deploy restore failed --yes', 1), /BACKUP_INCOMPLETE/);
+  });
+
+  it('restores every task that was confirmed before the backup, and keeps the former data', async () => {
+    assert.match(await desk('flowbus deploy restore monday', 1), /NOT_CONFIRMED.*--yes/);
+    await endLoad();
+    const files = 'find . -name "*.journal" -o -name format -o -name marker | sort';
+    // bus-1 has its data on a disk of its own, and bus-3 has lost all.
+    const before = machines.shell(
+      'bus-1',
+      `/usr/local/bin/systemctl stop; cd /var/lib/flowbus; mount --bind . .; mkdir lost+found marker; ${files}`,
+    );
+    wipe('bus-3');
+    assert.match(await desk('flowbus deploy restore monday --yes'), /all 3 nodes run/);
+    assert.equal(machines.shell('bus-1', `cd /var/lib/flowbus/before-restore-*; ${files}`), before);
+    await checkLedger();
+    startLoad();
+  });
+
+  it('replaces a host of the restored cluster by one with a new disk', async () => {
+    wipe('bus-2');
+    machines.shell('bus-2', 'rm -r /opt/flowbus; mkdir -p /var/lib/flowbus/lost+found');
+    assert.equal((await desk('flowbus deploy apply')).match(/: nothing to do$/gm)?.length, 2);
+    assert.deepEqual(await nodes('node'), ['bus-1', 'bus-2', 'bus-3']);
+    await checkLedger();
   });
 
   it('changes nothing in a second run', async () => {
@@ -272,14 +345,23 @@ describe('flowbus deploy', function () {
   });
 
   it('removes a stopped node without copies only if the loss is accepted', async () => {
-    load!.child.stdin!.end();
-    await load!.ended;
-    load = undefined;
+    await endLoad();
     editCluster('replicas: 2', 'replicas: 1');
     await desk('flowbus deploy apply');
     machines.shell('bus-4', '/usr/local/bin/systemctl stop');
     assert.match(await desk('flowbus deploy remove bus-4', 1), /bus-4 runs no node/);
     assert.match(await desk('flowbus deploy remove bus-4 --lost', 1), /NOT_CONFIRMED/);
     assert.match(await desk('flowbus deploy remove bus-4 --lost --yes'), /failover needs three/);
+  });
+
+  it('restores into a new folder, with a host of another name', async () => {
+    machines.shell('bus-1', '/usr/local/bin/systemctl stop; umount /var/lib/flowbus');
+    for (const host of ['bus-1', 'bus-3', 'bus-4']) wipe(host);
+    await desk('flowbus deploy init bus-1 bus-3 bus-4 --dir anew');
+    edit('anew/cluster.yaml', 'settings:', 'settings:\n  shards: 1');
+    assert.match(await desk('flowbus deploy restore monday --dir anew', 1), /no host for bus-2.*node: bus-2/);
+    edit('anew/cluster.yaml', 'bus-4: {}', 'bus-4: { node: bus-2 }');
+    await desk('flowbus deploy restore monday --dir anew; . anew/env; flowbus token web > web.token');
+    await checkLedger('anew');
   });
 });

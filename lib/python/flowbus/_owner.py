@@ -21,6 +21,7 @@ def for_instance(refusal: FlowbusError) -> FlowbusError:
     if len(names) != 1:
         return refusal
     problem = f"Each instance of an owner needs a name of its own, but the token allows only {names[0]}."
-    error = FlowbusError("UNAUTHORIZED", f"{problem} Start the broker with --many-agents.")
+    remedy = "Start the broker with --many-agents, or with the setting manyAgents."
+    error = FlowbusError("UNAUTHORIZED", f"{problem} {remedy}")
     error.details = refusal.details
     return error

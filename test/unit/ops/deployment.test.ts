@@ -318,6 +318,7 @@ describe('the deployment files', () => {
     assert.ok(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000 > stopTimeOf(config));
     assert.equal(config.replicas, 2);
     assert.match(unit, /^Type=exec$/m);
+    assert.match(unit, /^OOMPolicy=continue$/m);
     assert.doesNotMatch(unit, /readyz/, 'the first node is not ready until a second one runs');
     assert.match(unit.slice(0, unit.indexOf('[Service]')), /^StartLimitIntervalSec=0$/m);
   });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { mock } from 'node:test';
-import { usableCores, usableMemory } from '../../../../lib/config/cgroup.js';
+import { memoryLimit, usableCores, usableMemory } from '../../../../lib/config/cgroup.js';
 
 const MIB = 1024 * 1024;
 
@@ -40,9 +40,22 @@ describe('the limits of a container', () => {
     const spy = mock.fn(read);
     usableMemory(spy, MIB);
     assert.deepEqual(
-      spy.mock.calls.map(({ arguments: [path] }) => basename(path)),
-      ['cgroup', 'memory.limit_in_bytes', 'memory.limit_in_bytes', 'memory.max'],
+      new Set(spy.mock.calls.map(({ arguments: [path] }) => basename(path))),
+      new Set(['cgroup', 'memory.limit_in_bytes', 'memory.high', 'memory.max']),
     );
+  });
+
+  it('takes the lower of memory.high and memory.max', () => {
+    for (const [high, max] of [
+      [300 * MIB, 'max'],
+      [300 * MIB, 512 * MIB],
+      [512 * MIB, 300 * MIB],
+    ]) {
+      const files = { 'unit/memory.high': high, 'unit/memory.max': max, 'unit/memory.current': 100 * MIB };
+      const read = machine('0::/unit\n', files);
+      assert.deepEqual(memoryLimit(undefined, read, 9000 * MIB), { bytes: 300 * MIB, source: 'container' });
+      assert.equal(usableMemory(read, 9000 * MIB), 200 * MIB);
+    }
   });
 
   it('counts the page cache as free, but not shared memory', () => {

@@ -26,7 +26,10 @@ describe('the problems of a cluster', () => {
 
   it('say that mailboxes wait for the former disk of a node that is alive', () => {
     const [{ message }] = problems({ node: 'a', state: 'alive', waiting: 1 });
-    assert.match(message, /^1 mailbox waits for the former data directory of a\..*declare-lost a/);
+    assert.match(
+      message,
+      /^1 mailbox waits for the former data directory of a\..*declare-lost a.*deploy remove a --lost/,
+    );
   });
 });
 

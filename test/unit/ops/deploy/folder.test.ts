@@ -7,7 +7,14 @@ import { newAuthority, newCertificate } from '../../../../ops/deploy/certificate
 import { dropHost } from '../../../../ops/deploy/cluster-file.js';
 import { Folder } from '../../../../ops/deploy/folder.js';
 import { digestOf, type Facts } from '../../../../ops/deploy/on-host.js';
-import { checkFit, describePlan, planFor, portsOf, secretFilesOf } from '../../../../ops/deploy/plan.js';
+import {
+  checkFit,
+  clusterIdOf,
+  describePlan,
+  planFor,
+  portsOf,
+  secretFilesOf,
+} from '../../../../ops/deploy/plan.js';
 import { Release } from '../../../../ops/deploy/release.js';
 import { Command, Run } from '../../../integration/cli/run.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -252,6 +259,37 @@ describe('The folder of flowbus deploy', () => {
     assert.throws(check({ hasData: true, deployed: { ...ours, cluster: 'other' } }), /another cluster/);
     assert.throws(check({ deployed: { ...ours, ports: [1, 2] } }), /runs on the ports 1 and 2/);
     assert.throws(check({ nodeProgram: '/home/ops/.nvm/node' }), /a service cannot use/);
+  });
+
+  it('takes a zone that is a number, as it is written', () => {
+    assert.equal(edit('bus-1: {}', 'bus-1: { zone: 01 }').file.hosts[0].zone, '01');
+  });
+
+  it('lets a host have the node of another, but no two the same', () => {
+    assert.equal(edit('bus-1: {}', 'bus-1: { node: old }').file.hosts[0].node, 'old');
+    assert.throws(() => edit('10.0.0.3: {}', '10.0.0.3: { node: old }'), /has the node old/);
+  });
+
+  it('starts Node.js by a path that outlasts its updates', () => {
+    const release = new Release();
+    const programFor = (nodeProgram: string, nodeLink?: string): string => {
+      const facts = { ...FRESH, nodeProgram, nodeLink };
+      return /^ExecStart=(\S+)/m.exec(
+        planFor(folder, release, folder.file.hosts[0], facts, PORTS).start.unit,
+      )![1];
+    };
+    assert.equal(programFor('/opt/node-22.1/bin/node', '/usr/local/bin/node'), '/usr/local/bin/node');
+    assert.equal(programFor('/snap/node/10653/bin/node'), '/snap/node/current/bin/node');
+    assert.equal(programFor('/usr/bin/node', '/home/ops/bin/node'), '/usr/bin/node');
+  });
+
+  it('gives an empty host the id of the last restore, and refuses hosts of different restores', () => {
+    const restored = { ...FRESH, hasData: true, clusterId: 'x' };
+    assert.equal(clusterIdOf(folder.file.hosts, [FRESH, restored, restored]), 'x');
+    assert.throws(
+      () => clusterIdOf(folder.file.hosts, [{ ...FRESH, hasData: true }, restored, FRESH]),
+      /no restore on bus-1, and from the restore x on bus-2/,
+    );
   });
 
   it('refuses a host that lacks a program, or cannot resolve another host', () => {
