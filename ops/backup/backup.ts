@@ -53,13 +53,13 @@ export async function backUp(
   if (slotsIn(dataDir).length === 0)
     throw new FlowbusError('BACKUP_FAILED', `${dataDir} has no journals: name the --data-dir of a node`);
   const isErased = !isErasing(dataDir) || (await untilErased(dataDir));
-  await moment?.begin();
+  if (moment) await moment.begin();
   const begunAt = new Date().toISOString();
   const { shards, files } = cutJournals(dataDir);
   let draft: Draft | undefined;
   try {
     for (const name of otherFiles(dataDir)) files.push(openFile(dataDir, name));
-    await moment?.end();
+    if (moment) await moment.end();
     const archive = currentArchive(dataDir);
     progress.total = files.reduce(
       (sum, { size }) => sum + size,

@@ -47,7 +47,7 @@ if (mode === 'submit') {
 }
 let found = '';
 for (let n = 0; n < Number(count); n++) {
-  const [task] = (await asker.tasks({ to: to(n), id: `task-${n}` })).tasks;
+  const [task] = (await asker.tasks({ to: to(n), id: `task-${n}`, history: true })).tasks;
   if (task) assert.equal((await task.result()).text(), `part of ${n}`);
   found += task ? '+' : '-';
 }
