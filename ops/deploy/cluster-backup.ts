@@ -92,7 +92,7 @@ async function tar(
     (error) => [[1], describe(error)] as const,
   );
   if (exit !== 0)
-    throw new FlowbusError('BACKUP_FAILED', `tar has failed in ${dir}: ${errors.slice(0, 300)}`);
+    throw new FlowbusError('BACKUP_FAILED', `tar has failed in ${dir}: ${errors.split('\n')[0]}`);
 }
 
 export function unpack(from: AsyncIterable<Buffer>, dir: string): Promise<void> {
