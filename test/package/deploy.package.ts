@@ -1,7 +1,7 @@
 /** The life of a cluster, as its operator leads it with `flowbus deploy` from the packed archive. Each test builds on the last. */
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Release } from '../../ops/deploy/release.js';
 import type { Run } from '../integration/cli/run.js';
@@ -177,7 +177,14 @@ describe('flowbus deploy', function () {
     await until('some tasks', () => asker.lines.length > 20, { limit: 120_000 });
     await operate('flowbus cluster rebalance');
     ledger.before = asker.lines.length;
-    await desk('flowbus deploy backup monday');
+    // bus-2 hears too late of the first pause. A backup of that attempt would have gaps.
+    const lateSsh = `#!/bin/bash
+[[ "$*" = *bus-2*host-backup* ]] || exec /usr/bin/ssh "$@"
+exec /usr/bin/ssh "$@" < <(read -r first; sleep 3; echo "$first"; cat)
+`;
+    mkdirSync(join(project.path, 'late'));
+    writeFileSync(join(project.path, 'late/ssh'), lateSsh, { mode: 0o755 });
+    await desk('PATH=$PWD/late:$PATH flowbus deploy backup monday');
     const { length } = asker.lines;
     await until('later tasks', () => asker.lines.length > length + 2, { limit: 60_000 });
     asker.child.stdin!.end();
