@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { type ClusterProblem, findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import { damageReports } from '../../lib/telemetry/damage-reports.js';
 import { counted } from '../../lib/telemetry/format.js';
 import { note } from './client.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
@@ -17,10 +18,12 @@ const EXAMPLES = `
 The command prints one line for each problem, with its remedy, and then exits with 1. It looks for:
   - settings, secrets and rights files that differ between nodes, and settings of one node that contradict each other
   - nodes that are down or not ready, broken links, and missing copies
+  - nodes that cannot store, because of their disk or a shard, and clocks that are more than 5 s off
+  - data that a damaged disk has lost in the last week, and that no other node had
   - announced addresses that cannot work, or that this machine cannot reach
   - certificates in the last sixth of their lifetime, and at most 14 days from their end
   - a zone whose loss stops work, and replicas 2 with fewer than three nodes
-It changes nothing, and needs admin: "read". Standard error names the nodes that could not be checked in full.
+It changes nothing, and needs admin: "read". Standard error names the nodes that could not be checked in full, or have healed damage.
 With --json, each problem has "event", "nodes" and "message", and "setting" if it is about one.
 
 Examples:
@@ -62,6 +65,8 @@ async function check(options: Options, output: Output): Promise<Exit> {
     if (reason !== null)
       note(output, json, 'unchecked', { node, reason }, `${node} was not checked in full: ${reason}`);
   }
+  for (const { node, isHealed, message } of damageReports(nodes, Date.now()))
+    if (isHealed) note(output, json, 'damage-healed', { node }, message);
   const alive = nodes.filter(({ state }) => state === 'alive');
   const findings = findingsOfCluster(nodes);
   if (options.dial) {

@@ -234,6 +234,15 @@ export const RELAPSES: Record<string, Relapse> = {
     right: '> 1 ? 2 : 1;',
     wrong: '> 1 ? 1 : 1;',
   },
+  /** A damaged home goes on, and trims its copy to what it has left. */
+  'damaged-home-goes-on': {
+    finding: 'task-never-ends',
+    scenario: 'damage',
+    seed: 2,
+    file: 'shards/control/placement.js',
+    right: 'if (!isDamaged(placement, keeper, reach))',
+    wrong: 'if (true)',
+  },
   /** A home that is cut off answers reads by itself. */
   'cut-off-home-answers': {
     finding: 'outdated-read',

@@ -3,6 +3,7 @@
  *
  *   ballots.ts      has the rules of a vote; voter.ts carries its messages, and vote-file.ts stores it
  *   reach-watch.ts  says which members are there, and whether this node can serve
+ *   stamps.ts       finds out whether the data directory comes from an older snapshot
  *   waiting.ts      says which mailboxes lack a majority
  *
  * It also keeps the members that were declared lost. Each node stores that list, and passes it on in its status.
@@ -14,6 +15,7 @@ import type { Logger } from '../../../lib/telemetry/log.js';
 import { nameOfCopy } from '../../control/consume-spec.js';
 import { encodeControlMessage } from '../../control/messages.js';
 import {
+  diskIn,
   isAmong,
   type Member,
   memberOf,
@@ -23,6 +25,7 @@ import {
   supersedes,
 } from '../../control/placement.js';
 import { type Site, siteOf } from '../../control/sites.js';
+import type { DamageLog } from '../../journal/damage-log.js';
 import { diskOf } from '../../journal/directory.js';
 import type { MailboxTable } from '../../mailboxes/mailbox-table.js';
 import { inPieces, type Steps } from '../../queues/chores.js';
@@ -34,6 +37,7 @@ import { NameFile } from '../name-file.js';
 import type { NodeMessage } from '../node-messages.js';
 import type { RemoteNode } from '../remote-node.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
+import { type ReplaceFile, Stamps, type StampsByDisk } from './stamps.js';
 import { Voter } from './voter.js';
 import { countByMember, lossOf, outlookOf, waitingIn, withWaiting } from './waiting.js';
 
@@ -50,6 +54,8 @@ interface Parts extends Surroundings {
   readonly foreign: ForeignMailboxes;
   readonly majority: Majority;
   readonly site: Site;
+  readonly damage: DamageLog | null;
+  readonly replaceFile: ReplaceFile | undefined;
   readonly log: Pick<Logger, 'info' | 'warn'>;
   tell(node: RemoteNode, message: NodeMessage): void;
   /** Takes forgotten mailboxes out of all tables. */
@@ -59,6 +65,7 @@ interface Parts extends Surroundings {
 export class Membership {
   readonly voter: Voter;
   readonly watch: ReachWatch;
+  readonly stamps: Stamps;
   reach: Reach = NO_REACH;
   /** The node shuts down, so the end of its connections is no trouble. */
   isLeaving = false;
@@ -80,6 +87,7 @@ export class Membership {
     const { node } = exchange.settings;
     this.#parts = parts;
     this.#self = memberOf(node, diskOf(dataDir));
+    this.stamps = new Stamps(dataDir, this.#self, parts.replaceFile);
     this.#lostFile = new NameFile(join(dataDir, LOST_FILE));
     this.#lost = this.#lostFile.read();
     this.watch = new ReachWatch(node, this.#self, parts, exchange.settings.failoverAfter, exchange.clock);
@@ -145,7 +153,11 @@ export class Membership {
     const { exchange, log } = this.#parts;
     if (this.#lostFile.isOutdated) this.saving = this.#lostFile.save(this.#lost);
     if (this.isLeaving) return;
-    const reach = { ...this.watch.look(exchange.clock, this.#lost), sites: this.#sites() };
+    const reach = {
+      ...this.watch.look(exchange.clock, this.#lost),
+      sites: this.#sites(),
+      damagedAt: this.#damagedAt(),
+    };
     if (isDeepStrictEqual(reach, this.reach)) return;
     if (reach.trouble !== this.reach.trouble)
       log[reach.trouble === null ? 'info' : 'warn']({}, reach.trouble ?? 'this node can serve its agents');
@@ -161,6 +173,21 @@ export class Membership {
       if (status?.member !== undefined && (status.zone ?? status.machine) !== undefined)
         sites[status.member] = siteOf(status);
     return sites;
+  }
+
+  #damagedAt(): Record<string, number> {
+    const foundAt = this.#parts.damage?.foundAt;
+    const times = foundAt ? { [diskIn(this.#self)]: foundAt } : {};
+    for (const { status } of this.#parts.connected.values())
+      if (status?.member !== undefined && status.damage) times[diskIn(status.member)] = status.damage.at;
+    return times;
+  }
+
+  /** Returns true if the `stamps` that another node remembers show that the data directory is older. */
+  isOlderThan(stamps: StampsByDisk): boolean {
+    const behind = this.stamps.compare(stamps[diskIn(this.#self)] ?? 0);
+    if (behind > 0) this.#parts.damage!.found({ kind: 'older', behind });
+    return behind > 0;
   }
 
   joined(): void {
