@@ -17,8 +17,11 @@ import { isInUse, readFormat } from '../../shards/journal/lock.js';
 import { cutJournals, openFile } from './cut.js';
 import { Draft, type Progress } from './draft.js';
 
-/** A backup writes most of these anew. With the contacts, a restored node would dial the original cluster. */
-const LEFT_OUT = /^(format|lock|inventory|cluster-id|backup\.json)$|\.(contacts|new)$/;
+/**
+ * A backup writes most of these anew. With the contacts, a restored node would dial the original cluster. With the
+ * stamps, the nodes that were backed up first would count as damaged.
+ */
+const LEFT_OUT = /^(format|lock|inventory|probe|stamps|cluster-id|backup\.json)$|\.(contacts|new)$/;
 /** Milliseconds. */
 const BUSY_TIMEOUT = 10_000;
 const PROGRESS_INTERVAL = 100;
