@@ -3533,7 +3533,7 @@ components:
               description: The nodes that get no agents, because they announce no address.
     NodeLoss:
       type: object
-      required: [nodes, resumed, emptied, waiting]
+      required: [nodes, resumed, emptied, partial, waiting]
       properties:
         nodes: { type: array, items: { type: string } }
         resumed:
@@ -3542,6 +3542,9 @@ components:
         emptied:
           $ref: '#/components/schemas/MailboxSample'
           description: These had their messages only on the lost nodes.
+        partial:
+          $ref: '#/components/schemas/MailboxSample'
+          description: Their copy lacks finished tasks of the lost nodes. Those ids run again, unless another node has them.
         waiting: { $ref: '#/components/schemas/MailboxSample', description: These still wait for another node. }
     MailboxSample:
       type: object

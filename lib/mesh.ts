@@ -93,8 +93,19 @@ export interface NodeLoss {
   readonly waiting: MailboxSample;
 }
 
+/** `/v1/cluster/lost` adds the mailboxes whose copy lacks finished tasks of the lost nodes. A node of 0.4.0 does not. */
+export type DeclaredLoss = NodeLoss & { readonly partial?: MailboxSample };
+
 /** The change that a request makes to a retirement. Null only reads the state. */
 export type RetirementChange = 'begin' | 'cancel' | null;
+
+/** Finished tasks that a node's archive has had, and that no node has given back. */
+export interface ArchiveLoss {
+  readonly mailbox: string;
+  readonly tasks: number;
+  /** When the node gave them up (Unix ms). */
+  readonly at: number;
+}
 
 /** The answer of `/v1/cluster/retire`. */
 export interface Retirement {

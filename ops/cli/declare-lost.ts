@@ -1,6 +1,6 @@
 /** `flowbus cluster declare-lost`: lets mailboxes go on without nodes that will never return. */
 import type { Command } from 'commander';
-import type { NodeLoss } from '../../lib/mesh.js';
+import type { DeclaredLoss } from '../../lib/mesh.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
@@ -21,16 +21,17 @@ ${EXIT_HELP}`;
 const OUTCOMES = [
   ['resumed', 'Mailboxes that go on from their remaining node, and may lack recent writes'],
   ['emptied', 'Mailboxes that lose all their messages and tasks'],
+  ['partial', 'Mailboxes whose copy lacks finished tasks, whose ids run again unless another node has them'],
   ['waiting', 'Mailboxes that still wait for another node'],
 ] as const;
 
 type Options = ClientOptions & { yes?: boolean };
 
-function* describeLoss(loss: NodeLoss, dryRun: boolean): Generator<string> {
+function* describeLoss(loss: DeclaredLoss, dryRun: boolean): Generator<string> {
   const nodes = loss.nodes.join(', ');
   yield dryRun ? `If you declare ${nodes} lost:` : `Declared lost: ${nodes}`;
   for (const [outcome, title] of OUTCOMES) {
-    const { count, names } = loss[outcome];
+    const { count, names } = loss[outcome] ?? { count: 0, names: [] };
     yield `${title}: ${count}`;
     for (const name of names) yield `  ${name}`;
     if (count > names.length) yield `  and ${count - names.length} more`;
@@ -43,7 +44,7 @@ async function declareLost(nodes: string[], options: Options, output: Output): P
   const dryRun = options.yes !== true;
   const query = new URLSearchParams({ dryRun: String(dryRun) });
   for (const node of nodes) query.append('node', node);
-  const loss = await new HttpClient(options).ask<NodeLoss>('POST', '/v1/cluster/lost', query);
+  const loss = await new HttpClient(options).ask<DeclaredLoss>('POST', '/v1/cluster/lost', query);
   if (options.json) output.line(JSON.stringify({ event: 'declared-lost', dryRun, ...loss }));
   else for (const line of describeLoss(loss, dryRun)) output.line(escapeControl(line));
   if (!dryRun) return Exit.ok;

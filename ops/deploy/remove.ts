@@ -1,7 +1,7 @@
 /** `flowbus deploy remove`. The host leaves cluster.yaml last, so an interrupted run can be repeated. */
 import { join } from 'node:path';
 import { FlowbusError } from '../../lib/errors.js';
-import type { ClusterNode, NodeLoss } from '../../lib/mesh.js';
+import type { ClusterNode, DeclaredLoss } from '../../lib/mesh.js';
 import { CommandError, Exit } from '../cli/exit.js';
 import { dropHost, type Host } from './cluster-file.js';
 import { checkRunning, type DeployedNode, type Deployment } from './deployment.js';
@@ -78,7 +78,7 @@ async function declareLost(
   // Without copies there are no votes, and so nothing to declare.
   if (view[0].replicas === 1) return confirm();
 
-  const declare = ({ client }: DeployedNode, dryRun: boolean): Promise<NodeLoss> =>
+  const declare = ({ client }: DeployedNode, dryRun: boolean): Promise<DeclaredLoss> =>
     client.ask('POST', '/v1/cluster/lost', new URLSearchParams({ dryRun: String(dryRun), node: host.node }));
   const loss = await Promise.any(nodes.map(async (node) => ({ node, ...(await declare(node, true)) }))).catch(
     ({ errors }: AggregateError) => {
@@ -88,7 +88,7 @@ async function declareLost(
     },
   );
   if (!loss) return;
-  if (loss.resumed.count + loss.emptied.count > 0) {
+  if (loss.resumed.count + loss.emptied.count + (loss.partial?.count ?? 0) > 0) {
     if (!acceptsLoss) await deployment.runCommand(loss.node.host, 'cluster', 'declare-lost', host.node);
     confirm();
   }

@@ -3,6 +3,7 @@
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
+import type { MailboxSample } from '../../lib/mesh.js';
 import type { ClusterReply } from '../control/cluster-call.js';
 import { type LetterLocation, letterId, parseLetterId } from '../control/queries/letters.js';
 import { subscribersReply, UNKNOWN_READER } from '../control/queries/payloads.js';
@@ -19,6 +20,8 @@ import { mergeWork } from './work-answers.js';
 
 /** An answer names at most this many letters that could not be replayed. */
 export const MAX_REFUSED = 10;
+
+const MAX_SAMPLED = 20;
 
 /** The name of a shard or node, and its answer. Null means that it did not answer. */
 export type Answered = readonly [source: string, answer: Answer | null];
@@ -109,6 +112,18 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
         op: 'schedule-count',
         count: withOp('schedule-count').reduce((sum, { count }) => sum + count, 0),
       };
+    case 'archive-recall': {
+      const parts = withOp('archive-recall');
+      if (silent.length > 0) return failed(new FlowbusError('MAILBOX_UNAVAILABLE'));
+      return {
+        op: query.op,
+        isDone: parts.every((one) => one.isDone),
+        areHomesWhole: parts.every((one) => one.areHomesWhole),
+        areCopiesWhole: parts.every((one) => one.areCopiesWhole),
+      };
+    }
+    case 'archive-partial':
+      return { op: query.op, ...joinSamples(withOp('archive-partial')) };
     case 'slow': {
       const pages = withOp('slow').map(({ page }) => page);
       return { op: 'slow', page: { slow: pages.flatMap(({ slow }) => slow), missing: missingOf(pages) } };
@@ -149,6 +164,13 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
       return { op: 'done', count: { done, refused, cursor, missing: missingOf(counts) } };
     }
   }
+}
+
+export function joinSamples(samples: readonly MailboxSample[]): MailboxSample {
+  return {
+    count: samples.reduce((sum, { count }) => sum + count, 0),
+    names: samples.flatMap(({ names }) => names).slice(0, MAX_SAMPLED),
+  };
 }
 
 /** Each node answers for itself alone. A node that fails counts as missing. */

@@ -6,6 +6,7 @@
  *   store.ts      all else, in a thread: with changes.ts for writes and search.ts for lists
  *   retention.ts  removes tasks that are too old, or exceed `archiveSize`. surplus.ts chooses them
  *   copying.ts    brings tasks and deletions to the other nodes that need them
+ *   repair.ts     finds damage, and mends it. Meanwhile recall.ts keeps calls from trusting the archive
  *
  * tasks/archiving/archiver.ts fills it.
  */
@@ -13,8 +14,12 @@ import { describe, FlowbusError } from '../../lib/errors.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { unavailable } from '../mailboxes/errors.js';
 import type { Steps } from '../queues/chores.js';
-import { Database, hasDriver } from './database.js';
-import { currentArchive, isArchiveLost } from './files.js';
+import { Database, hasDriver, isDamage, isOfSqlite } from './database.js';
+import { currentArchive, isArchiveLost, predecessorOf } from './files.js';
+import type { ArchiveLoss } from '../../lib/mesh.js';
+import { gapFrom } from './ledger.js';
+import { DamagedFile, salvagedUpTo } from './salvage.js';
+import { ignoreRefusal } from '../control/task-query.js';
 import { type ArchivedMailbox, mailboxAfter, mailboxNamed } from './lookups.js';
 import type { Store } from './store.js';
 import type { Runner } from './store-thread.js';
@@ -23,7 +28,9 @@ import type { Runner } from './store-thread.js';
 const WARNING_PAUSE = 60_000;
 const MAX_WARNINGS = 64;
 const MISSING =
-  'the archive is missing from the data directory, or its file is empty: its finished tasks are lost unless another node or a backup has them, and their ids make new tasks';
+  'the archive is missing from the data directory, or its file is empty: the node begins a new one, and asks the other nodes for its finished tasks';
+const LOST =
+  'finished tasks are lost, because the archive was damaged and no other node has them: their ids make new tasks. Check the disk';
 const NO_DRIVER =
   'the package libsql has no binary for this machine, so finished tasks cannot be archived: install flowbus here again, without --omit=optional';
 
@@ -33,7 +40,20 @@ interface Opened {
   readonly runner: Runner;
 }
 
+export function onItsWay(): FlowbusError {
+  return unavailable('The archive is getting this task back from another node or a damaged file. Try again.');
+}
+
 export class Archive {
+  /** Rises whenever another file takes the place of the one before. */
+  generation = 0;
+  /** The node has had an archive, and has no file now. */
+  isLost = false;
+  /** Whether any mailbox lacks rows that may still come back. See ledger.ts. */
+  hasGaps = false;
+  /** The file before this one, while its rows are taken over. */
+  damagedFile: DamagedFile | null = null;
+  #isSettingAside = false;
   #opened: Opened | null = null;
   #reader: Database | null = null;
   #hasSchema = false;
@@ -45,7 +65,8 @@ export class Archive {
     this.#opened = opened;
     if (!hasDriver()) this.warn(NO_DRIVER);
     try {
-      if (isArchiveLost(opened.dataDir)) this.warn(MISSING);
+      this.isLost = isArchiveLost(opened.dataDir);
+      if (this.isLost) this.warn(MISSING);
     } catch (error) {
       this.#unreadable(error);
     }
@@ -75,36 +96,83 @@ export class Archive {
     return this.#opened !== null && this.#reader !== null;
   }
 
+  get isSalvaging(): boolean {
+    return this.damagedFile !== null;
+  }
+
   /** Notices a file that any shard has created. */
   findFile(): void {
     if (this.#opened === null) return;
+    const { dataDir } = this.#opened;
     try {
-      const path = currentArchive(this.#opened.dataDir);
+      const path = currentArchive(dataDir);
       if (path === null ? this.#reader === null : this.#reader?.isAt(path)) return;
       if (path === null || path === this.#reader?.path) this.warn(MISSING);
+      if (this.#reader !== null || this.isLost) this.generation++;
       this.#reader = path === null ? null : new Database(path);
+      this.isLost = path === null;
       this.#hasSchema = false;
+      const damaged = path && predecessorOf(dataDir, path);
+      this.damagedFile = damaged ? new DamagedFile(damaged) : null;
+      this.findGaps();
     } catch (error) {
       this.#unreadable(error);
     }
   }
 
-  /** Runs one of lookups.ts. Null if there is no archive yet, or if it is damaged, because new tasks must go on. */
+  /** Call this periodically. */
+  findGaps(): void {
+    if (this.isSalvaging && this.read((db) => salvagedUpTo(db) === null)) this.damagedFile = null;
+    this.hasGaps = this.read(gapFrom, '') !== null;
+  }
+
+  /** Whether rows of the mailbox are known to be missing, and may still come back. */
+  lacks(mailbox: string): boolean {
+    if (this.isLost || (this.isSalvaging && !this.#hasSchema)) return true;
+    return this.hasGaps && this.read(gapFrom, mailbox)?.name === mailbox;
+  }
+
+  /** Runs one of lookups.ts. Null if there is no archive yet, or if it cannot be read. */
   read<Args extends unknown[], T>(lookUp: (db: Database, ...args: Args) => T, ...args: Args): T | null {
-    if (this.#reader === null) return null;
     try {
-      this.#hasSchema ||= this.#reader.hasSchema;
-      return this.#hasSchema ? lookUp(this.#reader, ...args) : null;
+      return this.#read(lookUp, args);
     } catch (error) {
       this.#unreadable(error);
       return null;
     }
   }
 
+  /** Like `read`, but damage throws MAILBOX_UNAVAILABLE. Use it where null would mean that a task does not exist. */
+  readOrRefuse<Args extends unknown[], T>(lookUp: (db: Database, ...args: Args) => T, ...args: Args): T | null {
+    try {
+      return this.#read(lookUp, args);
+    } catch (error) {
+      this.#unreadable(error);
+      if (isDamage(error)) throw onItsWay();
+      if (!isOfSqlite(error)) return null;
+      throw unavailable("The archive of finished tasks cannot be read. See the node's log.");
+    }
+  }
+
+  #read<Args extends unknown[], T>(lookUp: (db: Database, ...args: Args) => T, args: Args): T | null {
+    if (this.#reader === null) return null;
+    this.#hasSchema ||= this.#reader.hasSchema;
+    return this.#hasSchema ? lookUp(this.#reader, ...args) : null;
+  }
+
   #unreadable(error: unknown): void {
-    this.warn(
-      `the archive cannot be read (${describe(error)}): finished tasks may seem unknown, and their ids may make new tasks`,
-    );
+    if (!isDamage(error) || this.#reader === null) this.warn(`the archive cannot be read: ${describe(error)}`);
+    else if (!this.#isSettingAside) {
+      this.#isSettingAside = true;
+      void this.run('setAside', this.#reader.path, describe(error))
+        .catch(ignoreRefusal)
+        .then(() => (this.#isSettingAside = false));
+    }
+  }
+
+  logLosses(losses: readonly ArchiveLoss[]): void {
+    const lost = Object.fromEntries(losses.map(({ mailbox, tasks }) => [mailbox, tasks]));
+    if (losses.length > 0) this.#opened?.log.warn({ lost }, LOST);
   }
 
   /** Calls a method of the store. Logs a failure, and rejects with JOURNAL_FULL. */

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { flushSync } from '../../lib/flush.js';
 
 const FOLDER = 'archive';
-/** This empty file outlasts the loss of the folder. */
+/** This file outlasts the loss of the folder. It is empty until it gets the ledger. */
 const MARKER = 'has-archive';
 const NAME = /(?:^|[\\/])tasks-(\d+)\.db$/;
 
@@ -20,6 +20,20 @@ function pathOf(dataDir: string, number: number): string {
   return join(archiveDir(dataDir), `tasks-${number}.db`);
 }
 
+export function ledgerPath(dataDir: string): string {
+  return join(dataDir, MARKER);
+}
+
+/** The damaged file that the one at `path` has replaced, if it is still there. */
+export function predecessorOf(dataDir: string, path: string): string | null {
+  const damaged = pathOf(dataDir, numberOf(path) - 1);
+  return existsSync(damaged) ? damaged : null;
+}
+
+export function removePredecessor(dataDir: string, path: string): void {
+  for (const suffix of ['', '-wal', '-shm']) rmSync(pathOf(dataDir, numberOf(path) - 1) + suffix, { force: true });
+}
+
 /** The path of the database. Null until the node has archived a task. */
 export function currentArchive(dataDir: string): string | null {
   const folder = archiveDir(dataDir);
@@ -30,7 +44,7 @@ export function currentArchive(dataDir: string): string | null {
 /** Whether the node has had an archive, whose file is gone or empty now. */
 export function isArchiveLost(dataDir: string): boolean {
   const path = currentArchive(dataDir);
-  return existsSync(join(dataDir, MARKER)) && (path === null || statSync(path).size === 0);
+  return existsSync(ledgerPath(dataDir)) && (path === null || statSync(path).size === 0);
 }
 
 /** Creates the first file, or the successor of `damaged`. Only the latest damaged file stays. Shards may race here. */
@@ -44,9 +58,9 @@ export function createArchive(dataDir: string, damaged = ''): string {
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
   }
-  for (const suffix of ['', '-wal', '-shm']) rmSync(pathOf(dataDir, number - 2) + suffix, { force: true });
+  removePredecessor(dataDir, damaged);
   flushSync(archiveDir(dataDir));
-  closeSync(openSync(join(dataDir, MARKER), 'a', 0o600));
+  closeSync(openSync(ledgerPath(dataDir), 'a', 0o600));
   flushSync(dataDir);
   return path;
 }

@@ -74,8 +74,9 @@ export class UsageWatch {
     const journal = this.#parts.mailboxes.liveBytes * (1 - spareBytes / Math.max(1, bytes));
     const limit = exchange.counters[C.archiveLimit];
     const archive = limit > 0 ? { bytes: exchange.counters[C.archiveBytes], limit } : undefined;
-    while (!this.#cell.write({ journal, archive, mailboxes, capabilities, quotas, models: tasks.models }))
-      capabilities.pop();
+    const archiveLosses = tasks.archive.repair.losses;
+    const usage = { journal, archive, archiveLosses, mailboxes, capabilities, quotas, models: tasks.models };
+    while (!this.#cell.write(usage)) capabilities.pop();
     this.#dueAt = performance.now() + count * PAUSE_PER_MAILBOX;
   }
 

@@ -1,7 +1,9 @@
 /**
  * A new copy gets the archived tasks of its mailbox in the background, which can take minutes. If it took over meanwhile, it
- * would run their ids again. So it waits for a home that is away, as in the second step of a rolling restart.
+ * would run their ids again. So it waits for a home that is away, as in the second step of a rolling restart. So does a copy
+ * whose archive is being repaired.
  */
+import type { HomeRecord } from '../control/consume-spec.js';
 import { isAmong, memberOf, nodeOf } from '../control/placement.js';
 import type { Copy } from '../mailboxes/copy.js';
 import type { Steps } from '../queues/chores.js';
@@ -9,7 +11,10 @@ import type { Relocation } from './relocation.js';
 
 /** A node that is away for longer (ms) is not just restarting, and open work must go on. */
 const HOME_WAIT = 300_000;
-/** The node of an earlier copy may still have the tasks. It sends them within this time (ms) after a takeover. */
+/**
+ * The node of an earlier copy may still have the tasks. New tasks wait this long (ms) after a takeover, in case that node is
+ * just starting. From then on only those wait that are on their way, see archive/recall.ts.
+ */
 const CATCH_UP = 10_000;
 
 export class PartialCopies {
@@ -27,9 +32,13 @@ export class PartialCopies {
     return this.#waits.size;
   }
 
+  get records(): HomeRecord[] {
+    return [...this.#waits.keys()].flatMap((copy) => (copy.isEnded || this.#isComplete(copy) ? [] : copy.record));
+  }
+
   /** Call this for each new or restored copy, and when its home is heard. */
   watch(copy: Copy): void {
-    if (copy.record.archived !== undefined) this.#waits.set(copy, null);
+    if (copy.record.archived !== undefined || this.#waits.has(copy)) this.#waits.set(copy, null);
   }
 
   /** For a copy whose home is lost. One that was declared lost, or has a new disk, brings nothing back. */
@@ -54,6 +63,7 @@ export class PartialCopies {
   takesOver(copy: Copy): void {
     if (this.#isComplete(copy)) return;
     const { name } = copy.record;
+    this.#relocation.archive.takesOverPartly(name);
     this.catchingUp.add(name);
     setTimeout(() => this.catchingUp.delete(name), CATCH_UP).unref();
   }
@@ -72,6 +82,7 @@ export class PartialCopies {
   }
 
   #isComplete({ record: { name, archived } }: Copy): boolean {
-    return archived === undefined || this.#relocation.archive.hasReached(name, archived);
+    const { archive } = this.#relocation;
+    return (archived === undefined || archive.hasReached(name, archived)) && !archive.lacks(name);
   }
 }

@@ -238,6 +238,12 @@ export class MetricsPage {
       'gauge',
       () => this.#needed(),
     );
+    this.#add(
+      'flowbus_archive_missing_tasks',
+      'Finished tasks that a damaged archive has lost within the last day, and that no other node had. Beyond 20 mailboxes, the rest count as others.',
+      'gauge',
+      () => this.#missingTasks(),
+    );
     for (const [field, metric, help] of MODEL_METRICS)
       this.#add(metric, help, 'counter', () => this.#models(metric, field));
     for (const [metric, help, read] of QUOTA_METRICS)
@@ -337,6 +343,12 @@ export class MetricsPage {
         value: needed,
       }),
     );
+  }
+
+  #missingTasks(): Sample[] {
+    return this.#attached
+      .flatMap(({ block }) => block.usage.read()?.archiveLosses ?? [])
+      .map(({ mailbox, tasks }) => ({ metricName: 'flowbus_archive_missing_tasks', labels: { mailbox }, value: tasks }));
   }
 
   #models(metricName: string, field: keyof ModelUsage): Sample[] {

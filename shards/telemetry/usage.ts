@@ -1,4 +1,5 @@
 /** What a shard says about its mailboxes in its telemetry block. Forecasts and the metrics page read it. */
+import type { ArchiveLoss } from '../../lib/mesh.js';
 import type { QuotaSummary } from '../../lib/telemetry/quotas.js';
 import type { ByModel } from '../../lib/wire/usage.js';
 
@@ -30,6 +31,8 @@ export interface Usage {
   readonly journal: number;
   /** Of the whole node, in bytes. Only shard 0 has it, once a task has been archived. */
   readonly archive?: { readonly bytes: number; readonly limit: number } | undefined;
+  /** The finished tasks that damage has cost the node within a day. Only shard 0 has them. */
+  readonly archiveLosses?: readonly ArchiveLoss[] | undefined;
   /** The fullest first. `part` goes from 0 to 1. */
   readonly mailboxes: readonly { readonly name: string; readonly part: number }[];
   /** The neediest first. */

@@ -15,7 +15,8 @@ import type { AdminRights } from '../../../lib/security/admin-rights.js';
 import { rightsOfCluster } from '../../../lib/security/cluster-rights.js';
 import { activityPage } from '../../admin/activity-page.js';
 import { rebalanceAgents } from '../../admin/agent-moves.js';
-import { expectAnswer } from '../../admin/answers.js';
+import { expectAnswer, joinSamples } from '../../admin/answers.js';
+import { canAnswer } from '../../archive/recall.js';
 import { readBlock, type TelemetryReader } from '../../telemetry/block.js';
 import { C } from '../../telemetry/counters.js';
 import { jsonPage } from '../commands.js';
@@ -300,7 +301,17 @@ async function declareLost({ query }: HttpCall, { context }: HttpApi) {
   const nodes = [...new Set(query.getAll('node'))];
   if (nodes.length === 0 || nodes.length > MAX_LOST || nodes.some((node) => !/^\S{1,64}$/.test(node)))
     throw badParameter('node', `must be the name of a node, and appear 1 to ${MAX_LOST} times`);
-  return context.cluster.declareLost(nodes, flagOf(query, 'dryRun') ?? false);
+  const isDryRun = flagOf(query, 'dryRun') ?? false;
+  // The declaration lets these copies take over, so they are counted first.
+  const partial = await partialCopiesOf(nodes, context);
+  return { ...(await context.cluster.declareLost(nodes, isDryRun)), partial };
+}
+
+/** Only the shard of a copy knows whether it has all archived tasks. */
+async function partialCopiesOf(homes: string[], { cluster, queries }: HttpApi['context']) {
+  const nodes = (await cluster.nodes()).filter(canAnswer);
+  const answers = await Promise.all(nodes.map(({ node }) => queries.one(node, { op: 'archive-partial', homes })));
+  return joinSamples(answers.filter((answer) => answer.op === 'archive-partial'));
 }
 
 async function rebalance({ query }: HttpCall, { context }: HttpApi): Promise<Rebalance> {

@@ -3,7 +3,7 @@ import { FlowbusError } from '../../../lib/errors.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { AskCall, StepCall, TaskRecord } from '../../../lib/wire/task.js';
 import { checkTenant } from '../../../lib/wire/tenants.js';
-import { ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
+import { type Caller, ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
 import { neverServed, unavailable } from '../../mailboxes/errors.js';
 import { readMark } from '../../marks/mark.js';
 import { find } from '../access.js';
@@ -29,11 +29,15 @@ import {
   waitingParentOf,
 } from './command.js';
 
+export function addressOfAsk({ name, parent, cleanUp }: Caller, { to, id }: AskCall): string {
+  return cleanUp ?? addressOf(to, parent?.address ?? name, id);
+}
+
 /** Stores a new task as a job. If the asker has used the id before, it gets that task instead. */
 export const submit: Command<AskCall> = (index, query, reply, parts) => {
   const { caller, call } = query;
-  const { name, parent } = caller;
-  const address = caller.cleanUp ?? addressOf(call.to, parent?.address ?? name, call.id);
+  const { parent } = caller;
+  const address = addressOfAsk(caller, call);
   const known = index.findById(address, parent?.createdAt);
   if (known !== undefined) {
     checkTenant('task', call.id, known.record, call);

@@ -1,0 +1,199 @@
+/**
+ * Keeps a home from trusting an archive that may lack rows. A node cannot tell an older snapshot from its own data, so it
+ * doubts its archive after each start. It also does after damage, and when a partial copy has taken over.
+ *
+ * In such a *round*, a shard asks the other nodes to offer their rows again. Until they have, and the file is scrubbed, it
+ * asks them about the task of each call. Only calls whose task is really on its way are refused.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import type { ClusterNode } from '../../lib/mesh.js';
+import { mailboxOfTask } from '../../lib/wire/task.js';
+import type { Answer, Query } from '../control/query.js';
+import { ignoreRefusal } from '../control/task-query.js';
+import { onItsWay } from './archive.js';
+import type { CopyingParts } from './copying.js';
+import { contradicts, type Holdings, holdingsOf } from './lookups.js';
+
+export interface RecallParts extends CopyingParts {
+  /** `node` may be this one. Rejects if it does not answer. */
+  askAgain(node: string, query: Query<'archive-recall'>): Promise<Answer<'archive-recall'>>;
+  askFor(node: string, query: Query<'archive-find'>): Promise<Answer<'archive-find'>>;
+}
+
+/** The first protocol with these queries. */
+const RECALL_PROTOCOL = 2;
+/** The pause between two questions to the nodes (ms). */
+const PAUSE = 500;
+/** A mailbox with a gap waits this long (ms) for a node that is away. After that, open work must go on. */
+const AWAY_WAIT = 300_000;
+/** A node that has not answered about some tasks is left alone for this long (ms). */
+const SILENCE = 10_000;
+/** The addresses in one query, whose answer must fit into a frame. */
+const ASKED_AT_ONCE = 64;
+const QUERIES_AT_ONCE = 8;
+
+interface Held {
+  readonly address: string;
+  readonly resume: (refusal: FlowbusError | null) => void;
+}
+
+/** What a node has answered last in this round. Undefined if it is away. */
+type Standing = Answer<'archive-recall'> | undefined;
+
+export class Recall {
+  readonly #parts: RecallParts;
+  /** In the order of their calls. The limits on open calls bound them. */
+  readonly #held: Held[] = [];
+  /** By node, this one included. Null until they were asked once. */
+  #standings: Map<string, Standing> | null = null;
+  #isOffering = false;
+  #isAnyAway = false;
+  /** By node (monotonic ms). */
+  readonly #silentUntil = new Map<string, number>();
+  #round = '';
+  #generation = -1;
+  /** Monotonic ms. */
+  #beganAt = 0;
+  #askAt = 0;
+  #isAsking = false;
+
+  constructor(parts: RecallParts) {
+    this.#parts = parts;
+  }
+
+  begin(): void {
+    const { exchange, archive } = this.#parts;
+    this.#round = Math.random().toString(36).slice(2);
+    this.#generation = archive.generation;
+    this.#standings = null;
+    this.#silentUntil.clear();
+    this.#beganAt = exchange.clock;
+    // The nodes must first hear where the mailboxes are.
+    this.#askAt = exchange.clock + PAUSE;
+  }
+
+  get #isClustered(): boolean {
+    const { workers, shards } = this.#parts.exchange.settings;
+    return workers > shards;
+  }
+
+  /** Whether a node that answers may have rows that this one lacks. */
+  get #awaitsOffers(): boolean {
+    const isCurrent = this.#standings !== null && this.#generation === this.#parts.archive.generation;
+    return this.#isClustered && (!isCurrent || this.#isOffering);
+  }
+
+  get #awaitsReturn(): boolean {
+    return this.#isAnyAway && this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
+  }
+
+  /** Whether calls must go through `hold`. */
+  get isInDoubt(): boolean {
+    const { archive } = this.#parts;
+    return this.#awaitsOffers || this.#held.length > 0 || archive.isSalvaging || archive.hasGaps;
+  }
+
+  /** Whether no more rows are to be expected. */
+  get isOver(): boolean {
+    return !this.#awaitsOffers && !this.#awaitsReturn;
+  }
+
+  /** The last answer of another node, if it has offered all that this one needs. */
+  doneBy(node: string): Standing {
+    const { archive, exchange } = this.#parts;
+    const answer = this.#standings?.get(node);
+    const isCurrent = this.#generation === archive.generation && node !== exchange.settings.node;
+    return isCurrent && answer?.isDone ? answer : undefined;
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    const { exchange, archive, table } = this.#parts;
+    if (this.#generation !== archive.generation) this.begin();
+    if (!this.#isClustered || !table.isComplete || this.#isAsking || exchange.clock < this.#askAt) return;
+    if (!this.#awaitsOffers && !this.#isAnyAway && !archive.hasGaps) return;
+    this.#isAsking = true;
+    void this.#askAll().then(() => {
+      this.#isAsking = false;
+      this.#askAt = exchange.clock + PAUSE;
+    });
+  }
+
+  /** Undefined while the mesh worker is down. */
+  async #nodes(): Promise<ClusterNode[] | undefined> {
+    const nodes = await this.#parts.cluster.nodes().catch(ignoreRefusal);
+    return nodes?.filter(({ journal, leftEmpty }) => journal !== false && !leftEmpty);
+  }
+
+  async #askAll(): Promise<void> {
+    const query = { op: 'archive-recall', node: this.#parts.exchange.settings.node, round: this.#round } as const;
+    const ask = async (one: ClusterNode): Promise<[string, Standing]> => [
+      one.node,
+      canAnswer(one) ? await this.#parts.askAgain(one.node, query).catch(ignoreRefusal) : undefined,
+    ];
+    const nodes = await this.#nodes();
+    const standings = nodes && new Map(await Promise.all(nodes.map(ask)));
+    if (standings === undefined || query.round !== this.#round) return;
+    this.#standings = standings;
+    this.#isOffering = [...standings.values()].some((answer) => answer?.isDone === false);
+    this.#isAnyAway = [...standings.values()].includes(undefined);
+  }
+
+  /** Resumes a call about a task that is not in memory, with a refusal if this archive does not know the truth. */
+  hold(address: string, resume: Held['resume']): void {
+    if (this.#held.length === 0 && !this.#awaitsOffers) resume(this.#refusalOf(address, [], this.#awaitsReturn));
+    else if (this.#held.push({ address, resume }) === 1) void this.#resumeAll();
+  }
+
+  async #resumeAll(): Promise<void> {
+    while (this.#held.length > 0) {
+      const others = (await this.#nodes())?.filter(({ node }) => node !== this.#parts.exchange.settings.node);
+      const some = this.#held.slice(0, ASKED_AT_ONCE * QUERIES_AT_ONCE);
+      const addresses = some.map(({ address }) => address);
+      // A node that has stopped answering would delay every call.
+      const asked = others?.filter((one) => canAnswer(one) && !this.#isSilent(one)) ?? [];
+      const found = await Promise.all(asked.map(({ node }) => this.#find(node, addresses)));
+      const isAnyAway =
+        (asked.length !== others?.length || found.includes(undefined)) &&
+        this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
+      const holdings = found.flatMap((one) => one ?? []);
+      for (const { address, resume } of some) resume(this.#refusalOf(address, holdings, isAnyAway));
+      this.#held.splice(0, some.length);
+    }
+  }
+
+  #isSilent({ node }: ClusterNode): boolean {
+    return performance.now() < (this.#silentUntil.get(node) ?? 0);
+  }
+
+  async #find(node: string, all: readonly string[]): Promise<Holdings[] | undefined> {
+    const queries: Promise<Holdings>[] = [];
+    for (let at = 0; at < all.length; at += ASKED_AT_ONCE)
+      queries.push(this.#parts.askFor(node, { op: 'archive-find', addresses: all.slice(at, at + ASKED_AT_ONCE) }));
+    const found = await Promise.all(queries).catch(ignoreRefusal);
+    if (found === undefined) this.#silentUntil.set(node, performance.now() + SILENCE);
+    else this.#silentUntil.delete(node);
+    return found;
+  }
+
+  #refusalOf(address: string, others: readonly Holdings[], isAnyAway: boolean): FlowbusError | null {
+    const { archive } = this.#parts;
+    const mailbox = mailboxOfTask(address)!;
+    if (isAnyAway && archive.lacks(mailbox)) {
+      const message = `the archive has lost finished tasks, so it waits up to ${AWAY_WAIT / 1000} s for a node that is away: start that node, or declare it lost`;
+      archive.warn(message, { mailbox });
+      return new FlowbusError('MAILBOX_UNAVAILABLE', 'The task may be on a node that is away. Try again.');
+    }
+    const damaged = archive.damagedFile?.read((db) => holdingsOf(db, [address]));
+    if (archive.damagedFile !== null && damaged === undefined) return onItsWay();
+    for (const holdings of [...others, ...(damaged ? [damaged] : [])]) {
+      const has = holdings.versions.some((version) => version.address === address);
+      if (archive.read(contradicts, address, holdings) ?? has) return onItsWay();
+    }
+    return null;
+  }
+}
+
+export function canAnswer({ state, protocol = 0 }: ClusterNode): boolean {
+  return state === 'alive' && protocol >= RECALL_PROTOCOL;
+}

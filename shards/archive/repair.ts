@@ -1,0 +1,140 @@
+/**
+ * Mends a damaged archive, always in the same way. The file gets a successor, which takes over its intact rows
+ * (salvage.ts). The other nodes offer theirs again (recall.ts). What is still missing then (ledger.ts) is reported as lost.
+ *
+ * The first shard keeps the ledger, salvages and scrubs. Each shard reports the losses of its own homes.
+ */
+import { ignoreRefusal } from '../control/task-query.js';
+import { nodeOf } from '../control/placement.js';
+import type { Steps } from '../queues/chores.js';
+import type { CopyingParts } from './copying.js';
+import type { ArchiveLoss } from '../../lib/mesh.js';
+import { gapFrom, lastOfArchive, lossesSince } from './ledger.js';
+import type { Recall } from './recall.js';
+import type { ScrubPlace } from './scrub.js';
+
+const DAY = 86_400_000;
+/** A step that has failed is tried again after this long (ms). */
+const RETRY = 2000;
+const GAPS_AT_ONCE = 100;
+/** The metric names this many mailboxes. The log names all. */
+const MAX_LOSSES = 20;
+
+export class Repair {
+  /** On the first shard: the losses of this node within the last day. */
+  losses: readonly ArchiveLoss[] = [];
+  readonly #parts: CopyingParts;
+  readonly #recall: Recall;
+  /** For each home with a gap: the copy that it had when the gap was noticed. A later copy cannot have had the rows. */
+  readonly #copies = new Map<string, string | undefined>();
+  /** The `generation` of the archive that was last scrubbed, and when that is due again (monotonic ms). */
+  #scrubbed = -1;
+  #scrubAt = 0;
+  /** The `generation` whose gaps are known. */
+  #salvaged = -1;
+  #workAt = 0;
+  #inLedger: number | null = null;
+  #isClosing = false;
+
+  constructor(parts: CopyingParts, recall: Recall) {
+    this.#parts = parts;
+    this.#recall = recall;
+  }
+
+  /** False on the first shard until it has read the whole of the present file once. */
+  get isScrubbed(): boolean {
+    return this.#isCurrent(this.#scrubbed);
+  }
+
+  /** False on the first shard until the present file was compared with the ledger, and has its predecessor's rows. */
+  get knowsGaps(): boolean {
+    return this.#isCurrent(this.#salvaged);
+  }
+
+  #isCurrent(generation: number): boolean {
+    const { exchange, archive } = this.#parts;
+    if (exchange.settings.slot !== 0) return true;
+    return archive.exists ? generation === archive.generation : !archive.isLost;
+  }
+
+  /** Call this periodically. */
+  check(): void {
+    const { exchange, archive } = this.#parts;
+    if (archive.hasGaps) exchange.chores.background('the gaps of the archive', this.#closeGaps());
+    else this.#copies.clear();
+    if (!this.#mayWork || exchange.clock < this.#workAt) return;
+    if (this.isScrubbed && exchange.clock < this.#scrubAt) return;
+    this.#workAt = Number.POSITIVE_INFINITY;
+    void this.#salvageAndScrub()
+      .catch(ignoreRefusal)
+      .then(() => (this.#workAt = exchange.clock + RETRY));
+  }
+
+  /** The first call starts a thread, which takes memory. Calls may be waiting for a salvage, though. */
+  get #mayWork(): boolean {
+    const { exchange, archive } = this.#parts;
+    if (exchange.settings.slot !== 0 || !(archive.exists || archive.isLost)) return false;
+    return !exchange.memory.isShort || archive.hasRun || archive.isSalvaging;
+  }
+
+  /** Call this after each look at all mailboxes, because it costs about as much. */
+  keepLedger(): void {
+    const { exchange, archive } = this.#parts;
+    if (!this.#mayWork) return;
+    this.losses = archive.read(lossesSince, exchange.wall.ago(DAY), MAX_LOSSES) ?? [];
+    const last = archive.read(lastOfArchive);
+    if (last === this.#inLedger || this.#inLedger === Number.POSITIVE_INFINITY) return;
+    this.#inLedger = Number.POSITIVE_INFINITY;
+    void archive
+      .run('writeLedger')
+      .catch(ignoreRefusal)
+      .then(() => (this.#inLedger = last));
+  }
+
+  async #salvageAndScrub(): Promise<void> {
+    const { exchange, archive } = this.#parts;
+    while (await archive.run('salvage'));
+    const { generation } = archive;
+    this.#salvaged = generation;
+    for (let place: ScrubPlace | null = [0, 0]; place !== null; ) {
+      const began = performance.now();
+      place = await archive.run('scrub', place);
+      if (archive.generation !== generation) return;
+      // New rows get at least half of the thread's time.
+      if (place !== null) await new Promise((go) => setTimeout(go, performance.now() - began).unref());
+    }
+    this.#scrubbed = generation;
+    this.#scrubAt = exchange.clock + DAY;
+  }
+
+  *#closeGaps(): Steps {
+    const { archive } = this.#parts;
+    const { generation } = archive;
+    const [lost, harmless]: string[][] = [[], []];
+    for (let gap = archive.read(gapFrom, ''); gap; gap = archive.read(gapFrom, `${gap.name} `)) {
+      const verdict = this.#verdictOn(gap.name);
+      if (verdict !== 'open' && lost.length + harmless.length < GAPS_AT_ONCE)
+        (verdict === 'lost' ? lost : harmless).push(gap.name);
+      yield;
+    }
+    if (this.#isClosing || lost.length + harmless.length === 0 || generation !== archive.generation) return;
+    this.#isClosing = true;
+    void archive
+      .run('closeGaps', lost, harmless)
+      .then((losses) => archive.logLosses(losses), ignoreRefusal)
+      .then(() => (this.#isClosing = false));
+  }
+
+  /** A gap is harmless if a whole node has offered all its rows. The others have expired or were deleted. */
+  #verdictOn(name: string): 'open' | 'lost' | 'harmless' {
+    const { exchange, archive, table } = this.#parts;
+    const { home, notice } = table.named(name) ?? {};
+    const placement = home?.notice.placement;
+    if (!this.#copies.has(name)) this.#copies.set(name, placement?.copyStore);
+    if (archive.isSalvaging || !table.isComplete || (!home && exchange.settings.slot !== 0)) return 'open';
+    if (notice !== undefined && !home) return this.#recall.doneBy(notice.node)?.areHomesWhole ? 'harmless' : 'open';
+    const isSameCopy = placement !== undefined && placement.copyStore === this.#copies.get(name);
+    if (isSameCopy && this.#recall.doneBy(nodeOf(placement.copy))?.areCopiesWhole) return 'harmless';
+    return this.#recall.isOver ? 'lost' : 'open';
+  }
+}

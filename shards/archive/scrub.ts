@@ -1,0 +1,88 @@
+/**
+ * Reads the whole archive in small steps, to find damage that no call has met. A damaged index is the worst kind: SQLite
+ * reports nothing, and the task seems not to exist. `PRAGMA integrity_check` would hold up the thread for minutes.
+ */
+import { placeOfPart } from '../mailboxes/part-frames.js';
+import { asBytes, type Database, damage } from './database.js';
+import { intactRow } from './intact.js';
+import { mailboxNamed, rowOf } from './lookups.js';
+import { claimsIn, ERROR_TAG, framesIn, recordOfBytes, storedSizeOf, tagsOf } from './rows.js';
+
+/** The id of a mailbox, and the `seq` of its last checked row. */
+export type ScrubPlace = readonly [mailbox: number, after: number];
+
+/** A step ends after this many bytes. A small row or a mailbox counts as `LEAST_COST`. */
+const STEP = 2 * 1024 * 1024;
+const LEAST_COST = 8 * 1024;
+
+function isIn(index: string, columns: string, condition = '1'): string {
+  const same = ['mailbox', ...columns.split(' '), 'seq'].map((column) => `${column} IS t.${column}`);
+  return `EXISTS (SELECT 1 FROM tasks INDEXED BY ${index} WHERE ${condition} AND ${same.join(' AND ')})`;
+}
+
+const IS_INDEXED = `SELECT ${isIn('by_key', 'key')} AND ${isIn('by_end', 'worth ended state owner')}
+  AND ${isIn('by_creation', 'created ended state owner id asker worker')}
+  AND (state = 'done' OR ${isIn('not_done', 'created ended state owner error', "state != 'done'")})
+  FROM tasks t WHERE seq = ? AND parent IS ?`;
+const HAS_TAG = 'SELECT 1 FROM tags WHERE (mailbox, tag, created, seq) = (?, ?, ?, ?)';
+const HAS_PART = `SELECT 1 FROM parts INDEXED BY parts_by_secret WHERE secret = ? AND at = ? AND seq = ? AND claim IS ?`;
+const NEXT_ROW = 'SELECT min(seq) FROM tasks INDEXED BY by_seq WHERE mailbox = ? AND seq > ?';
+const NEXT_MAILBOX = `SELECT id, ${asBytes('name')} FROM mailboxes WHERE id >= ? ORDER BY id LIMIT 1`;
+const ADDS_UP = `SELECT tasks = (SELECT count(*) FROM tasks INDEXED BY by_seq WHERE mailbox = m.id)
+  AND tasks = (SELECT total(tasks) FROM tallies WHERE mailbox = m.id)
+  AND last >= (SELECT coalesce(max(seq), 0) FROM tasks INDEXED BY by_seq WHERE mailbox = m.id)
+  FROM mailboxes m WHERE id = ?`;
+
+/** Returns where to go on, or null at the end. Throws at any damage. Call this within a transaction. */
+export function scrub(db: Database, from: ScrubPlace): ScrubPlace | null {
+  try {
+    return step(db, from);
+  } catch (error) {
+    // A flipped bit in the schema renames a column or an index.
+    if ((error as NodeJS.ErrnoException).code === 'SQLITE_ERROR') throw damage((error as Error).message);
+    throw error;
+  }
+}
+
+function step(db: Database, [least, after]: ScrubPlace): ScrubPlace | null {
+  for (let left = STEP; left > 0; least++, after = 0) {
+    const [id, name] = db.get<[number, Buffer]>(NEXT_MAILBOX, [least]) ?? [];
+    if (id === undefined) return null;
+    const mailbox = mailboxNamed(db, `${name}`);
+    if (id !== least) [least, after] = [id, 0];
+    if (mailbox?.id !== id || (after === 0 && !db.number(ADDS_UP, [id])))
+      throw damage('the tasks of a mailbox do not add up');
+    for (let seq = db.number(NEXT_ROW, [id, after]); seq > 0; seq = db.number(NEXT_ROW, [id, seq])) {
+      if (!(seq > after && Number.isSafeInteger(seq))) throw damage('an index is out of order');
+      left -= Math.max(LEAST_COST, checkRow(db, mailbox, seq));
+      after = seq;
+      if (left <= 0) return [id, after];
+    }
+    left -= LEAST_COST;
+  }
+  return [least, 0];
+}
+
+/** Returns the size of the row. */
+function checkRow(db: Database, mailbox: { id: number; name: string; removedAt: number }, seq: number): number {
+  const row = intactRow(db, seq);
+  if (row === null) throw damage('a task is missing');
+  const record = recordOfBytes(row.record);
+  const { to, createdAt, endedAt, steps, parent } = record;
+  const found = rowOf(db, to, record);
+  const claims = claimsIn(row.parts.length > 0 ? row.messages : row.parts);
+  const isFound =
+    to === mailbox.name &&
+    (endedAt! <= mailbox.removedAt ||
+      (found?.seq === seq && found.steps === steps && found.endedAt === endedAt)) &&
+    db.number(IS_INDEXED, [seq, parent]) &&
+    // Another release may have made another pattern of the same error.
+    tagsOf(record).every(
+      (tag) => tag.startsWith(ERROR_TAG) || db.number(HAS_TAG, [mailbox.id, tag, createdAt, seq]),
+    ) &&
+    [...framesIn(row.parts)]
+      .map(placeOfPart)
+      .every(({ secret, at }) => db.number(HAS_PART, [secret, at, seq, claims.get(secret) ?? null]));
+  if (!isFound) throw damage('an index lacks a task');
+  return storedSizeOf(row);
+}
