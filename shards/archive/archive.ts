@@ -11,16 +11,16 @@
  * tasks/archiving/archiver.ts fills it.
  */
 import { describe, FlowbusError } from '../../lib/errors.js';
+import type { ArchiveLoss } from '../../lib/mesh.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
+import { ignoreRefusal } from '../control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';
 import type { Steps } from '../queues/chores.js';
 import { Database, hasDriver, isDamage, isOfSqlite } from './database.js';
 import { currentArchive, isArchiveLost, predecessorOf } from './files.js';
-import type { ArchiveLoss } from '../../lib/mesh.js';
 import { gapFrom } from './ledger.js';
-import { DamagedFile, salvagedUpTo } from './salvage.js';
-import { ignoreRefusal } from '../control/task-query.js';
 import { type ArchivedMailbox, mailboxAfter, mailboxNamed } from './lookups.js';
+import { DamagedFile, salvagedUpTo } from './salvage.js';
 import type { Store } from './store.js';
 import type { Runner } from './store-thread.js';
 
@@ -143,7 +143,10 @@ export class Archive {
   }
 
   /** Like `read`, but damage throws MAILBOX_UNAVAILABLE. Use it where null would mean that a task does not exist. */
-  readOrRefuse<Args extends unknown[], T>(lookUp: (db: Database, ...args: Args) => T, ...args: Args): T | null {
+  readOrRefuse<Args extends unknown[], T>(
+    lookUp: (db: Database, ...args: Args) => T,
+    ...args: Args
+  ): T | null {
     try {
       return this.#read(lookUp, args);
     } catch (error) {
@@ -161,7 +164,8 @@ export class Archive {
   }
 
   #unreadable(error: unknown): void {
-    if (!isDamage(error) || this.#reader === null) this.warn(`the archive cannot be read: ${describe(error)}`);
+    if (!isDamage(error) || this.#reader === null)
+      this.warn(`the archive cannot be read: ${describe(error)}`);
     else if (!this.#isSettingAside) {
       this.#isSettingAside = true;
       void this.run('setAside', this.#reader.path, describe(error))

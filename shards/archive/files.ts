@@ -31,7 +31,8 @@ export function predecessorOf(dataDir: string, path: string): string | null {
 }
 
 export function removePredecessor(dataDir: string, path: string): void {
-  for (const suffix of ['', '-wal', '-shm']) rmSync(pathOf(dataDir, numberOf(path) - 1) + suffix, { force: true });
+  for (const suffix of ['', '-wal', '-shm'])
+    rmSync(pathOf(dataDir, numberOf(path) - 1) + suffix, { force: true });
 }
 
 /** The path of the database. Null until the node has archived a task. */

@@ -24,7 +24,9 @@ export function readLedger(dataDir: string): Ledger | null {
   try {
     const bytes = readFileSync(ledgerPath(dataDir));
     const json = bytes.subarray(bytes.indexOf('\n') + 1);
-    return Number.parseInt(bytes.toString('latin1', 0, 11), 10) === crc32(json) ? JSON.parse(`${json}`) : null;
+    return Number.parseInt(bytes.toString('latin1', 0, 11), 10) === crc32(json)
+      ? JSON.parse(`${json}`)
+      : null;
   } catch {
     return null;
   }

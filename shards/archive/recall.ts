@@ -126,7 +126,11 @@ export class Recall {
   }
 
   async #askAll(): Promise<void> {
-    const query = { op: 'archive-recall', node: this.#parts.exchange.settings.node, round: this.#round } as const;
+    const query = {
+      op: 'archive-recall',
+      node: this.#parts.exchange.settings.node,
+      round: this.#round,
+    } as const;
     const ask = async (one: ClusterNode): Promise<[string, Standing]> => [
       one.node,
       canAnswer(one) ? await this.#parts.askAgain(one.node, query).catch(ignoreRefusal) : undefined,
@@ -141,7 +145,8 @@ export class Recall {
 
   /** Resumes a call about a task that is not in memory, with a refusal if this archive does not know the truth. */
   hold(address: string, resume: Held['resume']): void {
-    if (this.#held.length === 0 && !this.#awaitsOffers) resume(this.#refusalOf(address, [], this.#awaitsReturn));
+    if (this.#held.length === 0 && !this.#awaitsOffers)
+      resume(this.#refusalOf(address, [], this.#awaitsReturn));
     else if (this.#held.push({ address, resume }) === 1) void this.#resumeAll();
   }
 
@@ -169,7 +174,9 @@ export class Recall {
   async #find(node: string, all: readonly string[]): Promise<Holdings[] | undefined> {
     const queries: Promise<Holdings>[] = [];
     for (let at = 0; at < all.length; at += ASKED_AT_ONCE)
-      queries.push(this.#parts.askFor(node, { op: 'archive-find', addresses: all.slice(at, at + ASKED_AT_ONCE) }));
+      queries.push(
+        this.#parts.askFor(node, { op: 'archive-find', addresses: all.slice(at, at + ASKED_AT_ONCE) }),
+      );
     const found = await Promise.all(queries).catch(ignoreRefusal);
     if (found === undefined) this.#silentUntil.set(node, performance.now() + SILENCE);
     else this.#silentUntil.delete(node);

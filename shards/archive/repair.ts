@@ -4,11 +4,12 @@
  *
  * The first shard keeps the ledger, salvages and scrubs. Each shard reports the losses of its own homes.
  */
-import { ignoreRefusal } from '../control/task-query.js';
+
+import type { ArchiveLoss } from '../../lib/mesh.js';
 import { nodeOf } from '../control/placement.js';
+import { ignoreRefusal } from '../control/task-query.js';
 import type { Steps } from '../queues/chores.js';
 import type { CopyingParts } from './copying.js';
-import type { ArchiveLoss } from '../../lib/mesh.js';
 import { gapFrom, lastOfArchive, lossesSince } from './ledger.js';
 import type { Recall } from './recall.js';
 import type { ScrubPlace } from './scrub.js';
@@ -132,7 +133,8 @@ export class Repair {
     const placement = home?.notice.placement;
     if (!this.#copies.has(name)) this.#copies.set(name, placement?.copyStore);
     if (archive.isSalvaging || !table.isComplete || (!home && exchange.settings.slot !== 0)) return 'open';
-    if (notice !== undefined && !home) return this.#recall.doneBy(notice.node)?.areHomesWhole ? 'harmless' : 'open';
+    if (notice !== undefined && !home)
+      return this.#recall.doneBy(notice.node)?.areHomesWhole ? 'harmless' : 'open';
     const isSameCopy = placement !== undefined && placement.copyStore === this.#copies.get(name);
     if (isSameCopy && this.#recall.doneBy(nodeOf(placement.copy))?.areCopiesWhole) return 'harmless';
     return this.#recall.isOver ? 'lost' : 'open';

@@ -53,9 +53,10 @@ export class DamagedFile {
     const next = (from: number): number | undefined =>
       this.read((db) => {
         const seq = db.number('SELECT seq FROM tasks WHERE seq > ? ORDER BY seq LIMIT 1', [from]);
+        if (seq === 0) return 0;
         // A flipped bit in a `seq` must not skip the rows behind it.
         const second = db.number('SELECT seq FROM tasks WHERE seq >= ? ORDER BY seq LIMIT 1', [seq]);
-        return seq === 0 || (seq > from && second === seq) ? seq : undefined;
+        return seq > from && second === seq ? seq : undefined;
       });
     let [bad, leap] = [after, 0];
     let seq = next(after);

@@ -64,7 +64,11 @@ function step(db: Database, [least, after]: ScrubPlace): ScrubPlace | null {
 }
 
 /** Returns the size of the row. */
-function checkRow(db: Database, mailbox: { id: number; name: string; removedAt: number }, seq: number): number {
+function checkRow(
+  db: Database,
+  mailbox: { id: number; name: string; removedAt: number },
+  seq: number,
+): number {
   const row = intactRow(db, seq);
   if (row === null) throw damage('a task is missing');
   const record = recordOfBytes(row.record);

@@ -33,7 +33,9 @@ export class PartialCopies {
   }
 
   get records(): HomeRecord[] {
-    return [...this.#waits.keys()].flatMap((copy) => (copy.isEnded || this.#isComplete(copy) ? [] : copy.record));
+    return [...this.#waits.keys()].flatMap((copy) =>
+      copy.isEnded || this.#isComplete(copy) ? [] : copy.record,
+    );
   }
 
   /** Call this for each new or restored copy, and when its home is heard. */

@@ -348,7 +348,11 @@ export class MetricsPage {
   #missingTasks(): Sample[] {
     return this.#attached
       .flatMap(({ block }) => block.usage.read()?.archiveLosses ?? [])
-      .map(({ mailbox, tasks }) => ({ metricName: 'flowbus_archive_missing_tasks', labels: { mailbox }, value: tasks }));
+      .map(({ mailbox, tasks }) => ({
+        metricName: 'flowbus_archive_missing_tasks',
+        labels: { mailbox },
+        value: tasks,
+      }));
   }
 
   #models(metricName: string, field: keyof ModelUsage): Sample[] {

@@ -10,7 +10,11 @@ export type ArchiveDamage = (typeof ARCHIVE_DAMAGES)[number];
 const SECTOR = 512;
 
 /** Returns what it has done, or null if the node has no archive. */
-export function damageArchive(dataDir: string, chance: Random, kind = chance.pick(ARCHIVE_DAMAGES)): string | null {
+export function damageArchive(
+  dataDir: string,
+  chance: Random,
+  kind = chance.pick(ARCHIVE_DAMAGES),
+): string | null {
   const path = currentArchive(dataDir);
   if (path === null || statSync(path).size === 0) return null;
   if (kind === 'missing') {

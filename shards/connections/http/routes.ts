@@ -310,7 +310,9 @@ async function declareLost({ query }: HttpCall, { context }: HttpApi) {
 /** Only the shard of a copy knows whether it has all archived tasks. */
 async function partialCopiesOf(homes: string[], { cluster, queries }: HttpApi['context']) {
   const nodes = (await cluster.nodes()).filter(canAnswer);
-  const answers = await Promise.all(nodes.map(({ node }) => queries.one(node, { op: 'archive-partial', homes })));
+  const answers = await Promise.all(
+    nodes.map(({ node }) => queries.one(node, { op: 'archive-partial', homes })),
+  );
   return joinSamples(answers.filter((answer) => answer.op === 'archive-partial'));
 }
 

@@ -1,4 +1,5 @@
 /** An archive without a shard or a thread. */
+import { randomBytes } from 'node:crypto';
 import type { TaskRecord } from '../../../../lib/wire/task.js';
 import { Archive } from '../../../../shards/archive/archive.js';
 import { Retention } from '../../../../shards/archive/retention.js';
@@ -36,8 +37,8 @@ export function recordOf(id: string, given: Partial<TaskRecord> = {}): TaskRecor
   return { address, id, to, asker, parent, endedAt, ...rest, ...given } as TaskRecord;
 }
 
-export function rowOf(record: TaskRecord, { bytes = 0, isRead = true } = {}): Row {
-  const body = { ...NO_BODY, data: new Uint8Array(bytes) };
+export function rowOf(record: TaskRecord, { bytes = 0, isRead = true, isRandom = false } = {}): Row {
+  const body = { ...NO_BODY, data: isRandom ? randomBytes(bytes) : new Uint8Array(bytes) };
   const messages = bytes === 0 ? [] : [Buffer.from(frames.step({ task: record, kind: 'done' }, body))];
   return { record: bytesOfRecord(record), isRead, messages, parts: [] };
 }

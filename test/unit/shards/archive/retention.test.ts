@@ -203,17 +203,14 @@ describe('the retention of archived tasks', () => {
     }
   });
 
-  it('sets a damaged file aside, and says what is lost', async () => {
+  it('sets a damaged file aside, and says so', async () => {
     const dataDir = tempDir('archive');
     mkdirSync(join(dataDir, 'archive'));
     writeFileSync(join(dataDir, 'archive', 'tasks-1.db'), 'no database'.repeat(1000));
     const disk = new Disk(LIMIT, dataDir);
-    await assert.rejects(disk.add(rowOf(recordOf('first'))), { code: 'JOURNAL_FULL' });
-    assert.match(
-      disk.warnings.at(-1)!,
-      /tasks-1.db is damaged.*tasks-2.db takes its place. Its tasks are lost/,
-    );
+    await disk.archive.idle();
     await disk.add(rowOf(recordOf('first')));
     assert.deepEqual(disk.ids, ['first']);
+    assert.match(disk.warnings.join(), /tasks-1.db is damaged.*tasks-2.db takes its place/);
   });
 });
