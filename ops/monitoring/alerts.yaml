@@ -148,6 +148,13 @@ groups:
           summary: '{{ $labels.instance }} drops finished tasks, because its archive cannot store them.'
           description: Its log says why. Check the disk of dataDir. Open tasks go on.
 
+      - alert: FlowbusArchiveDamaged
+        expr: flowbus_archive_missing_tasks > 0
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has lost {{ $value }} finished tasks of {{ $labels.mailbox }}.'
+          description: Its archive was damaged, and no other node had them. Their ids make new tasks. Check the disk of dataDir.
+
       - alert: FlowbusCopiesMissing
         expr: sum without (worker) (flowbus_mailboxes_uncopied) > 0
         for: 2m

@@ -3,7 +3,6 @@
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
-import type { MailboxSample } from '../../lib/mesh.js';
 import type { ClusterReply } from '../control/cluster-call.js';
 import { type LetterLocation, letterId, parseLetterId } from '../control/queries/letters.js';
 import { subscribersReply, UNKNOWN_READER } from '../control/queries/payloads.js';
@@ -123,7 +122,7 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
       };
     }
     case 'archive-partial':
-      return { op: query.op, ...joinSamples(withOp('archive-partial')) };
+      return mergePartialCopies(withOp('archive-partial'));
     case 'slow': {
       const pages = withOp('slow').map(({ page }) => page);
       return { op: 'slow', page: { slow: pages.flatMap(({ slow }) => slow), missing: missingOf(pages) } };
@@ -166,8 +165,10 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
   }
 }
 
-export function joinSamples(samples: readonly MailboxSample[]): MailboxSample {
+export function mergePartialCopies(samples: readonly Answer<'archive-partial'>[]): Answer<'archive-partial'> {
   return {
+    op: 'archive-partial',
+    members: [...new Set(samples.flatMap(({ members }) => members))],
     count: samples.reduce((sum, { count }) => sum + count, 0),
     names: samples.flatMap(({ names }) => names).slice(0, MAX_SAMPLED),
   };

@@ -8,13 +8,17 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { mailboxOfTask } from '../../lib/wire/task.js';
+import { isAmong, type Member, nodeOf } from '../control/placement.js';
 import type { Answer, Query } from '../control/query.js';
 import { ignoreRefusal } from '../control/task-query.js';
+import type { Steps } from '../queues/chores.js';
 import { onItsWay } from './archive.js';
 import type { CopyingParts } from './copying.js';
 import { contradicts, type Holdings, holdingsOf } from './lookups.js';
 
 export interface RecallParts extends CopyingParts {
+  /** The members that were declared lost. */
+  lostMembers(): readonly Member[];
   /** `node` may be this one. Rejects if it does not answer. */
   askAgain(node: string, query: Query<'archive-recall'>): Promise<Answer<'archive-recall'>>;
   askFor(node: string, query: Query<'archive-find'>): Promise<Answer<'archive-find'>>;
@@ -48,6 +52,8 @@ export class Recall {
   #standings: Map<string, Standing> | null = null;
   #isOffering = false;
   #isAnyAway = false;
+  /** Those with the copies of this shard's homes. A node that has just started may not list them yet. */
+  readonly #keepers = new Set<Member>();
   /** By node (monotonic ms). */
   readonly #silentUntil = new Map<string, number>();
   #round = '';
@@ -67,9 +73,24 @@ export class Recall {
     this.#generation = archive.generation;
     this.#standings = null;
     this.#silentUntil.clear();
+    this.#keepers.clear();
+    this.#parts.exchange.chores.start('finding the copies of the archive', this.#findKeepers());
     this.#beganAt = exchange.clock;
     // The nodes must first hear where the mailboxes are.
     this.#askAt = exchange.clock + PAUSE;
+  }
+
+  *#findKeepers(): Steps {
+    const { exchange, table } = this.#parts;
+    for (const { home } of table.inSlot(exchange.settings.slot)) {
+      if (home?.notice.placement) this.#keepers.add(home.notice.placement.copy);
+      yield;
+    }
+  }
+
+  #lacksKeeper(nodes: readonly ClusterNode[]): boolean {
+    const lost = this.#parts.lostMembers();
+    return [...this.#keepers].some((one) => !isAmong(one, lost) && !nodes.some(({ node }) => node === nodeOf(one)));
   }
 
   get #isClustered(): boolean {
@@ -90,7 +111,7 @@ export class Recall {
   /** Whether calls must go through `hold`. */
   get isInDoubt(): boolean {
     const { archive } = this.#parts;
-    return this.#awaitsOffers || this.#held.length > 0 || archive.isSalvaging || archive.hasGaps;
+    return !this.isOver || this.#held.length > 0 || archive.isSalvaging;
   }
 
   /** Whether no more rows are to be expected. */
@@ -140,27 +161,27 @@ export class Recall {
     if (standings === undefined || query.round !== this.#round) return;
     this.#standings = standings;
     this.#isOffering = [...standings.values()].some((answer) => answer?.isDone === false);
-    this.#isAnyAway = [...standings.values()].includes(undefined);
+    this.#isAnyAway = [...standings.values()].includes(undefined) || this.#lacksKeeper(nodes!);
   }
 
   /** Resumes a call about a task that is not in memory, with a refusal if this archive does not know the truth. */
   hold(address: string, resume: Held['resume']): void {
-    if (this.#held.length === 0 && !this.#awaitsOffers)
-      resume(this.#refusalOf(address, [], this.#awaitsReturn));
+    if (this.#held.length === 0 && this.isOver) resume(this.#refusalOf(address, [], false));
     else if (this.#held.push({ address, resume }) === 1) void this.#resumeAll();
   }
 
   async #resumeAll(): Promise<void> {
     while (this.#held.length > 0) {
-      const others = (await this.#nodes())?.filter(({ node }) => node !== this.#parts.exchange.settings.node);
+      const nodes = await this.#nodes();
       const some = this.#held.slice(0, ASKED_AT_ONCE * QUERIES_AT_ONCE);
       const addresses = some.map(({ address }) => address);
+      // Damage that the scrub has yet to find may hide a row that was offered long ago.
+      const others = nodes?.slice(1).filter(({ node }) => this.#awaitsOffers || !this.doneBy(node)) ?? [];
       // A node that has stopped answering would delay every call.
-      const asked = others?.filter((one) => canAnswer(one) && !this.#isSilent(one)) ?? [];
+      const asked = others.filter((one) => canAnswer(one) && !this.#isSilent(one));
       const found = await Promise.all(asked.map(({ node }) => this.#find(node, addresses)));
-      const isAnyAway =
-        (asked.length !== others?.length || found.includes(undefined)) &&
-        this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
+      const hasAll = nodes && !this.#lacksKeeper(nodes) && asked.length === others.length && !found.includes(undefined);
+      const isAnyAway = !hasAll && this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
       const holdings = found.flatMap((one) => one ?? []);
       for (const { address, resume } of some) resume(this.#refusalOf(address, holdings, isAnyAway));
       this.#held.splice(0, some.length);

@@ -52,7 +52,7 @@ export class DamagedFile {
   #seqAfter(after: number): number | null {
     const next = (from: number): number | undefined =>
       this.read((db) => {
-        const seq = db.number('SELECT seq FROM tasks WHERE seq > ? ORDER BY seq LIMIT 1', [from]);
+        const seq = db.number('SELECT seq FROM tasks WHERE seq >= ? ORDER BY seq LIMIT 1', [from + 1]);
         if (seq === 0) return 0;
         // A flipped bit in a `seq` must not skip the rows behind it.
         const second = db.number('SELECT seq FROM tasks WHERE seq >= ? ORDER BY seq LIMIT 1', [seq]);

@@ -132,6 +132,10 @@ export const CASES: Record<string, AlertCase> = {
     fires: { 'flowbus_archive_lost_total{worker="1"}': '0x18 1x1' },
     quiet: { 'flowbus_archive_lost_total{worker="1"}': '0x4 9x15' },
   },
+  FlowbusArchiveDamaged: {
+    fires: { 'flowbus_archive_missing_tasks{mailbox="capability:a"}': '0x18 3x1' },
+    quiet: { 'flowbus_archive_missing_tasks{mailbox="capability:a"}': '3x4 0x15' },
+  },
   FlowbusCopiesMissing: {
     fires: { 'flowbus_mailboxes_uncopied{worker="1"}': '0x15 2x4' },
     quiet: { 'flowbus_mailboxes_uncopied{worker="1"}': '0x18 2x1' },

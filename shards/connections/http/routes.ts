@@ -15,7 +15,7 @@ import type { AdminRights } from '../../../lib/security/admin-rights.js';
 import { rightsOfCluster } from '../../../lib/security/cluster-rights.js';
 import { activityPage } from '../../admin/activity-page.js';
 import { rebalanceAgents } from '../../admin/agent-moves.js';
-import { expectAnswer, joinSamples } from '../../admin/answers.js';
+import { expectAnswer, mergePartialCopies } from '../../admin/answers.js';
 import { canAnswer } from '../../archive/recall.js';
 import { readBlock, type TelemetryReader } from '../../telemetry/block.js';
 import { C } from '../../telemetry/counters.js';
@@ -303,8 +303,8 @@ async function declareLost({ query }: HttpCall, { context }: HttpApi) {
     throw badParameter('node', `must be the name of a node, and appear 1 to ${MAX_LOST} times`);
   const isDryRun = flagOf(query, 'dryRun') ?? false;
   // The declaration lets these copies take over, so they are counted first.
-  const partial = await partialCopiesOf(nodes, context);
-  return { ...(await context.cluster.declareLost(nodes, isDryRun)), partial };
+  const { count, names, members } = await partialCopiesOf(nodes, context);
+  return { ...(await context.cluster.declareLost(nodes, isDryRun, members)), partial: { count, names } };
 }
 
 /** Only the shard of a copy knows whether it has all archived tasks. */
@@ -313,7 +313,7 @@ async function partialCopiesOf(homes: string[], { cluster, queries }: HttpApi['c
   const answers = await Promise.all(
     nodes.map(({ node }) => queries.one(node, { op: 'archive-partial', homes })),
   );
-  return joinSamples(answers.filter((answer) => answer.op === 'archive-partial'));
+  return mergePartialCopies(answers.filter((answer) => answer.op === 'archive-partial'));
 }
 
 async function rebalance({ query }: HttpCall, { context }: HttpApi): Promise<Rebalance> {

@@ -71,7 +71,6 @@ describe('a damaged archive', () => {
         const what = `seed ${seed}: ${damageArchive(dataDir, new Random(seed), kind)}`;
         const disk = new Disk(2 ** 30, dataDir);
         await repair(disk).catch(() => assert.fail(`${what} ${disk.warnings}`));
-        if (process.env.SHOW) console.log(what, gapOf(disk), disk.warnings.map((one) => one.slice(0, 150)).at(-1));
         assert.equal(intactIn(disk) + gapOf(disk), records.length, `${what} ${disk.warnings}`);
         await catchUp(whole, disk);
         assert.deepEqual([intactIn(disk), gapOf(disk)], [records.length, 0], what);
@@ -104,6 +103,17 @@ describe('a damaged archive', () => {
     assert.equal(intactIn(whole), 59);
     await repair(whole);
     assert.deepEqual([intactIn(whole), gapOf(whole)], [60, 0]);
+  });
+
+  it('does not end the process with a name in its schema that is no valid text', async () => {
+    const dataDir = copyOfWhole();
+    const path = currentArchive(dataDir)!;
+    const bytes = detached(path);
+    bytes[bytes.indexOf('removed INT') + 9] ^= 128;
+    writeFileSync(path, bytes);
+    const disk = new Disk(2 ** 30, dataDir);
+    await repair(disk);
+    assert.equal(intactIn(disk) + gapOf(disk), 60);
   });
 
   it('keeps the rows behind a lost page', async () => {
