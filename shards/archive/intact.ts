@@ -47,9 +47,9 @@ export function intactRow(db: Database, seq: number): Row<Uint8Array> | null {
   const [size] = db.get<[number]>('SELECT CAST(size AS INT) FROM tasks WHERE seq = ?', [seq]) ?? [];
   if (size === undefined) return null;
   const content = contentOf(db, seq);
-  // `partsOf` leaves damaged parts out, so the size tells of those too.
+  // `partsOf` leaves damaged parts out, so the size tells of those too. Release 0.2.0 counted a record in characters.
   const row = content && { ...content, parts: Buffer.concat(partsOf(db, seq)) };
-  if (row && storedSizeOf(row) === size && areIntactMessages(recordOfBytes(row.record), row.messages))
+  if (row && storedSizeOf(row) >= size && areIntactMessages(recordOfBytes(row.record), row.messages))
     return row;
   throw damage('a task is damaged');
 }

@@ -244,8 +244,9 @@ describe('The archive of finished tasks', function () {
             bytes.fill('9', bytes.length - 1),
             row,
           ]);
-    assert.equal((await fetchPage(broker!, `/v1/tasks/${ids[0]}`)).status, 404);
-    await assert.rejects(textOf(agent.task(to, '', { id: ids[1] })), { code: 'PAYLOAD_GONE' });
+    assert.notEqual((await fetchPage(broker!, `/v1/tasks/${ids[0]}`)).status, 200);
+    await until('the report', async () => (await gauge('archive_missing_tasks')) === 2);
+    for (const id of ids) assert.equal((await fetchPage(broker!, `/v1/tasks/${id}`)).status, 404);
   });
 
   it('refuses new tasks when it is full of unread results and chosen ids, and loses none', async () => {

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { archiveDir, currentArchive } from '../../../../shards/archive/files.js';
@@ -8,6 +9,7 @@ import { contradicts, holdingsOf, mailboxNamed, rowOf as find } from '../../../.
 import { tombstoneOf } from '../../../../shards/archive/rows.js';
 import type { ScrubPlace } from '../../../../shards/archive/scrub.js';
 import { Shipping } from '../../../../shards/archive/shipping.js';
+import { archiveOf } from '../../../data-dirs/releases.js';
 import { ARCHIVE_DAMAGES, damageArchive, detached } from '../../../simulation/archive-damage.js';
 import { Random } from '../../../simulation/random.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -47,6 +49,17 @@ function catchUp(from: Disk, to: Disk, before: () => void = () => {}): Promise<v
   });
   return sender.catchUp('other', from.archive.read(mailboxNamed, MAILBOX)!, () => true);
 }
+
+describe('the archive of an earlier release', () => {
+  for (const release of ['0.2.0', '0.3.0', '0.4.0'])
+    it(`is not taken for damaged: ${release}`, async () => {
+      const dir = tempDir('release');
+      execFileSync('tar', ['-xzf', archiveOf(release, 1), '-C', dir]);
+      const disk = new Disk(2 ** 30, join(dir, 'a'));
+      await repair(disk);
+      assert.deepEqual([disk.warnings, disk.ids.length > 0], [[], true]);
+    });
+});
 
 describe('a damaged archive', () => {
   let whole: Disk;
