@@ -3452,6 +3452,18 @@ components:
           items: { type: string }
           description: The live nodes with which it has no link, if any.
         trouble: { type: string, description: 'Why it sends its agents away, if it does.' }
+        sick: { type: string, description: 'Why it cannot store, if it cannot.' }
+        givesUp: { type: boolean, description: 'It is sick, and the other nodes take over its mailboxes and copies.' }
+        damage:
+          type: object
+          description: What its data directory has lost, up to a week before the latest damage.
+          required: [at, bytes, behind, lost]
+          properties:
+            at: { type: integer, description: 'When the latest damage was found, in Unix ms.' }
+            bytes: { type: integer, description: The unreadable or missing bytes of its journals. }
+            behind: { type: integer, description: 'For a directory from an older snapshot, the ms of writes that it lacks.' }
+            lost: { $ref: '#/components/schemas/MailboxSample' }
+        clockAhead: { type: integer, description: 'How far its clock is ahead of that of the node that answers, in ms.' }
         rights:
           type: object
           required: [tokens, file, adminNeedsClaim]

@@ -155,6 +155,21 @@ groups:
           summary: '{{ $labels.instance }} has lost {{ $value }} finished tasks of {{ $labels.mailbox }}.'
           description: Its archive was damaged, and no other node had them. Their ids make new tasks. Check the disk of dataDir.
 
+      - alert: FlowbusDiskDamaged
+        expr: time() - max without (worker) (flowbus_damage_found_timestamp_seconds > 0) < 3600
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} has found damage in its data directory.'
+          description: Its log and "flowbus cluster check" say whether messages were lost. Check its disk.
+
+      - alert: FlowbusNodeSick
+        expr: max without (worker) (flowbus_node_sick) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} cannot store.'
+          description: Run "flowbus cluster check" for the reason. Stop no other node.
+
       - alert: FlowbusCopiesMissing
         expr: sum without (worker) (flowbus_mailboxes_uncopied) > 0
         for: 2m

@@ -1,13 +1,17 @@
 /** Chooses the node on which a mailbox or a copy is created, and tracks whether this node can take one. */
+
 import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
 import { nodeOf } from '../control/placement.js';
 import { heaviest } from '../control/rendezvous.js';
 import { farthest, type Site } from '../control/sites.js';
+import type { DamageLog } from '../journal/damage-log.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
+import type { Health } from './health.js';
 import type { RemoteNode } from './remote-node.js';
 import type { Membership } from './voting/membership.js';
+import type { ReplaceFile } from './voting/stamps.js';
 
 export class HomeNodes {
   readonly #node: string;
@@ -61,6 +65,13 @@ export class HomeNodes {
     return count;
   }
 
+  /** The statuses of the other nodes that could become the home or the copy of a mailbox with a placement. */
+  heirs(): NodeStatus[] {
+    return [...this.#connected.values()].flatMap(({ name, status, isSuspect }) =>
+      status?.member !== undefined && !isSuspect && this.#foreign.hosts(name) ? status : [],
+    );
+  }
+
   /** A node that steps down keeps copies only if no other node can. */
   #voters(): string[] {
     const voters = this.#candidates().filter(({ status }) => status?.member !== undefined);
@@ -93,6 +104,10 @@ export interface StatusSettings {
   readonly adopts?: boolean;
   /** Undefined if the node keeps no journal. */
   readonly dataDir: string | undefined;
+  /** See `HealthParts`. */
+  readonly probe?: (() => Promise<void>) | undefined;
+  readonly replaceFile?: ReplaceFile | undefined;
+  readonly awake: () => number[];
   /** A function, because the rights file may change. */
   readonly rights: () => NodeRights;
 }
@@ -106,9 +121,18 @@ export class OwnStatus {
   /** The latest counts of each shard, by slot. */
   readonly counts = new Map<number, MailboxCounts>();
   readonly #settings: StatusSettings;
+  readonly #damage: Pick<DamageLog, 'report'> | null;
   readonly #membership: Pick<Membership, 'status' | 'reach'> | null;
+  readonly #health: Pick<Health, 'status' | 'givesUp'>;
 
-  constructor(settings: StatusSettings, membership: Pick<Membership, 'status' | 'reach'> | null) {
+  constructor(
+    settings: StatusSettings,
+    membership: Pick<Membership, 'status' | 'reach'> | null,
+    health: Pick<Health, 'status' | 'givesUp'>,
+    damage: Pick<DamageLog, 'report'> | null,
+  ) {
+    this.#health = health;
+    this.#damage = damage;
     this.#membership = membership;
     this.#settings = settings;
   }
@@ -124,6 +148,7 @@ export class OwnStatus {
       sum.cold += cold;
     }
     const journal = dataDir !== undefined;
+    const damage = this.#damage?.report;
     return {
       version,
       replicas,
@@ -135,6 +160,8 @@ export class OwnStatus {
       ...this.#settings.site,
       ...(announce !== undefined && { announce }),
       ...this.#membership?.status,
+      ...this.#health.status,
+      ...(damage && { damage }),
     };
   }
 
@@ -143,7 +170,7 @@ export class OwnStatus {
    */
   get hosts(): boolean {
     const { replicas, dataDir } = this.#settings;
-    if (dataDir === undefined || this.#membership?.reach.stepsDown) return false;
+    if (dataDir === undefined || this.#membership?.reach.stepsDown || this.#health.givesUp) return false;
     if (!isRetiringIn(this.round)) return true;
     const { mailboxes, copies } = this.status;
     return this.otherHosts < replicas && mailboxes + copies > 0;

@@ -108,9 +108,11 @@ export class Flusher {
   bytes = 0;
   readonly #sync: Sync;
   readonly #write: typeof writeSync;
+  readonly #onFlushed: (path: string, size: number) => void;
   /** Oldest first. Only the last file is written to. The others are closed once they are flushed. */
   #files: OpenFile[] = [];
-  #isUnderWay = false;
+  /** When the running flush began (monotonic ms). Null if none runs. */
+  #begunAt: number | null = null;
   #isHeld = false;
   /** Callbacks for the running flush, and for the next flush. */
   #covered: ((safe: boolean) => void)[] = [];
@@ -118,7 +120,8 @@ export class Flusher {
   /** File removals, in order. Each waits until all earlier writes are flushed. */
   #removals: (() => void)[] = [];
 
-  constructor(sync: Sync, write: typeof writeSync) {
+  constructor(sync: Sync, write: typeof writeSync, onFlushed: (path: string, size: number) => void) {
+    this.#onFlushed = onFlushed;
     this.#sync = sync;
     this.#write = write;
   }
@@ -200,6 +203,11 @@ export class Flusher {
     return this.#files.some(({ hasFailed }) => hasFailed);
   }
 
+  /** How long the running flush has taken so far (ms). */
+  get waited(): number {
+    return this.#begunAt === null ? 0 : performance.now() - this.#begunAt;
+  }
+
   /** Called periodically. Flushes if a removal is waiting or the last flush failed. */
   retry(): void {
     if (this.#removals.length > 0 || this.hasFailed) this.flush();
@@ -207,13 +215,13 @@ export class Flusher {
 
   /** Starts a flush, unless one is running. */
   flush(): void {
-    if (this.#isUnderWay) return;
+    if (this.#begunAt !== null) return;
     const removals = this.#removals.length;
     this.#covered = this.#waiting;
     this.#waiting = [];
-    this.#isUnderWay = true;
+    this.#begunAt = performance.now();
     this.#flushAll((safe) => {
-      this.#isUnderWay = false;
+      this.#begunAt = null;
       if (safe) this.#remove(removals);
       this.#notify(safe);
       if (this.#waiting.length > 0) this.flush();
@@ -231,6 +239,7 @@ export class Flusher {
         if (file.hasFailed) file.writeAgain(this.#write);
         if (file.flushed < file.size) fdatasyncSync(file.fd);
         file.has(file.size);
+        if (areNamesSafe) this.#onFlushed(file.path, file.size);
       } catch {
         file.fails();
         safe = false;
@@ -268,8 +277,10 @@ export class Flusher {
       this.#flushFile(file, (error) => {
         // The file was closed meanwhile.
         if (!this.#files.includes(file)) return;
-        if (error === null) file.has(size);
-        else file.fails();
+        if (error === null) {
+          file.has(size);
+          this.#onFlushed(file.path, size);
+        } else file.fails();
         safe &&= error === null;
         ended();
       });

@@ -7,10 +7,10 @@ describe('a copy that lacks archived tasks', () => {
   const copy = {
     record: { name: 'capability:a', copyOf: 'a', disk: '11111111', archived: { source: 's', last: 1 } },
   } as Copy;
-  const beside = (present: string[]) =>
+  const beside = (present: string[], sick: string[] = []) =>
     new PartialCopies({
       archive: { hasReached: () => false, warn: () => {} },
-      placements: { reach: { present, lost: [] } },
+      placements: { reach: { present, sick, lost: [] } },
     } as unknown as Relocation);
 
   it('waits five minutes for its home, and anew after each return', () => {
@@ -19,6 +19,10 @@ describe('a copy that lacks archived tasks', () => {
     assert.deepEqual([0, 299, 300].map(waitsAt), [true, true, false]);
     copies.watch(copy);
     assert.equal(waitsAt(400), true);
+  });
+
+  it('waits for a sick home, which may still send the tasks', () => {
+    assert.equal(beside(['a/11111111'], ['a/11111111']).mustWait(copy, 0), true);
   });
 
   it('does not wait for a home whose node is back with another disk', () => {
