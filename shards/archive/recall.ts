@@ -41,7 +41,7 @@ interface Held {
   readonly resume: (refusal: FlowbusError | null) => void;
 }
 
-/** What a node has answered last in this round. Undefined if it is away. */
+/** The last answer of a node in this round. Undefined if it is away. */
 type Standing = Answer<'archive-recall'> | undefined;
 
 export class Recall {
@@ -90,7 +90,9 @@ export class Recall {
 
   #lacksKeeper(nodes: readonly ClusterNode[]): boolean {
     const lost = this.#parts.lostMembers();
-    return [...this.#keepers].some((one) => !isAmong(one, lost) && !nodes.some(({ node }) => node === nodeOf(one)));
+    return [...this.#keepers].some(
+      (one) => !isAmong(one, lost) && !nodes.some(({ node }) => node === nodeOf(one)),
+    );
   }
 
   get #isClustered(): boolean {
@@ -180,7 +182,8 @@ export class Recall {
       // A node that has stopped answering would delay every call.
       const asked = others.filter((one) => canAnswer(one) && !this.#isSilent(one));
       const found = await Promise.all(asked.map(({ node }) => this.#find(node, addresses)));
-      const hasAll = nodes && !this.#lacksKeeper(nodes) && asked.length === others.length && !found.includes(undefined);
+      const hasAll =
+        nodes && !this.#lacksKeeper(nodes) && asked.length === others.length && !found.includes(undefined);
       const isAnyAway = !hasAll && this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
       const holdings = found.flatMap((one) => one ?? []);
       for (const { address, resume } of some) resume(this.#refusalOf(address, holdings, isAnyAway));

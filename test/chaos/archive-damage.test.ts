@@ -28,12 +28,17 @@ function flipBitIn(dataDir: string, id: string): void {
 }
 
 function untilInLedger(dataDir: string, tasks: number): Promise<unknown> {
-  return until(`${tasks} tasks in ${dataDir}`, () => readLedger(dataDir)?.mailboxes[0]?.[1] === tasks, PATIENT);
+  return until(
+    `${tasks} tasks in ${dataDir}`,
+    () => readLedger(dataDir)?.mailboxes[0]?.[1] === tasks,
+    PATIENT,
+  );
 }
 
 async function untilReported(member: Member, tasks: number): Promise<void> {
   const line = `flowbus_archive_missing_tasks{mailbox="${MAILBOX}"} ${tasks}\n`;
-  const page = async (): Promise<string> => (await fetch(`${member.url.replace('ws', 'http')}/metrics`)).text();
+  const page = async (): Promise<string> =>
+    (await fetch(`${member.url.replace('ws', 'http')}/metrics`)).text();
   await until(line, async () => (await page()).includes(line), PATIENT);
   await until('the log', () => LOSS.test(member.run!.err));
   assert.match(member.run!.err, new RegExp(`${MAILBOX}\\W+${tasks}\\b`));
@@ -80,7 +85,9 @@ describe('A damaged archive on three nodes', function () {
     const faults = [
       () => flipBitIn(dirOf(home), 'task-7'),
       () => flipBitIn(dirOf(home), 'task-0'),
-      ...(['shortened', 'missing'] as const).map((kind) => () => damageArchive(dirOf(home), new Random(1), kind)),
+      ...(['shortened', 'missing'] as const).map(
+        (kind) => () => damageArchive(dirOf(home), new Random(1), kind),
+      ),
     ];
     for (const fault of faults) {
       await restartAll(fault);
@@ -92,7 +99,8 @@ describe('A damaged archive on three nodes', function () {
 
   it('is not trusted after a start, because it may be an older snapshot', async () => {
     const snapshot = tempDir('snapshot');
-    const filter = (path: string): boolean => path === dirOf(home) || /archive/.test(path.slice(dirOf(home).length));
+    const filter = (path: string): boolean =>
+      path === dirOf(home) || /archive/.test(path.slice(dirOf(home).length));
     await restartAll(() => cpSync(dirOf(home), snapshot, { recursive: true, filter }));
     const old = home;
     await finished.add(home, 40);

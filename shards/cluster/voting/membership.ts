@@ -242,7 +242,11 @@ export class Membership {
   }
 
   /** Returns what follows from the loss, or the reason for a refusal. */
-  *declareLost(nodes: readonly string[], isDryRun: boolean, awaited: readonly Member[] = []): Steps<NodeLoss | string> {
+  *declareLost(
+    nodes: readonly string[],
+    isDryRun: boolean,
+    awaited: readonly Member[] = [],
+  ): Steps<NodeLoss | string> {
     const { reach } = this;
     const waiting = yield* waitingIn(this.#parts.table, reach);
     const known = [

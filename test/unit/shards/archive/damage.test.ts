@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { archiveDir, currentArchive } from '../../../../shards/archive/files.js';
 import { intactRow } from '../../../../shards/archive/intact.js';
 import { gapFrom, lossesSince } from '../../../../shards/archive/ledger.js';
-import { contradicts, holdingsOf, mailboxNamed, rowOf as find } from '../../../../shards/archive/lookups.js';
+import { contradicts, rowOf as find, holdingsOf, mailboxNamed } from '../../../../shards/archive/lookups.js';
 import { tombstoneOf } from '../../../../shards/archive/rows.js';
 import type { ScrubPlace } from '../../../../shards/archive/scrub.js';
 import { Shipping } from '../../../../shards/archive/shipping.js';
@@ -51,7 +51,7 @@ function catchUp(from: Disk, to: Disk, before: () => void = () => {}): Promise<v
 }
 
 describe('the archive of an earlier release', () => {
-  for (const release of ['0.2.0', '0.3.0', '0.4.0'])
+  for (const release of ['0.2.0', '0.3.0', '0.4.0'] as const)
     it(`is not taken for damaged: ${release}`, async () => {
       const dir = tempDir('release');
       execFileSync('tar', ['-xzf', archiveOf(release, 1), '-C', dir]);
@@ -134,7 +134,9 @@ describe('a damaged archive', () => {
     const path = currentArchive(dataDir)!;
     const bytes = detached(path);
     const page = Math.floor(bytes.indexOf(rows[0].messages[0]) / 16_384) * 16_384;
-    const onPage = rows.filter(({ messages }) => bytes.subarray(page, page + 16_384).includes(Buffer.from(messages[0])));
+    const onPage = rows.filter(({ messages }) =>
+      bytes.subarray(page, page + 16_384).includes(Buffer.from(messages[0])),
+    );
     writeFileSync(path, bytes.fill(0, page, page + 16_384));
     const disk = new Disk(2 ** 30, dataDir);
     await repair(disk);
@@ -170,7 +172,9 @@ describe('a damaged archive', () => {
     const added = recordOf('added');
     await other.add(rowOf({ ...retried, steps: 5 }), tombstoneOf(deleted, Date.now()), rowOf(added));
     await whole.add(tombstoneOf(deletedHere, Date.now()));
-    const addresses = [same, deletedHere, recordOf('new'), retried, deleted, added].map(({ address }) => address);
+    const addresses = [same, deletedHere, recordOf('new'), retried, deleted, added].map(
+      ({ address }) => address,
+    );
     const holdings = other.archive.read(holdingsOf, addresses)!;
     assert.deepEqual(
       addresses.map((address) => whole.archive.read(contradicts, address, holdings)),
