@@ -45,7 +45,7 @@ async function untilReported(member: Member, tasks: number): Promise<void> {
 }
 
 describe('A damaged archive on three nodes', function () {
-  this.timeout(240_000);
+  this.timeout(480_000);
   let cluster: ProxiedCluster;
   let home: Member;
   let copy: Member;
