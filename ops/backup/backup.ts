@@ -17,8 +17,11 @@ import { isInUse, readFormat } from '../../shards/journal/lock.js';
 import { cutJournals, openFile } from './cut.js';
 import { Draft, type Progress } from './draft.js';
 
-/** A backup writes most of these anew. With the contacts, a restored node would dial the original cluster. */
-const LEFT_OUT = /^(format|lock|inventory|cluster-id|backup\.json)$|\.(contacts|new)$/;
+/**
+ * A backup writes most of these anew. With the contacts, a restored node would dial the original cluster. With the
+ * stamps, the nodes that were backed up first would count as damaged.
+ */
+const LEFT_OUT = /^(format|lock|inventory|probe|stamps|cluster-id|backup\.json)$|\.(contacts|new)$/;
 /** Milliseconds. */
 const BUSY_TIMEOUT = 10_000;
 const PROGRESS_INTERVAL = 100;
@@ -36,17 +39,30 @@ export interface Manifest {
   hasDeletedTasks?: true;
 }
 
+/** Lets the backups of several nodes take their cuts at one moment. The cut lies between the two calls. */
+export interface Moment {
+  begin(): Promise<void>;
+  end(): Promise<void>;
+}
+
 /** Leaves `target` empty if it throws. */
-export async function backUp(dataDir: string, target: string, progress: Progress): Promise<Manifest> {
+export async function backUp(
+  dataDir: string,
+  target: string,
+  progress: Progress,
+  moment?: Moment,
+): Promise<Manifest> {
   readFormat(dataDir);
   if (slotsIn(dataDir).length === 0)
     throw new FlowbusError('BACKUP_FAILED', `${dataDir} has no journals: name the --data-dir of a node`);
   const isErased = !isErasing(dataDir) || (await untilErased(dataDir));
+  if (moment) await moment.begin();
   const begunAt = new Date().toISOString();
   const { shards, files } = cutJournals(dataDir);
   let draft: Draft | undefined;
   try {
     for (const name of otherFiles(dataDir)) files.push(openFile(dataDir, name));
+    if (moment) await moment.end();
     const archive = currentArchive(dataDir);
     progress.total = files.reduce(
       (sum, { size }) => sum + size,
