@@ -3463,6 +3463,16 @@ components:
             bytes: { type: integer, description: The unreadable or missing bytes of its journals. }
             behind: { type: integer, description: 'For a directory from an older snapshot, the ms of writes that it lacks.' }
             lost: { $ref: '#/components/schemas/MailboxSample' }
+        archiveLosses:
+          type: array
+          description: The finished tasks that its archive has lost within a day, and that no other node had.
+          items:
+            type: object
+            required: [mailbox, tasks, at]
+            properties:
+              mailbox: { type: string }
+              tasks: { type: integer }
+              at: { type: number, description: 'When the node gave them up, in Unix ms.' }
         clockAhead: { type: integer, description: 'How far its clock is ahead of that of the node that answers, in ms.' }
         rights:
           type: object

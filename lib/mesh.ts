@@ -82,6 +82,8 @@ export interface NodeStatus {
   readonly room?: number;
   /** Missing if it has never found damage in its data directory. */
   readonly damage?: NodeDamage | undefined;
+  /** Those of the last day. Missing if there are none. */
+  readonly archiveLosses?: readonly ArchiveLoss[];
 }
 
 /** Damage is reported for a week (ms). */

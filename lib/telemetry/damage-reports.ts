@@ -14,6 +14,19 @@ export function showSample({ count, names }: MailboxSample): string {
 }
 
 export function damageReports(rows: readonly ClusterNode[], now: number): DamageReport[] {
+  return [...journalReports(rows, now), ...archiveReports(rows)];
+}
+
+function archiveReports(rows: readonly ClusterNode[]): DamageReport[] {
+  return rows.flatMap(({ node, archiveLosses }) => {
+    if (archiveLosses === undefined) return [];
+    const amounts = archiveLosses.map(({ mailbox, tasks }) => `${tasks} of ${mailbox}`).join(', ');
+    const message = `The archive of ${node} has lost finished tasks that no other node had: ${amounts}. Their ids can run again. Check its disk.`;
+    return { node, isHealed: false, message };
+  });
+}
+
+function journalReports(rows: readonly ClusterNode[], now: number): DamageReport[] {
   return rows.flatMap(({ node, replicas, damage }) => {
     if (damage === undefined || now - damage.at > DAMAGE_REPORTED_FOR) return [];
     const { at, bytes, behind, lost } = damage;

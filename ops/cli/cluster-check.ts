@@ -19,7 +19,7 @@ The command prints one line for each problem, with its remedy, and then exits wi
   - settings, secrets and rights files that differ between nodes, and settings of one node that contradict each other
   - nodes that are down or not ready, broken links, and missing copies
   - nodes that cannot store, because of their disk or a shard, and clocks that are more than 5 s off
-  - data that a damaged disk has lost in the last week, and that no other node had
+  - data that a damaged disk has lost lately, and that no other node had
   - announced addresses that cannot work, or that this machine cannot reach
   - certificates in the last sixth of their lifetime, and at most 14 days from their end
   - a zone whose loss stops work, and replicas 2 with fewer than three nodes

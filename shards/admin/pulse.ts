@@ -1,5 +1,6 @@
 /** A shard's side of cluster/health.ts. It reports its disk to the gateway, and each of the two notices the other's silence. */
 
+import type { ArchiveLoss } from '../../lib/mesh.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { type DiskFault, hungAfter } from '../journal/disk-state.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
@@ -12,13 +13,15 @@ const INTERVAL = 1000;
 export class Pulse {
   readonly #exchange: Exchange;
   readonly #writer: MailboxWriter;
+  readonly #archiveLosses: () => readonly ArchiveLoss[];
   readonly #time = new RunningTime();
   #fault: DiskFault | null = null;
   #dueAt = 0;
   /** The time of the oldest report without an answer. */
   #askedAt: number | null = null;
 
-  constructor(exchange: Exchange, writer: MailboxWriter) {
+  constructor(exchange: Exchange, writer: MailboxWriter, archiveLosses: () => readonly ArchiveLoss[]) {
+    this.#archiveLosses = archiveLosses;
     this.#exchange = exchange;
     this.#writer = writer;
   }
@@ -43,6 +46,6 @@ export class Pulse {
     this.#fault = disk.fault;
     this.#dueAt = now + INTERVAL;
     this.#askedAt ??= now;
-    gateway!.tell(encodeControlMessage({ t: 'pulse', disk }));
+    gateway!.tell(encodeControlMessage({ t: 'pulse', disk, archiveLosses: this.#archiveLosses() }));
   }
 }

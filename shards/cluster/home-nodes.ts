@@ -1,6 +1,6 @@
 /** Chooses the node on which a mailbox or a copy is created, and tracks whether this node can take one. */
 
-import type { NodeRights, NodeStatus } from '../../lib/mesh.js';
+import type { ArchiveLoss, NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
 import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
 import { nodeOf } from '../control/placement.js';
@@ -118,6 +118,7 @@ export class OwnStatus {
   round = 0;
   /** The number of other nodes that can take mailboxes. */
   otherHosts = 0;
+  archiveLosses: readonly ArchiveLoss[] = [];
   /** The latest counts of each shard, by slot. */
   readonly counts = new Map<number, MailboxCounts>();
   readonly #settings: StatusSettings;
@@ -162,6 +163,7 @@ export class OwnStatus {
       ...this.#membership?.status,
       ...this.#health.status,
       ...(damage && { damage }),
+      ...(this.archiveLosses.length > 0 && { archiveLosses: this.archiveLosses }),
     };
   }
 

@@ -74,9 +74,12 @@ export class UsageWatch {
     const journal = this.#parts.mailboxes.liveBytes * (1 - spareBytes / Math.max(1, bytes));
     const limit = exchange.counters[C.archiveLimit];
     const archive = limit > 0 ? { bytes: exchange.counters[C.archiveBytes], limit } : undefined;
-    const archiveLosses = tasks.archive.repair.losses;
-    const usage = { journal, archive, archiveLosses, mailboxes, capabilities, quotas, models: tasks.models };
-    while (!this.#cell.write(usage)) capabilities.pop();
+    const losses = {
+      archiveLosses: tasks.archive.repair.losses,
+      damagedMailboxes: this.#parts.mailboxes.losses?.names,
+    };
+    const usage = { journal, archive, ...losses, mailboxes, capabilities, quotas, models: tasks.models };
+    while (!this.#cell.write(usage) && capabilities.length > 0) capabilities.pop();
     this.#dueAt = performance.now() + count * PAUSE_PER_MAILBOX;
   }
 

@@ -8,6 +8,8 @@ import type { Peer } from '../routing/peer.js';
 import { C } from '../telemetry/counters.js';
 
 export class Losses {
+  /** On the first shard: some of the node's mailboxes that went on without a whole copy. */
+  names: readonly string[] = [];
   readonly #exchange: Exchange;
   readonly #dataDir: string;
   readonly #log: DamageLog;
@@ -61,6 +63,7 @@ export class Losses {
     // These figures are the node's, so only one worker shows them. Shard 0 always runs.
     if (this.#slot !== 0 || report === undefined) return;
     const { counters } = this.#exchange;
+    this.names = report.lost.names;
     counters[C.damageFoundAt] = report.at / 1000;
     counters[C.damagedBytes] = report.bytes;
     counters[C.damagedMailboxes] = report.lost.count;

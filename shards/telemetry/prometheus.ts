@@ -239,6 +239,12 @@ export class MetricsPage {
       () => this.#needed(),
     );
     this.#add(
+      'flowbus_damaged_mailbox',
+      'Is 1 for each of the first 20 mailboxes that flowbus_damaged_mailboxes counts.',
+      'gauge',
+      () => this.#damagedMailboxes(),
+    );
+    this.#add(
       'flowbus_archive_missing_tasks',
       'Finished tasks that a damaged archive has lost within the last day, and that no other node had. Beyond 20 mailboxes, the rest count as others.',
       'gauge',
@@ -343,6 +349,12 @@ export class MetricsPage {
         value: needed,
       }),
     );
+  }
+
+  #damagedMailboxes(): Sample[] {
+    return this.#attached
+      .flatMap(({ block }) => block.usage.read()?.damagedMailboxes ?? [])
+      .map((mailbox) => ({ metricName: 'flowbus_damaged_mailbox', labels: { mailbox }, value: 1 }));
   }
 
   #missingTasks(): Sample[] {

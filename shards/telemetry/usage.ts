@@ -31,6 +31,8 @@ export interface Usage {
   readonly journal: number;
   /** Of the whole node, in bytes. Only shard 0 has it, once a task has been archived. */
   readonly archive?: { readonly bytes: number; readonly limit: number } | undefined;
+  /** See `NodeDamage.lost`. Only shard 0 has them. */
+  readonly damagedMailboxes?: readonly string[] | undefined;
   /** The finished tasks that damage has cost the node within a day. Only shard 0 has them. */
   readonly archiveLosses?: readonly ArchiveLoss[] | undefined;
   /** The fullest first. `part` goes from 0 to 1. */

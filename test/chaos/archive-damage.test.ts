@@ -128,7 +128,12 @@ describe('A damaged archive on three nodes', function () {
       flipBitIn(dirOf(copy), 'task-8');
     });
     await cluster.untilWhole(1);
-    await untilReported(cluster.member((await cluster.byHomes())[0]), 1);
+    const reporter = cluster.member((await cluster.byHomes())[0]);
+    await untilReported(reporter, 1);
+    await until('the line of cluster check', async () => {
+      const check = new Command(['cluster', 'check', '--no-dial'], reporter.url);
+      return (await check.exit()) === 1 && check.out.includes(`no other node had: 1 of ${MAILBOX}`);
+    });
     finished.tasks.delete('task-7');
     await finished.check(home);
   });

@@ -153,6 +153,7 @@ describe('A damaged node of three', function () {
       home.run!.err,
       /no node has a whole copy of .*capability:review.*DATA_LOST|DATA_LOST.*capability:review/,
     );
+    await until('its name', async () => (await home.metric('flowbus_damaged_mailbox')) === 1);
     assert.match((await check(home)).out, /No node had a whole copy of 1 mailbox.*capability:review/);
   });
 });

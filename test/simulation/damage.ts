@@ -9,7 +9,11 @@ import type { Random } from './random.js';
 
 const SECTOR = 4096;
 
-export function damageJournal(dataDir: string, kind: Exclude<Damage, 'snapshot'>, random: Random): void {
+export function damageJournal(
+  dataDir: string,
+  kind: Exclude<Damage, 'snapshot' | 'archive'>,
+  random: Random,
+): void {
   const files = slotsIn(dataDir).flatMap((slot) => {
     const dir = journalDir(dataDir, slot);
     const sizes = new FlushedSizes(dir);

@@ -97,7 +97,7 @@ export type Sickness = (typeof SICKNESSES)[number];
 /** From shorter than the node's patience to much longer (ms). */
 const SICK_TIME = [1000, 40_000] as const;
 
-const DAMAGES = ['bit', 'sector', 'shortened', 'missing', 'snapshot'] as const;
+const DAMAGES = ['bit', 'sector', 'shortened', 'missing', 'snapshot', 'archive'] as const;
 export type Damage = (typeof DAMAGES)[number];
 
 export type NodeAction =

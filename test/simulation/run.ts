@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { makeConfig } from '../../lib/config/index.js';
+import { damageArchive } from './archive-damage.js';
 import { type Body, ClientError } from './clients.js';
 import { damageJournal, Snapshot } from './damage.js';
 import type { Finding } from './findings.js';
@@ -245,7 +246,8 @@ class Run {
     model.work.onKill(node.fullSince);
     this.#endSessions(node);
     await node.restartAfter(time, () => {
-      if (kind !== 'snapshot') damageJournal(node.dataDir, kind, random);
+      if (kind === 'archive') damageArchive(node.dataDir, random);
+      else if (kind !== 'snapshot') damageJournal(node.dataDir, kind, random);
       else if (snapshot!.isOlderFor(others)) snapshot!.restore();
       else return;
       world.trace(`${node.name} has the damage "${kind}"`);

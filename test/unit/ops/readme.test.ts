@@ -18,6 +18,7 @@ describe('the documents for operators', () => {
     const others = [
       ...['errors_total', 'dropped_total', 'door_to_socket_seconds', 'latency_seconds', 'loop_delay_seconds'],
       ...['live_latency_seconds', 'slow_agent_bytes', 'held', 'workers_needed', 'archive_missing_tasks'],
+      'damaged_mailbox',
       ...['waiting', 'longest_wait_seconds', 'paused_seconds', 'used', 'limit'].map(
         (name) => `quota_${name}`,
       ),
