@@ -3463,6 +3463,16 @@ components:
             bytes: { type: integer, description: The unreadable or missing bytes of its journals. }
             behind: { type: integer, description: 'For a directory from an older snapshot, the ms of writes that it lacks.' }
             lost: { $ref: '#/components/schemas/MailboxSample' }
+        archiveLosses:
+          type: array
+          description: The finished tasks that its archive has lost within a day, and that no other node had.
+          items:
+            type: object
+            required: [mailbox, tasks, at]
+            properties:
+              mailbox: { type: string }
+              tasks: { type: integer }
+              at: { type: number, description: 'When the node gave them up, in Unix ms.' }
         clockAhead: { type: integer, description: 'How far its clock is ahead of that of the node that answers, in ms.' }
         rights:
           type: object
@@ -3545,7 +3555,7 @@ components:
               description: The nodes that get no agents, because they announce no address.
     NodeLoss:
       type: object
-      required: [nodes, resumed, emptied, waiting]
+      required: [nodes, resumed, emptied, partial, waiting]
       properties:
         nodes: { type: array, items: { type: string } }
         resumed:
@@ -3554,6 +3564,9 @@ components:
         emptied:
           $ref: '#/components/schemas/MailboxSample'
           description: These had their messages only on the lost nodes.
+        partial:
+          $ref: '#/components/schemas/MailboxSample'
+          description: Their copy lacks finished tasks of the lost nodes. Those ids run again, unless another node has them.
         waiting: { $ref: '#/components/schemas/MailboxSample', description: These still wait for another node. }
     MailboxSample:
       type: object

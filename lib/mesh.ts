@@ -82,6 +82,8 @@ export interface NodeStatus {
   readonly room?: number;
   /** Missing if it has never found damage in its data directory. */
   readonly damage?: NodeDamage | undefined;
+  /** Those of the last day. Missing if there are none. */
+  readonly archiveLosses?: readonly ArchiveLoss[];
 }
 
 /** Damage is reported for a week (ms). */
@@ -116,8 +118,19 @@ export interface NodeLoss {
   readonly waiting: MailboxSample;
 }
 
+/** `/v1/cluster/lost` adds the mailboxes whose copy lacks finished tasks of the lost nodes. A node of 0.4.0 does not. */
+export type DeclaredLoss = NodeLoss & { readonly partial?: MailboxSample };
+
 /** The change that a request makes to a retirement. Null only reads the state. */
 export type RetirementChange = 'begin' | 'cancel' | null;
+
+/** Finished tasks that a node's archive has had, and that no node has given back. */
+export interface ArchiveLoss {
+  readonly mailbox: string;
+  readonly tasks: number;
+  /** When the node gave them up (Unix ms). */
+  readonly at: number;
+}
 
 /** The answer of `/v1/cluster/retire`. */
 export interface Retirement {

@@ -148,6 +148,13 @@ groups:
           summary: '{{ $labels.instance }} drops finished tasks, because its archive cannot store them.'
           description: Its log says why. Check the disk of dataDir. Open tasks go on.
 
+      - alert: FlowbusArchiveDamaged
+        expr: flowbus_archive_missing_tasks > 0
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has lost {{ $value }} finished tasks of {{ $labels.mailbox }}.'
+          description: Its archive was damaged, and no other node had them. Their ids make new tasks. Check the disk of dataDir.
+
       - alert: FlowbusDiskDamaged
         expr: time() - max without (worker) (flowbus_damage_found_timestamp_seconds > 0) < 3600
         labels: { severity: critical }

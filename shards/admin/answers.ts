@@ -20,6 +20,8 @@ import { mergeWork } from './work-answers.js';
 /** An answer names at most this many letters that could not be replayed. */
 export const MAX_REFUSED = 10;
 
+const MAX_SAMPLED = 20;
+
 /** The name of a shard or node, and its answer. Null means that it did not answer. */
 export type Answered = readonly [source: string, answer: Answer | null];
 
@@ -109,6 +111,18 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
         op: 'schedule-count',
         count: withOp('schedule-count').reduce((sum, { count }) => sum + count, 0),
       };
+    case 'archive-recall': {
+      const parts = withOp('archive-recall');
+      if (silent.length > 0) return failed(new FlowbusError('MAILBOX_UNAVAILABLE'));
+      return {
+        op: query.op,
+        isDone: parts.every((one) => one.isDone),
+        areHomesWhole: parts.every((one) => one.areHomesWhole),
+        areCopiesWhole: parts.every((one) => one.areCopiesWhole),
+      };
+    }
+    case 'archive-partial':
+      return mergePartialCopies(withOp('archive-partial'));
     case 'slow': {
       const pages = withOp('slow').map(({ page }) => page);
       return { op: 'slow', page: { slow: pages.flatMap(({ slow }) => slow), missing: missingOf(pages) } };
@@ -149,6 +163,15 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
       return { op: 'done', count: { done, refused, cursor, missing: missingOf(counts) } };
     }
   }
+}
+
+export function mergePartialCopies(samples: readonly Answer<'archive-partial'>[]): Answer<'archive-partial'> {
+  return {
+    op: 'archive-partial',
+    members: [...new Set(samples.flatMap(({ members }) => members))],
+    count: samples.reduce((sum, { count }) => sum + count, 0),
+    names: samples.flatMap(({ names }) => names).slice(0, MAX_SAMPLED),
+  };
 }
 
 /** Each node answers for itself alone. A node that fails counts as missing. */
