@@ -4,7 +4,7 @@
  * A task is admitted by its input, but grows by its steps. One that waits frees its slot, so a whole batch would start
  * and outgrow the node. Only the end of a task frees its room, so begun tasks and their subtasks must go on. Instead, a
  * full mailbox starts no new task, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
- * If begun tasks outgrow the memory all the same, they end a few at a time: see front-runners.ts.
+ * If begun tasks outgrow the memory all the same, they end a few at a time: see front-runners.ts and crowding.ts.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { CountedMap } from '../../lib/queues/counted-map.js';
@@ -13,6 +13,7 @@ import type { Home } from '../mailboxes/home.js';
 import type { MailboxWriter } from '../mailboxes/mailbox-writer.js';
 import type { Exchange } from '../routing/exchange.js';
 import { MemoryLevel } from '../routing/memory-pressure.js';
+import type { Crowding } from './crowding.js';
 import { FrontRunners } from './front-runners.js';
 import { hasEnded, isRunning } from './life.js';
 import { Overdrafts } from './overdrafts.js';
@@ -20,22 +21,21 @@ import type { Footprint, Task } from './task.js';
 
 /** Begun tasks may take this share of a full mailbox. So a node exceeds its limits by about as much. */
 const BEGUN_SHARE = 1 / 8;
-/** Begun tasks may always take this much, so that a small mailbox goes on when others have filled the node. */
+/** Begun tasks may take this much, so that a small mailbox goes on when others have filled the node. */
 const LEAST_BYTES = 1024 * 1024;
 const LEAST_MESSAGES = 1024;
 /** A step takes about this many bytes besides its payload. */
 const STEP_BYTES = 170;
-/** When begun tasks take these multiples of the mailbox's memory, only front-runners get a worker, or store more. */
+/** When begun tasks take these multiples of their allowance, only front-runners get a worker, or store more. */
 const OVERGROWN = 1.125;
 const FAR_OVERGROWN = 1.25;
-/** By the node's `MemoryLevel`: the share of that memory that a mailbox keeps. Several can fill a node together. */
-const SHARE_BY_LEVEL = [1, 1 / 8, 1 / 64];
 /** Workers repeat a refused call within this time (ms). */
 const REPEAT_TIME = 3000;
 
 interface Parts {
   readonly exchange: Exchange;
   readonly writer: MailboxWriter;
+  readonly crowding: Crowding;
 }
 
 export class BegunWork implements Gate {
@@ -66,17 +66,14 @@ export class BegunWork implements Gate {
     return this.#byJob.size + messages - jobs - spareMessages + this.#subtasks;
   }
 
-  get #maxMessages(): number {
-    return this.#parts.exchange.settings.taskMessages ?? Number.POSITIVE_INFINITY;
-  }
-
   /** Whether the mailbox has used up its share of the node's memory. */
   get fillsMemory(): boolean {
-    return this.#allMessages >= this.#maxMessages;
+    return this.#allMessages >= this.#parts.crowding.maxMessages;
   }
 
   get #hasManyMessages(): boolean {
-    return this.#messages + this.#subtasks >= Math.max(LEAST_MESSAGES, this.#allMessages * BEGUN_SHARE);
+    const least = this.#parts.crowding.isCritical ? 1 : LEAST_MESSAGES;
+    return this.#messages + this.#subtasks >= Math.max(least, this.#allMessages * BEGUN_SHARE);
   }
 
   get #hasManyBytes(): boolean {
@@ -93,7 +90,7 @@ export class BegunWork implements Gate {
   get shortage(): Shortage | null {
     const { mailbox, pager } = this.#home;
     const { exchange, writer } = this.#parts;
-    if (this.#hasManyMessages && (exchange.memory.isShort || this.fillsMemory)) return 'memory';
+    if ((exchange.memory.isShort || this.fillsMemory) && this.#hasManyMessages) return 'memory';
     if (!this.#hasManyBytes) return null;
     if (exchange.memory.isShort && !pager.isActive) return 'memory';
     if (writer.isDiskShort) return 'disk';
@@ -102,15 +99,28 @@ export class BegunWork implements Gate {
     return needed > mailbox.policy.maxBytes ? 'mailboxSize' : 'journalSize';
   }
 
-  /** Null unless begun tasks take this multiple of the memory that the mailbox may have now. */
-  #frontRunnersBeyond(multiple: number): FrontRunners | null {
-    const { level } = this.#parts.exchange.memory;
+  /** Whether the begun tasks of the mailbox, or of its shard, take this multiple of their allowance. */
+  #isBeyond(multiple: number): boolean {
+    const { exchange, crowding } = this.#parts;
     const exceeds =
-      this.#messages + this.#subtasks >= multiple * SHARE_BY_LEVEL[level] * this.#maxMessages ||
-      (level === MemoryLevel.holding && !this.#home.pager.isActive);
-    if (!exceeds || this.shortage !== 'memory') return null;
-    this.#frontRunners ??= new FrontRunners(this.#maxMessages);
-    return this.#frontRunners;
+      this.#messages + this.#subtasks >= multiple * crowding.allowance ||
+      crowding.exceeds(multiple) ||
+      (exchange.memory.level === MemoryLevel.holding && !this.#home.pager.isActive);
+    return exceeds && this.shortage === 'memory';
+  }
+
+  #hasPlaceFor(task: Task): boolean {
+    const { crowding } = this.#parts;
+    // Otherwise two tasks could each hold the place that the other lacks.
+    if (crowding.has(task)) return true;
+    return crowding.hasPlaceFor(task) && (this.#frontRunners?.hasPlaceFor(task) ?? true);
+  }
+
+  #addFrontRunner(task: Task): void {
+    const { crowding } = this.#parts;
+    this.#frontRunners ??= new FrontRunners(crowding.maxMessages);
+    this.#frontRunners.add(task);
+    crowding.add(task);
   }
 
   /** A task that waits for weeks must not keep its place until the next shortage. */
@@ -124,14 +134,13 @@ export class BegunWork implements Gate {
     const { record, footprint } = task;
     const isRoot = record.parent === null;
     if (isRoot && footprint === null && record.startedAt === null) return 'wait';
-    const frontRunners = this.#frontRunnersBeyond(OVERGROWN);
-    if (frontRunners !== null) return frontRunners.hasPlaceFor(task) ? 'pass' : 'later';
+    if (this.#isBeyond(OVERGROWN)) return this.#hasPlaceFor(task) ? 'pass' : 'later';
     return isRoot && footprint !== null && this.#yieldsDisk(footprint) ? 'later' : 'pass';
   }
 
   onPass(offset: number): void {
     const task = this.#byJob.get(offset);
-    if (task !== undefined) this.#frontRunnersBeyond(OVERGROWN)?.add(task);
+    if (task !== undefined && this.#isBeyond(OVERGROWN)) this.#addFrontRunner(task);
   }
 
   /** On a full disk, tasks below half the mean size yield to the larger ones, which are nearer to their end. */
@@ -144,13 +153,12 @@ export class BegunWork implements Gate {
    * question or subtask. That is the last resort, because a crash would repeat a step whose checkpoint waits.
    */
   checkGrowth(task: Task): void {
-    const frontRunners = this.#frontRunnersBeyond(FAR_OVERGROWN);
-    if (frontRunners === null) return;
-    if (!frontRunners.hasPlaceFor(task)) {
-      const text = `The begun tasks of ${this.#home.notice.name} fill the node's memory. Try again when some have ended.`;
+    if (!this.#isBeyond(FAR_OVERGROWN)) return;
+    if (!this.#hasPlaceFor(task)) {
+      const text = `Begun tasks fill the node's memory, so only a few of ${this.#home.notice.name} go on. Try again when some have ended.`;
       this.refuse(task, new FlowbusError('JOURNAL_FULL', text));
     }
-    frontRunners.add(task);
+    this.#addFrontRunner(task);
   }
 
   /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
@@ -177,6 +185,7 @@ export class BegunWork implements Gate {
   #resize(footprint: Footprint, bytes: number, messages: number): void {
     this.#bytes += bytes - footprint.bytes;
     this.#messages += messages - footprint.messages;
+    this.#parts.crowding.messages += messages - footprint.messages;
     footprint.bytes = bytes;
     footprint.messages = messages;
   }
@@ -186,6 +195,7 @@ export class BegunWork implements Gate {
     if (footprint === null || footprint.subtasks?.has(address)) return;
     footprint.subtasks = (footprint.subtasks ?? new Map()).set(address, size);
     this.#subtasks++;
+    this.#parts.crowding.messages++;
     this.#subtaskBytes += size;
   }
 
@@ -194,6 +204,7 @@ export class BegunWork implements Gate {
     if (size === undefined) return;
     footprint!.subtasks!.delete(address);
     this.#subtasks--;
+    this.#parts.crowding.messages--;
     this.#subtaskBytes -= size;
   }
 
@@ -214,6 +225,7 @@ export class BegunWork implements Gate {
   forget(task: Task): void {
     this.overdrafts.delete(task);
     this.#frontRunners?.delete(task);
+    this.#parts.crowding.delete(task);
     const { footprint } = task;
     if (footprint === null) return;
     for (const address of footprint.subtasks?.keys() ?? []) this.deleteSubtask(task, address);

@@ -1,5 +1,5 @@
 /**
- * The few tasks of a mailbox that may still grow when begun tasks have outgrown the memory. If all went on in turns,
+ * The few tasks of a mailbox, or of a shard, that may still grow when begun tasks have outgrown the memory. If all went on in turns,
  * the memory would run out before the first had ended. A front-runner keeps its place until it ends.
  *
  * Nobody knows how much a task will still store, but tasks of a similar size are likely at a similar point. So each size
@@ -19,8 +19,16 @@ export class FrontRunners {
   /** The list that has the serial number of each front-runner. */
   readonly #byTask = new Map<Task, number[]>();
 
-  constructor(maxMessages: number) {
-    this.#places = Math.max(LEAST_PLACES, maxMessages / MESSAGES_PER_PLACE);
+  constructor(maxMessages: number, mailboxes = 1) {
+    this.#places = mailboxes * Math.max(LEAST_PLACES, maxMessages / MESSAGES_PER_PLACE);
+  }
+
+  tasks(): Iterable<Task> {
+    return this.#byTask.keys();
+  }
+
+  has(task: Task): boolean {
+    return this.#byTask.has(task);
   }
 
   hasPlaceFor(task: Task): boolean {

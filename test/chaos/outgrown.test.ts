@@ -87,6 +87,26 @@ describe('A node whose begun tasks would outgrow its memory (long)', function ()
     await worker.work('draft', (task) => grow(task, 0, 1200), { durable: true, concurrency: 250 });
     await staysWithinMemory(Promise.all(tasks.map((task) => task.result())));
   });
+
+  it('stays within it, and ends tasks that are spread over many small mailboxes', async () => {
+    const tasks: Task[] = [];
+    let go = (): void => {};
+    const allBegun = new Promise<void>((resolve) => (go = resolve));
+    let begun = 0;
+    const handler = async (task: RunningTask): Promise<void> => {
+      await grow(task, 0, 1);
+      if (++begun === 800) go();
+      await allBegun;
+      await grow(task, 1, 300);
+    };
+    for (const n of range(200)) {
+      // An agent has at most 64 capabilities.
+      if (n % 50 === 0) worker = await join(broker.url);
+      await worker.work(`draft-${n}`, handler, DURABLE);
+      tasks.push(...(await submit(asker, 4, `draft-${n}`)));
+    }
+    await staysWithinMemory(Promise.all(tasks.map((task) => task.result())));
+  });
 });
 
 describe('The copy of a mailbox that has outgrown journalSize', function () {
