@@ -295,6 +295,7 @@ export type JsonAnswer =
   | { op: 'goaway'; code: string; message: string; reconnect: boolean }
   /** Without `offset`, all jobs of the mailbox are lost. */
   | { op: 'lost'; mailbox: number; offset?: number }
+  | { op: 'rollCall'; mailbox: number }
   | { op: 'gap'; missed: number; reason: string }
   | { op: 'addresses'; urls: readonly string[]; trouble?: string }
   | ({ op: 'warning' } & WildcardWarning)

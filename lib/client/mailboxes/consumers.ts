@@ -495,6 +495,9 @@ export class ClientConsumers {
         consumer.mailbox = mailbox;
         this.byMailbox.set(mailbox, consumer);
         if (!isKnown && (consumer.isLeaving || !consumer.isAtRest)) {
+          // The mailbox may have a new home, which does not know these jobs.
+          for (const job of consumer.inFlight.owedMessages())
+            if (job.isOutdated) this.acks.renew(mailbox, job.offset);
           const { connection } = this.acks;
           new TimeLimit(REDELIVERED_WITHIN, () => {
             consumer.inFlight.loseOlder(connection);

@@ -40,7 +40,11 @@ export class InFlight {
 
   /** How many of the messages the broker waits for. A handler may keep running after its ack or its lease. */
   get owed(): number {
-    return this.all().filter(({ isOwed }) => isOwed).length;
+    return this.owedMessages().length;
+  }
+
+  owedMessages(): AssuredMessage[] {
+    return this.all().filter(({ isOwed }) => isOwed);
   }
 
   /** A handler ended without a connection. Its ack or nack is sent when the message is redelivered. */

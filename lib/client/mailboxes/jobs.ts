@@ -1,7 +1,7 @@
 /** Decides whether a job from a mailbox starts at once, waits in the backlog, or goes back. */
 import type { FlowbusError } from '../../errors.js';
 import type { BatchReader } from '../../wire/batch.js';
-import { ALL_OFFSETS, type DeliveryReader, NO_OFFSET, type Recall } from '../../wire/delivery.js';
+import { ALL_OFFSETS, type DeliveryReader, NO_OFFSET, type Recall, ROLL_CALL } from '../../wire/delivery.js';
 import type { Line } from '../connection/line.js';
 import type { MessageOrigin, Named } from '../message.js';
 import { Load } from '../payloads/load.js';
@@ -72,7 +72,7 @@ export class Jobs implements JobListener {
     this.admit(message);
   }
 
-  /** A mailbox wants messages back, or has given them to another consumer. */
+  /** A mailbox wants messages back, has given them to another consumer, or asks which this agent has. */
   recall(recall: Recall): void {
     const { mailbox, offset, count } = recall;
     if (offset === NO_OFFSET) {
@@ -81,6 +81,9 @@ export class Jobs implements JobListener {
     } else if (offset === ALL_OFFSETS) {
       this.consumers.inFlightOf(mailbox)?.takeAway();
       this.waiting.giveBack(mailbox, count, false);
+    } else if (offset === ROLL_CALL) {
+      const running = this.consumers.inFlightOf(mailbox)?.owedMessages() ?? [];
+      for (const job of [...running, ...this.waiting.of(mailbox)]) this.consumers.acks.renew(mailbox, job.offset);
     } else {
       this.consumers.inFlightOf(mailbox)?.lose(offset, count);
       this.waiting.forget(recall);

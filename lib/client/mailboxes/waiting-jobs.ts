@@ -82,6 +82,11 @@ export class WaitingJobs {
     this.release(this.take(count, isWanted));
   }
 
+  of(mailbox: number): AssuredMessage[] {
+    const jobs = [...this.dispatch.backlog.allJobs()].filter(isJob).map(({ message }) => message);
+    return jobs.filter((message) => message.mailbox === mailbox && !message.isOutdated);
+  }
+
   /** Drops waiting jobs that the mailbox has taken away from this agent. */
   forget({ mailbox, offset, count }: Recall): void {
     if (this.dispatch.backlog.jobs === 0) return;

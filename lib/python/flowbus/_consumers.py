@@ -172,12 +172,19 @@ class _Mailbox:
             self.end(error)
 
     def _joined(self, answer: Event) -> None:
-        self.handle = answer["mailbox"]
+        is_back, self.handle = self.handle is None, answer["mailbox"]
         self.answered.set()
         unsent, self._unsent = self._unsent, []
         for verdict in unsent:
             self.send(verdict)
+        if is_back:
+            self.renew_all()
         self._owner.retry_early()
+
+    def renew_all(self) -> None:
+        """A new home does not know these jobs. It answers with `lost` if another agent has got one."""
+        for job in self.jobs.values():
+            job.renew()
 
     def end(self, error: FlowbusError) -> None:
         if self in self._owner.mailboxes:
@@ -237,6 +244,7 @@ class Consumers:
         line.takes_jobs = lambda: bool(self.mailboxes)
         line.listen("message", self._on_message)
         line.listen("lost", self._on_lost)
+        line.listen("rollCall", self._on_roll_call)
         line.listen("error", self._on_error)
         line.on_connect.append(self._on_connect)
         line.on_disconnect.append(self._on_disconnect)
@@ -290,6 +298,10 @@ class Consumers:
         for offset in [event["offset"]] if "offset" in event else list(mailbox.jobs):
             if offset in mailbox.jobs:
                 mailbox.jobs[offset]._lose(owes_release="offset" not in event)
+
+    def _on_roll_call(self, event: Event) -> None:
+        if (mailbox := self._find(event["mailbox"])) is not None:
+            mailbox.renew_all()
 
     def _on_error(self, event: Event) -> None:
         if event["code"] == "RIGHT_WITHDRAWN" and "mailbox" in event:

@@ -37,6 +37,12 @@ class _Fields(Content):
     """For a job, this counts from 1. A live message has None."""
     redelivered: bool
     """A consumer may have had this job before."""
+    _job: Job | None
+
+    @property
+    def is_lost(self) -> bool:
+        """The job is no longer yours, and the next of its key may run. To stop, raise an error."""
+        return self._job is not None and self._job.is_lost
 
 
 class Message(_Fields):
@@ -46,13 +52,14 @@ class Message(_Fields):
         self._adopt(line.keys.decrypt(content, topic_context(event["from"], event["topic"])))
         vars(self).update(
             {name: event.get(name) for name in ("topic", "priority", "id", "key", "traceparent", "attempt")},
+            _job=job,
             sender=event["from"],
             timestamp=event["timestamp"] / 1e6,
             headers=event.get("headers", {}),
             is_request="replyTo" in event,
             **{name: bool(event.get(name)) for name in ("replayed", "retained", "redelivered")},
         )
-        self._line, self._event, self._job = line, event, job
+        self._line, self._event = line, event
         self._has_replied = False
 
     @on_line

@@ -106,6 +106,34 @@ async def test_a_handler_that_blocks_its_loop_keeps_its_job_beyond_the_lease(url
         assert lost == []
 
 
+async def test_a_job_that_another_consumer_got_during_a_break_is_lost(start_broker, start_proxy, name):
+    broker = start_broker("--resume-window=0")
+    proxy = start_proxy(broker)
+    async with flowbus.connect(proxy.url) as worker, flowbus.connect(broker.url) as rival:
+        jobs = await worker.subscribe(name, group="crew", lease=3600)
+        await rival.publish(name, "page", assured=True)
+        job = await jobs.next(timeout=30)
+        assert not job.is_lost
+        proxy.refuses = True
+        proxy.cut()
+        await (await rival.subscribe(name, group="crew")).next(timeout=30)
+        proxy.refuses = False
+        await until(lambda: job.is_lost)
+
+
+async def test_a_roll_call_renews_the_jobs_of_its_mailbox(url, name):
+    async with flowbus.connect(url) as bus:
+        jobs = await bus.subscribe(name, group="crew", lease=3600)
+        await bus.publish(name, "page", assured=True)
+        job = await jobs.next(timeout=30)
+        line, mailbox, sent = bus._line, job._event["mailbox"], []
+        line.send = sent.append
+        line.loop.call_soon_threadsafe(line._tell, line._listeners["rollCall"], {"mailbox": mailbox})
+        await until(lambda: sent)
+        del line.send
+        assert sent == [{"op": "working", "offset": job._event["offset"], "mailbox": mailbox}]
+
+
 async def test_a_job_runs_once_through_breaks_during_its_handling_and_after_its_ack(url, proxy, name):
     got, finish = [], asyncio.Event()
     async with flowbus.connect(proxy.url) as worker, flowbus.connect(url) as bus:

@@ -10,6 +10,8 @@ import { jsonControl } from '../../../../lib/wire/control-shapes.js';
 import {
   ACK_SIZE,
   ALL_OFFSETS,
+  ROLL_CALL,
+  writeAck,
   AT_WORK,
   endOfNackReason,
   NACK_HEADER,
@@ -475,6 +477,17 @@ describe('an agent that consumes from a mailbox', () => {
       await agent.subscribe('a.*', handler, { group: 'g' });
       deliver(1);
       await until('the handler', () => runs === 1);
+    });
+
+    it('names its job to a new home that asks, and to the home after a reconnect', async () => {
+      const working = new Uint8Array(ACK_SIZE);
+      writeAck(working, 0, 9, 1, AT_WORK);
+      const hasNamedIt = () =>
+        broker.last.of(FrameType.ack).some(({ payload }) => Buffer.compare(payload, working) === 0);
+      broker.last.recall(9, ROLL_CALL, 0);
+      await until('the answer', hasNamedIt);
+      broker.last.end(1006);
+      await until('the answer on the next connection', () => broker.connections.length === 2 && hasNamedIt());
     });
 
     it('runs a job once if its late ack crosses the redelivery after a lease', async () => {

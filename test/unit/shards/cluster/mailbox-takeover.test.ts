@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { mock } from 'node:test';
-import { nackPayload } from '../../../../lib/wire/delivery.js';
+import { AT_WORK, nackPayload, ROLL_CALL } from '../../../../lib/wire/delivery.js';
 import type { PendingWrite } from '../../../../shards/mailboxes/pending-write.js';
 import { until } from '../../../support/until.js';
 import type { Node } from '../cluster.js';
 import { noticesOf } from '../notices.js';
-import { spec } from '../two-shards.js';
+import { publishAssured, spec } from '../two-shards.js';
 import { publish } from '../wires.js';
 import {
   ack,
@@ -68,6 +68,47 @@ describe('mailboxes whose copy takes over', () => {
       await until('all tasks', () => cluster.run().then(() => redelivered() >= ids.length));
       assert.equal(byRivals(), isHolderGone ? ids.length : 0);
     });
+
+  describe('after the death of their node, with a consumer that works on the first job of a key', () => {
+    /** A consumer with a prefetch of 0 gets no job from the new home, unless it asks for its own. */
+    async function takeOver(hasRival: boolean) {
+      const { nodes, consumer, publisher, topic, tag } = await replicated();
+      const pattern = topic.replace(/x$/, '*');
+      for (const id of ['1', '2']) publishAssured(nodes[0].shards[0], publisher.session, topic, id, 0, { key: 'k' });
+      await runUntil(() => consumer.sink.got.length === 1);
+      await consume(consumer, 'g', pattern, { prefetch: 0 });
+      const rival = open(nodes[2], 0, 'rival');
+      const rivalTag = await consume(rival, 'g', pattern, { prefetch: hasRival ? 1 : 0 });
+      consumer.sink.recalls.length = 0;
+      await kill('b');
+      assert.deepEqual(consumer.sink.recalls.splice(0), [{ mailbox: tag, offset: ROLL_CALL, count: 0 }]);
+      return { consumer, rival, tag, rivalTag, pattern, offset: consumer.sink.got[0].offset };
+    }
+
+    it('leave it its job if nobody else has got it, and hold the next one back', async () => {
+      const { consumer, rival, tag, pattern, offset } = await takeOver(false);
+      await ack(consumer, tag, offset, AT_WORK);
+      await consume(rival, 'g', pattern, { prefetch: 1 });
+      assert.deepEqual([consumer.sink.texts, consumer.sink.recalls, rival.sink.texts], [['1', '1'], [], []]);
+      await ack(consumer, tag, offset);
+      assert.deepEqual(rival.sink.texts, ['2']);
+    });
+
+    for (const isFinished of [false, true])
+      it(`tell it if another consumer has ${isFinished ? 'finished' : 'got'} its job`, async () => {
+        const { consumer, rival, tag, rivalTag, offset } = await takeOver(true);
+        assert.deepEqual(rival.sink.texts, ['1']);
+        if (isFinished) await ack(rival, rivalTag, offset);
+        await ack(consumer, tag, offset, AT_WORK);
+        assert.deepEqual(consumer.sink.recalls, [{ mailbox: tag, offset, count: 1 }]);
+      });
+
+    it('say nothing about a job of another mailbox with the same name', async () => {
+      const { consumer, tag, offset } = await takeOver(true);
+      await ack(consumer, tag, offset + 2 ** 32, AT_WORK);
+      assert.deepEqual(consumer.sink.recalls, []);
+    });
+  });
 
   it('keep all acked messages when their node dies, and flag possible repeats', async () => {
     const { consumer, publisher, topic, tag } = await replicated();
