@@ -21,7 +21,7 @@ import type { Footprint, Task } from './task.js';
 
 /** Begun tasks may take this share of a full mailbox. So a node exceeds its limits by about as much. */
 const BEGUN_SHARE = 1 / 8;
-/** Begun tasks may take this much, so that a small mailbox goes on when others have filled the node. */
+/** Begun tasks may always take this much, so that a small mailbox goes on when others have filled the node. */
 const LEAST_BYTES = 1024 * 1024;
 const LEAST_MESSAGES = 1024;
 /** A step takes about this many bytes besides its payload. */
@@ -72,7 +72,8 @@ export class BegunWork implements Gate {
   }
 
   get #hasManyMessages(): boolean {
-    const least = this.#parts.crowding.isCritical ? 1 : LEAST_MESSAGES;
+    // Many small mailboxes can fill the node too.
+    const least = this.#parts.crowding.exceeds(OVERGROWN) ? 1 : LEAST_MESSAGES;
     return this.#messages + this.#subtasks >= Math.max(least, this.#allMessages * BEGUN_SHARE);
   }
 
@@ -85,6 +86,11 @@ export class BegunWork implements Gate {
   /** Whether begun tasks take so much of the mailbox that new ones wait when room is short. */
   get isLarge(): boolean {
     return this.#hasManyMessages || this.#hasManyBytes;
+  }
+
+  /** A small mailbox still starts new tasks, if they find a place among the front-runners. */
+  get #isSmall(): boolean {
+    return this.#messages + this.#subtasks < LEAST_MESSAGES && !this.#hasManyBytes;
   }
 
   get shortage(): Shortage | null {
@@ -133,7 +139,7 @@ export class BegunWork implements Gate {
     if (task === undefined) return 'pass';
     const { record, footprint } = task;
     const isRoot = record.parent === null;
-    if (isRoot && footprint === null && record.startedAt === null) return 'wait';
+    if (isRoot && footprint === null && record.startedAt === null && !this.#isSmall) return 'wait';
     if (this.#isBeyond(OVERGROWN)) return this.#hasPlaceFor(task) ? 'pass' : 'later';
     return isRoot && footprint !== null && this.#yieldsDisk(footprint) ? 'later' : 'pass';
   }

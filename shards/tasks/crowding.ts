@@ -35,7 +35,7 @@ export class Crowding {
     return SHARE_BY_LEVEL[this.#exchange.memory.level] * this.maxMessages;
   }
 
-  /** Whether the memory is nearly gone, and begun tasks have a part in that. Small mailboxes are then not spared. */
+  /** Whether the memory is nearly gone, and begun tasks have a part in that. */
   get isCritical(): boolean {
     return this.#exchange.memory.level === MemoryLevel.holding && this.messages >= this.allowance;
   }
