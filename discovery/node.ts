@@ -145,6 +145,10 @@ export class MeshNode implements RunningMesh {
     this.#hurry();
   }
 
+  sendWrites(): void {
+    this.#replica.sendChanges();
+  }
+
   nodes(): ClusterNode[] {
     const own: ClusterNode = {
       node: this.#name,

@@ -211,6 +211,11 @@ export interface Mesh {
    * empty or the record exceeds MAX_NODE_RECORD.
    */
   write(key: string, value: Uint8Array | null): void;
+  /**
+   * Sends the latest writes to the linked nodes now, so that they arrive before any later batch. A node whose link is
+   * congested gets them by gossip, like all other writes.
+   */
+  sendWrites(): void;
   /** This node first, then the others by name. */
   nodes(): ClusterNode[];
   /** Every node known so far has answered, and its part of the directory has arrived. */

@@ -101,7 +101,9 @@ export class DirectoryReplica {
   readonly #timing: ReplicaTiming;
   readonly #random: () => number;
   #beat = 0;
+  /** The sequence numbers up to which changes were gossiped, and sent to the neighbours. */
   #gossiped = 0;
+  #sent = 0;
   #changedAt = Number.POSITIVE_INFINITY;
   #beatAt: number;
   #comparedAt: number;
@@ -140,6 +142,15 @@ export class DirectoryReplica {
   write(key: string, value: Buffer | null, now: number): void {
     if (this.part.write(key, value) !== null && this.#changedAt === Number.POSITIVE_INFINITY)
       this.#changedAt = now;
+  }
+
+  /** Sends the latest changes to the neighbours, without waiting for the gossip. */
+  sendChanges(): void {
+    if (this.#hasLeft) return;
+    // Earlier gossip may still be on its way, so these messages must not depend on it.
+    for (const message of this.#changesSince(Math.max(this.#sent, this.part.floor)))
+      for (const node of this.#transport.neighbours()) this.#transport.send(node, message);
+    this.#sent = this.part.sequence;
   }
 
   /** A new peer has taken this name. The previous node and its records are gone for good. */
@@ -379,24 +390,17 @@ export class DirectoryReplica {
 
   #gossipChanges(): void {
     this.#changedAt = Number.POSITIVE_INFINITY;
+    for (const message of this.#changesSince(this.#gossiped)) this.#transport.gossip(message);
+    this.#gossiped = this.part.sequence;
+  }
+
+  *#changesSince(sequence: number): Generator<PartChanges> {
     const { node, incarnation, part } = this;
-    for (let sent = 0; this.#gossiped < part.sequence && sent < BURST_MESSAGES; sent++) {
-      const from = this.#gossiped;
+    for (let from = sequence, sent = 0; from < part.sequence && sent < BURST_MESSAGES; sent++) {
       const { changes, to, last } = part.since(from, MESSAGE_BYTES);
-      this.#gossiped = to;
-      this.#transport.gossip({
-        type: 'changes',
-        node,
-        incarnation,
-        from,
-        to,
-        reset: false,
-        floor: 0,
-        last,
-        changes,
-      });
+      yield { type: 'changes', node, incarnation, from, to, reset: false, floor: 0, last, changes };
+      from = to;
     }
-    this.#gossiped = part.sequence;
   }
 
   #watch(member: RemoteNode, now: number): void {

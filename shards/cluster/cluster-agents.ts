@@ -139,6 +139,11 @@ export class ClusterAgents {
     return this.#events.isEmpty;
   }
 
+  /** Resolves when the shards have been sent all that the mesh has reported so far. */
+  told(): Promise<void> {
+    return this.#events.turn();
+  }
+
   onRecord(node: string, agentId: string, value: Uint8Array | null): void {
     this.#events.add(() => this.#recordChanged(node, agentId, value));
   }

@@ -150,7 +150,7 @@ function checkNotTaken({ sessions }: ConnectionContext, { agentId, replace }: He
 }
 
 /**
- * Admits an agent: checks and authorises its hello, opens its session, and waits until all live shards know
+ * Admits an agent: checks and authorises its hello, opens its session, and waits until all live shards and nodes know
  * it. If it rejects, nothing of the agent is left behind. `gone` says whether the connection was lost
  * meanwhile. `welcome` gets null if the connection or the session has ended by then, or a later hello has won.
  */
@@ -181,7 +181,8 @@ export async function admit(
   if (admitted === null) return welcome(null);
   const { opened, rights, withdrawn } = admitted;
   const { session } = opened;
-  await context.interest.settled();
+  // An agent that returns may be fleeing from a dead node, and its jobs must not wait for that node.
+  await (hello.resume === null ? context.barrier.recordsKnown() : context.interest.settled());
   // Thousands of hellos may have waited for the same shard, so spread their welcomes over several turns.
   await context.share.run(() => {
     if (gone()) sessions.lost(session, opened.resumed);

@@ -25,8 +25,8 @@ interface Pace {
 const paces = new WeakMap<Session, Pace>();
 
 /**
- * Resolves when every live shard of the node has the record. The caller must keep the session on this shard until
- * then. Throws or rejects with FORBIDDEN or BAD_CONTROL.
+ * Resolves when every live shard of the node has the record, and other nodes too if it has a new capability. The
+ * caller must keep the session on this shard until then. Throws or rejects with FORBIDDEN or BAD_CONTROL.
  */
 export function update(context: ConnectionContext, session: Session, wanted: Update): Promise<void> {
   const pace = paces.get(session) ?? { due: Number.NEGATIVE_INFINITY, waiting: null };
@@ -68,7 +68,9 @@ function check({ maxPayload }: ConnectionContext, { agent, access }: Session, ch
 
 async function apply(context: ConnectionContext, session: Session, changes: RecordChanges): Promise<void> {
   if (session.ended) return;
+  const before = session.agent.capabilities;
+  const addsCapability = changes.capabilities?.some((capability) => !before.includes(capability));
   context.sessions.update(session, changes);
   if (changes.capabilities !== undefined) await stopDroppedWork(context, session);
-  await context.interest.settled();
+  await (addsCapability ? context.barrier.recordsKnown() : context.interest.settled());
 }

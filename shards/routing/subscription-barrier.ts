@@ -1,5 +1,5 @@
 /**
- * Waits until the other nodes have applied the subscriptions of local agents.
+ * Waits until the other nodes have applied the subscriptions and the directory records of local agents.
  *
  * A shard asks the gateway, which has already queued the subscriptions on each link. The gateway sends a
  * barrier after them. Each node answers once all its shards have applied everything before the barrier.
@@ -14,6 +14,8 @@ import type { Interest } from './interest.js';
 
 /** A little longer than the gateway waits for a node. */
 const GATEWAY_LIMIT = { checks: 12 };
+/** A hello or an update waits this long for other nodes (ms). A node that has just died must not make it time out. */
+const RECORD_PATIENCE = 1000;
 
 type Parts = Pick<Exchange, 'gateway' | 'settings' | 'tick'>;
 
@@ -62,6 +64,17 @@ export class SubscriptionBarrier {
       if (homes.length > 0) await Promise.all(wait.answers);
     }
     await near;
+  }
+
+  /** Resolves when all local shards and all linked nodes know the agents of this shard as they are now. */
+  recordsKnown(): Promise<unknown> {
+    const near = this.#interest.settled();
+    if (!this.#exchange.gateway?.up) return near;
+    const far = new Promise((resolve) => {
+      const timer = setTimeout(resolve, RECORD_PATIENCE).unref();
+      void this.everywhere().then(() => resolve(clearTimeout(timer)));
+    });
+    return Promise.all([near, far]);
   }
 
   /** The gateway has answered. */

@@ -83,6 +83,17 @@ describe('a cluster that loses nodes', function () {
     await until('walker offline', async () => (await stateAt(b)) === 'offline');
   });
 
+  it('reaches an agent from every node as soon as it has connected, or has added a capability', async () => {
+    const asker = await join(a.url, 'first-asker');
+    for (let n = 0; n < 5; n++) {
+      const helper = await join(b.url, `helper-${n}`);
+      helper.on('message', () => 'hello');
+      assert.equal((await asker.request(helper.agentId, 'x')).text(), 'hello');
+      await helper.update({ capabilities: [`greet-${n}`] });
+      assert.equal((await asker.request({ capability: `greet-${n}` }, 'x')).text(), 'hello');
+    }
+  });
+
   it('keeps delivering when a node is killed under load, and lets it rejoin', async () => {
     const COUNT = 5000;
     const lost = await join(b.url, { agentId: 'lost', reconnect: false });

@@ -135,6 +135,9 @@ export class SimulatedMesh {
         for (const other of others())
           this.#world.after(GATHER, () => this.#tell(station, other), other.process);
       },
+      sendWrites: () => {
+        for (const other of others()) this.#world.after(0, () => this.#tell(station, other), other.process);
+      },
       nodes: () => [
         clusterNode(name, 'alive'),
         ...Array.from(station.views, ([other, { state, since }]) => clusterNode(other, state, since)),

@@ -414,6 +414,9 @@ export class Node implements Mesh {
     this.gateway.joined();
   }
 
+  /** Its writes travel in order with its batches anyway. */
+  sendWrites(): void {}
+
   write(key: string, value: Uint8Array | null): void {
     if (value === null) this.part.delete(key);
     else this.part.set(key, Uint8Array.from(value));

@@ -49,6 +49,20 @@ describe('DirectoryReplica', () => {
     }
   });
 
+  it('sends urgent changes to its neighbours ahead of the gossip', () => {
+    const simulation = joined(3, 10);
+    assertAgrees(simulation);
+    const [first, ...others] = simulation.nodes;
+    for (const key of ['one', 'two']) {
+      first.replica.write(key, Buffer.from('x'), simulation.now);
+      first.replica.sendChanges();
+      simulation.run(TIMING.coalesce / 4);
+      for (const { observed } of others) assert.ok(observed.records.get('node-0')?.has(key));
+    }
+    simulation.run(LIMIT);
+    assert.ok(simulation.agrees());
+  });
+
   it('converges on a faulty network while records keep changing', () => {
     const simulation = joined(5, 100, STORM);
     for (let round = 0; round < 20; round++) {
