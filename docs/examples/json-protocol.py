@@ -15,12 +15,16 @@ with connect(os.environ.get("FLOWBUS_URL", "ws://127.0.0.1:8081"), max_queue=Non
     send("hello", agentId="py-worker")
     send("subscribe", pattern="py.jobs.*", group="py-crew", prefetch=1)
 
+    finished = None  # with a larger prefetch, remember that many jobs
     for text in ws:
         event = json.loads(text)
         if event["op"] == "consuming":  # the group's mailbox exists now
             send("publish", topic="py.jobs.ocr", data={"page": 7}, assured=True)
         elif event["op"] == "message":
-            print(event["topic"], event["data"], "attempt", event["attempt"])
+            job = event["mailbox"], event["offset"]
+            if job != finished:  # a mailbox that restarts or moves delivers your job again
+                print(event["topic"], event["data"], "attempt", event["attempt"])
+                finished = job
             send("ack", mailbox=event["mailbox"], offset=event["offset"], ref=1)
         elif event["op"] == "ack":  # the answer to ref 1
             break

@@ -22,10 +22,10 @@ import { PastKind, writePast } from '../../lib/wire/past.js';
 import { equals, utf8Size, writeUtf8 } from '../../lib/wire/text.js';
 
 /**
- * A cleared or expired value is remembered this long after its publish (ms), so no older value revives. A node
- * that was cut off for longer can bring one back.
+ * A cleared or expired value is remembered this long after its publish (ms), so no older value revives. A
+ * clearing also stays while a node is cut off, and this long afterwards.
  */
-const REMEMBERED = 60_000;
+export const REMEMBERED = 60_000;
 
 export class RetainedValue {
   /** The worker that stored it. */

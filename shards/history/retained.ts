@@ -19,7 +19,7 @@ import type { Run } from '../routing/run.js';
 import type { SenderId } from '../routing/sender-ids.js';
 import type { Session } from '../routing/session.js';
 import { C } from '../telemetry/counters.js';
-import { RetainedValue } from './retained-value.js';
+import { REMEMBERED, RetainedValue } from './retained-value.js';
 import { type SnapshotRequest, Snapshots } from './snapshots.js';
 import { ValueOrder } from './value-order.js';
 import { ValueStore } from './value-store.js';
@@ -310,6 +310,11 @@ export class Retained {
     if (!session.deliver(LANE_NORMAL, OUT, 0, size, 1)) session.queue.missing(1);
   }
 
+  /** A node is cut off, and may still have values that were cleared here. */
+  keepClearings(now: number): void {
+    this.#shared?.store.keepClearings(now + REMEMBERED);
+  }
+
   /** Call several times a second. */
   check(exchange: Exchange): void {
     if (this.#shared === null) return;
@@ -360,7 +365,7 @@ export class Retained {
       const after = this.#startedLateSerial;
       this.#startedLateSerial = store.lateSerial;
       for (const value of this.values(after, this.#startedLateSerial)) {
-        if (value?.isLate && !value.isEmpty) yield* this.#giveToAll(exchange, value);
+        if (value?.isLate) yield* this.#giveToAll(exchange, value);
         yield;
       }
       this.#givenLateSerial = this.#startedLateSerial;

@@ -39,12 +39,13 @@ const CLEARED = 1;
 const MAX_PROBE = 2;
 const CELLS_OF = 3;
 const VALUES_OF = CELLS_OF + MAX_WORKERS;
-// The marks of the store. The last two are the highest serial number and version of a clearing that found no
-// room.
+// The marks of the store. The two `DROPPED` ones are the highest serial number and version of a clearing that
+// found no room.
 const SERIAL = 0;
 const LATE_SERIAL = 1;
 const DROPPED_SERIAL = 2;
 const DROPPED_VERSION = 3;
+const CLEARINGS_STAY_UNTIL = 4;
 const CONTROL_BYTES = 1024;
 
 /** Cells that a walk looks at, or skips, together. */
@@ -97,7 +98,7 @@ export class ValueStore {
     const groups = Math.floor((size - CONTROL_BYTES - 4 * WINDOW - 8) / GROUP_BYTES);
     const count = groups * GROUP;
     const endOf = (view: ArrayBufferView): number => view.byteOffset + view.byteLength;
-    this.#marks = new Float64Array(buffer, offset, 4);
+    this.#marks = new Float64Array(buffer, offset, 5);
     this.#counts = new Int32Array(buffer, endOf(this.#marks), VALUES_OF + MAX_WORKERS);
     this.#cells = new Cells(buffer, offset + CONTROL_BYTES, count);
     this.#serials = new Float64Array(buffer, offset + CONTROL_BYTES + count * LINKED_CELL + 8, count);
@@ -312,12 +313,19 @@ export class ValueStore {
     return -1;
   }
 
+  /** No cleared topic is forgotten before this time (monotonic ms). */
+  keepClearings(until: number): void {
+    this.#marks[CLEARINGS_STAY_UNTIL] = until;
+  }
+
   /** Removes the values of a group that are past their `forgetAt`. The caller holds the lock. */
   sweep(group: number, now: number): void {
     let next = Number.POSITIVE_INFINITY;
     for (let cell = group * GROUP; cell < (group + 1) * GROUP; cell++) {
       if (this.#serials[cell] === 0) continue;
-      const forgetAt = this.#cells.doubles[(cell << 3) + FORGET_AT];
+      const isCleared = (this.#cells.bytes[cell * CELL + FLAGS] & EMPTY) !== 0;
+      const least = isCleared ? this.#marks[CLEARINGS_STAY_UNTIL] : Number.NEGATIVE_INFINITY;
+      const forgetAt = Math.max(least, this.#cells.doubles[(cell << 3) + FORGET_AT]);
       if (forgetAt <= now) this.#remove(cell);
       else next = Math.min(next, forgetAt);
     }

@@ -7,8 +7,11 @@
  */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { existsSync, readdirSync } from 'node:fs';
+import type { AddressInfo } from 'node:net';
 import { dirname, extname, join } from 'node:path';
+import { WebSocketServer } from 'ws';
 import type { Run } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';
 import { assertOutput, ROOT, read, UserProject } from './project.js';
@@ -65,6 +68,24 @@ describe('the examples of the manual', function () {
       await check(example);
     });
   }
+
+  it('docs/examples/json-protocol.py runs a job once that is delivered twice', async function () {
+    const example = 'docs/examples/json-protocol.py';
+    if (missingProgram(example) !== undefined) this.skip();
+    const job = { op: 'message', topic: 'py.jobs.ocr', data: { page: 7 }, attempt: 1, mailbox: 1, offset: 1 };
+    const server = new WebSocketServer({ host: '127.0.0.1', port: 0 }).on('connection', (socket) => {
+      for (const event of [job, job, { op: 'ack' }]) socket.send(JSON.stringify(event));
+    });
+    try {
+      await once(server, 'listening');
+      const FLOWBUS_URL = `ws://127.0.0.1:${(server.address() as AddressInfo).port}`;
+      const run = project.type(`python3 "${join(ROOT, example)}"`, { FLOWBUS_URL });
+      assert.equal(await run.exit(), 0, run.err);
+      assertOutput(example, run.out);
+    } finally {
+      server.close();
+    }
+  });
 
   /** Starts the example, and resolves when it has printed the command that approves its plan. */
   async function askPerson(): Promise<{ run: Run; command: string }> {

@@ -231,6 +231,7 @@ export interface JsonFrame {
   redelivered?: number;
   mailbox?: number;
   offset?: number;
+  attempt?: number;
   stored?: number;
   replyTo?: string;
   correlation?: string;
@@ -257,6 +258,8 @@ export class JsonClient implements Speaker {
   readonly #calls: Map<number, Call>;
   readonly #subscriptions: Map<string, OnMessage>;
   readonly #work: Map<string, OnMessage>;
+  /** By mailbox and offset: the attempts that its handlers are working on. */
+  readonly #running = new Map<string, number>();
   #lastCall: number;
   #isLeaving: boolean;
 
@@ -379,7 +382,7 @@ export class JsonClient implements Speaker {
   }
 
   #deliver(frame: JsonFrame): void {
-    const { topic, from, data, replyTo, correlation, mailbox, offset } = frame;
+    const { topic, from, data, replyTo, correlation, mailbox } = frame;
     if (replyTo !== undefined) {
       this.#listener
         .question(data!)
@@ -392,7 +395,7 @@ export class JsonClient implements Speaker {
     }
     const heard = heardIn(frame);
     if (mailbox !== undefined) {
-      this.#carryOut(heard, { mailbox, offset });
+      this.#carryOut(heard, frame);
       return;
     }
     for (const [pattern, onMessage] of this.#subscriptions)
@@ -400,9 +403,13 @@ export class JsonClient implements Speaker {
   }
 
   /** Works on a message of a group, and acks or nacks it. */
-  async #carryOut(heard: Heard, delivery: object): Promise<void> {
+  async #carryOut(heard: Heard, { mailbox, offset, attempt }: JsonFrame): Promise<void> {
+    const id = `${mailbox} ${offset}`;
+    // A mailbox that has restarted or moved repeats its deliveries. Only a later attempt runs beside the first.
+    if (attempt! <= (this.#running.get(id) ?? 0)) return;
+    this.#running.set(id, attempt!);
     const tell = (operation: object): void => {
-      if (this.#socket.readyState === WebSocket.OPEN) this.#send({ ...operation, ...delivery });
+      if (this.#socket.readyState === WebSocket.OPEN) this.#send({ ...operation, mailbox, offset });
     };
     const job = { ...heard, working: () => tell({ op: 'working' }) };
     try {
@@ -411,5 +418,6 @@ export class JsonClient implements Speaker {
     } catch (error) {
       tell({ op: 'nack', reason: (error as Error).message });
     }
+    if (this.#running.get(id) === attempt) this.#running.delete(id);
   }
 }

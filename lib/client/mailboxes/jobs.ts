@@ -83,7 +83,8 @@ export class Jobs implements JobListener {
       this.waiting.giveBack(mailbox, count, false);
     } else if (offset === ROLL_CALL) {
       const running = this.consumers.inFlightOf(mailbox)?.owedMessages() ?? [];
-      for (const job of [...running, ...this.waiting.of(mailbox)]) this.consumers.acks.renew(mailbox, job.offset);
+      for (const job of [...running, ...this.waiting.of(mailbox)])
+        this.consumers.acks.renew(mailbox, job.offset);
     } else {
       this.consumers.inFlightOf(mailbox)?.lose(offset, count);
       this.waiting.forget(recall);

@@ -10,13 +10,13 @@ import { jsonControl } from '../../../../lib/wire/control-shapes.js';
 import {
   ACK_SIZE,
   ALL_OFFSETS,
-  ROLL_CALL,
-  writeAck,
   AT_WORK,
   endOfNackReason,
   NACK_HEADER,
   NOT_BEGUN,
   REPEATED,
+  ROLL_CALL,
+  writeAck,
 } from '../../../../lib/wire/delivery.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
 import { readUtf8 } from '../../../../lib/wire/text.js';

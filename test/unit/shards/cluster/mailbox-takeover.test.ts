@@ -74,7 +74,8 @@ describe('mailboxes whose copy takes over', () => {
     async function takeOver(hasRival: boolean) {
       const { nodes, consumer, publisher, topic, tag } = await replicated();
       const pattern = topic.replace(/x$/, '*');
-      for (const id of ['1', '2']) publishAssured(nodes[0].shards[0], publisher.session, topic, id, 0, { key: 'k' });
+      for (const id of ['1', '2'])
+        publishAssured(nodes[0].shards[0], publisher.session, topic, id, 0, { key: 'k' });
       await runUntil(() => consumer.sink.got.length === 1);
       await consume(consumer, 'g', pattern, { prefetch: 0 });
       const rival = open(nodes[2], 0, 'rival');
