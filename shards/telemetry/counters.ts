@@ -165,11 +165,15 @@ export const C = {
   standbysCold: 145,
   standbysRefused: 146,
   standbysClaimed: 147,
+  nodeSick: 148,
+  damageFoundAt: 152,
+  damagedBytes: 153,
+  damagedMailboxes: 154,
 } as const;
 export type CounterName = keyof typeof C;
 
 /** Raise this in steps of eight, so that not every new counter moves the layout. */
-export const COUNTER_CELLS = 152;
+export const COUNTER_CELLS = 160;
 
 export interface MetricEntry {
   /** A gauge is reset when its process restarts. A counter continues. */
@@ -385,6 +389,18 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'archive_lost',
     'Finished tasks that were dropped because the archive could not store them.',
   ),
+  damageFoundAt: gauge(
+    'damage_found_timestamp_seconds',
+    'When the node last found damage in its data directory, or 0.',
+  ),
+  damagedBytes: gauge(
+    'damaged_bytes',
+    'Bytes of journals that were unreadable or missing, up to a week before that.',
+  ),
+  damagedMailboxes: gauge(
+    'damaged_mailboxes',
+    'Mailboxes that went on without a whole copy after that damage.',
+  ),
   budgetRefusals: counter('budget_refusals', 'Times that a budget has refused model calls or a subtask.'),
   budgetFailures: counter('budget_failures', 'Tasks that have failed with the cause budget.'),
   tasksAsked: counter('tasks_asked', 'New tasks that were stored.'),
@@ -442,6 +458,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   certificateFailing: reloadFailing('certificate'),
   retainedBytes: gauge('retained_bytes', 'Bytes of shared memory used by last values.'),
   nodes: gauge('nodes', 'Other nodes that this node has a link to.'),
+  nodeSick: gauge(
+    'node_sick',
+    '1 while this node of a cluster cannot store, because of its disk or a shard.',
+  ),
   nodeFramesIn: counter('node_frames', NODE_FRAMES, { direction: 'in' }),
   nodeBytesIn: counter('node_bytes', NODE_BYTES, { direction: 'in' }),
   nodeFramesOut: counter('node_frames', NODE_FRAMES, { direction: 'out' }),

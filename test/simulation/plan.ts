@@ -88,6 +88,18 @@ export type Action = { readonly at: number } & (
 const DISK_FAULTS = ['full', 'broken'] as const;
 export type DiskFault = (typeof DISK_FAULTS)[number];
 
+/**
+ * `cramped`: the disk has no room for new work, but takes writes. `full`: it takes none. `read-only`: flushes fail too.
+ * `hung`: no flush ends. `frozen`: a write also stops its shard. `dead-shard`: a shard is killed, and does not start.
+ */
+const SICKNESSES = ['cramped', 'full', 'read-only', 'hung', 'frozen', 'dead-shard'] as const;
+export type Sickness = (typeof SICKNESSES)[number];
+/** From shorter than the node's patience to much longer (ms). */
+const SICK_TIME = [1000, 40_000] as const;
+
+const DAMAGES = ['bit', 'sector', 'shortened', 'missing', 'snapshot'] as const;
+export type Damage = (typeof DAMAGES)[number];
+
 export type NodeAction =
   /** Scripts set a retained value `count` times, each on its own connection and on the next node. */
   | { readonly do: 'set'; readonly topic: string; readonly priority: Priority; readonly count: number }
@@ -105,12 +117,16 @@ export type NodeAction =
   | { readonly do: 'blackout'; readonly flushes: number; readonly isTotal: boolean; readonly time: number }
   /** For `time` ms, writes fail (`full`) or flushes fail (`broken`). */
   | { readonly do: 'disk'; readonly fault: DiskFault; readonly time: number }
+  /** The node cannot store for `time` ms. See sick.ts. */
+  | { readonly do: 'sicken'; readonly kind: Sickness; readonly slot: number; readonly time: number }
   /** Two nodes are partitioned for `time` ms. */
   | { readonly do: 'part'; readonly other: number; readonly time: number }
   /** The node and the `other`, which may be the same, are cut off from all others. */
   | { readonly do: 'isolate'; readonly other: number; readonly time: number }
   /** The same in one direction: the two hear nothing, or nobody hears them. */
   | { readonly do: 'deafen' | 'mute'; readonly other: number; readonly time: number }
+  /** The node is killed, and restarts after `time` ms with damaged files. A snapshot is `age` ms older. One node gets all the damage of a run. */
+  | { readonly do: 'damage'; readonly kind: Damage; readonly age: number; readonly time: number }
   /** All processes of the node are paused. */
   | { readonly do: 'freeze'; readonly time: number }
   /** Like `fall`, but the first such node of a run returns with an empty disk. */
@@ -341,6 +357,11 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'freeze':
     case 'wipe':
       return { at, node, do: name, time: random.magnitude(...shape.outages) };
+    case 'damage': {
+      // After most of these restarts, no copy has taken over yet.
+      const time = random.magnitude(100, 8000);
+      return { at, node, do: name, kind: random.pick(DAMAGES), age: random.magnitude(500, 20_000), time };
+    }
     case 'blackout': {
       const time = random.magnitude(...shape.outages);
       return { at, node, do: name, flushes: random.integer(1, 8), isTotal: random.chance(0.5), time };
@@ -348,6 +369,10 @@ function drawAction(random: Random, shape: Scenario, agents: readonly AgentPlan[
     case 'disk': {
       const fault = random.pick(DISK_FAULTS);
       return { at, node, do: name, fault, time: random.magnitude(...shape.outages) };
+    }
+    case 'sicken': {
+      const kind = random.pick(SICKNESSES);
+      return { at, node, do: name, kind, slot: random.below(ANY), time: random.between(...SICK_TIME) };
     }
     case 'part':
     case 'isolate':

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { makeConfig } from '../../lib/config/index.js';
 import { type Body, ClientError } from './clients.js';
+import { damageJournal, Snapshot } from './damage.js';
 import type { Finding } from './findings.js';
 import { inWorld } from './globals.js';
 import { call } from './http.js';
@@ -14,8 +15,10 @@ import { SimulatedNode } from './node.js';
 import { closeFiles, DATA_PREFIX } from './open-files.js';
 import { Operator } from './operator.js';
 import { type Action, hasTasks, type NodeAction, type Plan } from './plan.js';
+import { Random } from './random.js';
 import { describe } from './report.js';
 import { SCENARIOS } from './scenarios.js';
+import { Sicknesses } from './sick.js';
 import { Network } from './sockets.js';
 import { Team } from './team.js';
 import { ALL_VALUES, TOPICS, WORK } from './topics.js';
@@ -63,12 +66,14 @@ class Run {
   readonly #plan: Plan;
   readonly #stage: Stage;
   readonly #operator: Operator;
+  readonly #sicknesses: Sicknesses;
   /** Takes the place of the members in a scenario with tasks. */
   readonly #team: Team | null;
   /** By topic: the last script that sets its value. */
   readonly #setting: Map<string, Promise<void>>;
   /** Names of the calls that have not settled. */
   readonly #calls: Set<string>;
+  #damaged: { node: SimulatedNode; random: Random } | null = null;
   readonly #hadFullDisk = new Set<SimulatedNode>();
 
   constructor(
@@ -89,6 +94,7 @@ class Run {
       const config = { ...plan.config, dataDir: join(dataDir, name), meshPort: 0, zone };
       const node = new SimulatedNode(world, name, PORT + i, config, plan.links, plan.nodes > 1 ? mesh : null);
       if ('blackout' in SCENARIOS[plan.scenario].weights) slowDown(node);
+      if (plan.scenario === 'damage' && plan.seed % 2 === 0) node.segmentBytes = 16 * 1024;
       network.listen(node.port, (end) => node.accept(end));
       return node;
     });
@@ -106,6 +112,7 @@ class Run {
     if (this.#team === null)
       for (const agent of plan.agents) this.#stage.members.push(new SimulatedAgent(this.#stage, agent));
     this.#operator = new Operator(world);
+    this.#sicknesses = new Sicknesses(this.#stage);
     this.#setting = new Map();
     this.#calls = new Set();
   }
@@ -159,9 +166,11 @@ class Run {
 
   async #beginOn(node: SimulatedNode, action: NodeAction): Promise<void> {
     if (action.do === 'blackout') return this.#blackout(node, action);
+    if (action.do === 'damage') return this.#damage(node, action);
     if (!ORDERLY.has(action.do)) {
       this.#stage.model.work.onBreak();
       this.#stage.model.priorities.onFault('time' in action ? action.time : 0);
+      if (action.do !== 'sicken') this.#sicknesses.disturb('time' in action ? action.time : 0);
     }
     switch (action.do) {
       case 'set':
@@ -196,6 +205,14 @@ class Run {
       case 'disk':
         if (action.fault === 'full') this.#hadFullDisk.add(node);
         return node.spoilDisk(action.fault, action.time);
+      case 'sicken':
+        if (action.kind === 'dead-shard') this.#endSessions(node);
+        return this.#sicknesses.strike(
+          node,
+          action.kind,
+          action.slot % this.#plan.config.shards!,
+          action.time,
+        );
       case 'part': {
         const other = this.#nodeOf(action.other);
         if (other !== node) await this.#stage.mesh.part(node.name, other.name, action.time);
@@ -210,6 +227,29 @@ class Run {
     const fall = (node: SimulatedNode): Promise<void> =>
       this.#beginOn(node, { do: 'fall', time: action.time });
     await Promise.all((action.isTotal ? nodes : [first]).map(fall));
+  }
+
+  async #damage(
+    named: SimulatedNode,
+    { kind, age, time }: Extract<NodeAction, { do: 'damage' }>,
+  ): Promise<void> {
+    const { world, model, nodes } = this.#stage;
+    this.#damaged ??= { node: named, random: new Random(world.seed, 'damage') };
+    const { node, random } = this.#damaged;
+    const others = nodes.filter((other) => other !== node).map(({ dataDir }) => dataDir);
+    const snapshot =
+      kind === 'snapshot' ? new Snapshot(node.dataDir, `snapshot-${random.below(2 ** 30)}`) : null;
+    if (snapshot !== null) await world.sleep(age);
+    model.work.onBreak();
+    model.priorities.onFault(time);
+    model.work.onKill(node.fullSince);
+    this.#endSessions(node);
+    await node.restartAfter(time, () => {
+      if (kind !== 'snapshot') damageJournal(node.dataDir, kind, random);
+      else if (snapshot!.isOlderFor(others)) snapshot!.restore();
+      else return;
+      world.trace(`${node.name} has the damage "${kind}"`);
+    });
   }
 
   async #isolate(
