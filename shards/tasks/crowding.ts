@@ -10,9 +10,8 @@ import type { Task } from './task.js';
 
 /** By the node's `MemoryLevel`: the share of `taskMessages` that begun tasks keep. */
 const SHARE_BY_LEVEL = [1, 1 / 8, 1 / 64];
-/** A shard has the places of this many mailboxes. With fewer tasks at work, it would mostly wait for the disk. */
+/** Until the memory is nearly gone, a shard has the places of this many mailboxes. A few tasks cannot keep it busy. */
 const MAILBOXES = 8;
-const MAILBOXES_WHEN_CRITICAL = 4;
 
 export class Crowding {
   /** The steps and the open subtasks of all begun tasks. */
@@ -56,10 +55,7 @@ export class Crowding {
 
   add(task: Task): void {
     if (!this.#exchange.memory.isShort) return;
-    this.#frontRunners ??= new FrontRunners(
-      this.maxMessages,
-      this.#wasCritical ? MAILBOXES_WHEN_CRITICAL : MAILBOXES,
-    );
+    this.#frontRunners ??= new FrontRunners(this.maxMessages, this.#wasCritical ? 1 : MAILBOXES);
     this.#frontRunners.add(task);
   }
 

@@ -24,7 +24,7 @@ describe('The begun tasks of all mailboxes of a shard', () => {
 
   /** Whether another task may grow, after tasks like this one have taken all places. */
   function leavesPlace(state: string, workers?: number): boolean {
-    const tasks = Array.from({ length: crowding.isCritical ? 16 : 32 }, () => taskOf(state, workers));
+    const tasks = Array.from({ length: crowding.isCritical ? 4 : 32 }, () => taskOf(state, workers));
     for (const task of tasks) crowding.add(task);
     crowding.check();
     const hasPlace = crowding.hasPlaceFor(taskOf('working'));
@@ -59,7 +59,7 @@ describe('The begun tasks of all mailboxes of a shard', () => {
     for (const task of tasks) crowding.add(task);
     setLevel(MemoryLevel.holding);
     for (const task of tasks) if (crowding.hasPlaceFor(task)) crowding.add(task);
-    assert.equal(tasks.filter((task) => crowding.has(task)).length, 16);
+    assert.equal(tasks.filter((task) => crowding.has(task)).length, 4);
   });
 
   it('are left alone if something else fills the memory', () => {
