@@ -15,6 +15,8 @@ import {
   NACK_HEADER,
   NOT_BEGUN,
   REPEATED,
+  ROLL_CALL,
+  writeAck,
 } from '../../../../lib/wire/delivery.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
 import { readUtf8 } from '../../../../lib/wire/text.js';
@@ -475,6 +477,17 @@ describe('an agent that consumes from a mailbox', () => {
       await agent.subscribe('a.*', handler, { group: 'g' });
       deliver(1);
       await until('the handler', () => runs === 1);
+    });
+
+    it('names its job to a new home that asks, and to the home after a reconnect', async () => {
+      const working = new Uint8Array(ACK_SIZE);
+      writeAck(working, 0, 9, 1, AT_WORK);
+      const hasNamedIt = () =>
+        broker.last.of(FrameType.ack).some(({ payload }) => Buffer.compare(payload, working) === 0);
+      broker.last.recall(9, ROLL_CALL, 0);
+      await until('the answer', hasNamedIt);
+      broker.last.end(1006);
+      await until('the answer on the next connection', () => broker.connections.length === 2 && hasNamedIt());
     });
 
     it('runs a job once if its late ack crosses the redelivery after a lease', async () => {
