@@ -35,13 +35,15 @@ const MAIN_FAULTS = [
   'two-teams',
 ];
 
-// The wire between nodes depends on the version of Node.js, so `.ci/run` also tests it on the later ones.
-const WIRE = 'unit/discovery/network/*.test';
-
 // The files whose long tests every change must pass: copies, votes, majorities, retiring, and the wire between nodes.
-const CLUSTER = ['simulation/*.test', 'unit/shards/cluster/**/*.test', 'integration/tasks/cost.test', WIRE];
+const CLUSTER = [
+  'simulation/*.test',
+  'unit/shards/cluster/**/*.test',
+  'integration/tasks/cost.test',
+  'unit/discovery/network/*.test',
+];
 
-// What depends most on the system and on the version of Node.js.
+// What depends most on the system.
 const SYSTEMS = [
   'integration/broker/history.test',
   'integration/broker/retained.test',
@@ -65,7 +67,6 @@ const SUITES = {
     except: CLUSTER,
     ...ONLY_LONG,
   },
-  wire: { files: [WIRE], jobs: 2, timeout: 300_000, hooks: [...CLEAN, 'properties'] },
   chaos: { files: ['chaos/**/*.test'], jobs: 2, hooks: FOR_CHAOS },
   faults: { files: MAIN_FAULTS.map((file) => `chaos/${file}.test`), jobs: 2, hooks: FOR_CHAOS },
   manual: { files: ['manual/**/*.test'], jobs: 2, hooks: CLEAN },

@@ -13,16 +13,7 @@ export interface CommonOptions extends StartOptions {
 }
 
 export type Unit =
-  | 'count'
-  | 'ratio'
-  | 'percent'
-  | 'per second'
-  | 'ns'
-  | 'us'
-  | 'ms'
-  | 'bytes'
-  | 'bytes per minute'
-  | 'cores';
+  'count' | 'ratio' | 'percent' | 'per second' | 'ns' | 'us' | 'ms' | 'bytes' | 'bytes per minute' | 'cores';
 
 /** One measured quantity over all runs. */
 export interface Figure {

@@ -186,5 +186,4 @@ export interface LetterCount {
 
 /** One letter by id, or all letters after `cursor` that match a filter. */
 export type LetterChoice =
-  | { readonly id: string }
-  | { readonly filter: LetterFilter; readonly cursor: string | null };
+  { readonly id: string } | { readonly filter: LetterFilter; readonly cursor: string | null };

@@ -10,7 +10,7 @@ import { replaceFile } from './replace-file.js';
 
 const ENTRIES = ['index', 'browser'];
 const TESTING = 'ops/testing/index';
-const FOR_NODE = { platform: 'node', target: 'node20.19' };
+const FOR_NODE = { platform: 'node', target: 'node26' };
 
 const read = (path) => readFileSync(path, 'utf8');
 const licence = (name) => `/*! ${name}\n${read(`node_modules/${name}/LICENSE`)}*/`;

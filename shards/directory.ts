@@ -368,7 +368,7 @@ export class Directory {
 
   /** Each step seeks its position again, because the list may have changed. */
   private *sweep(sweep: Sweep, visit: (entry: Entry) => void): Steps {
-    for (let cursor: string | null = null; ; ) {
+    for (let cursor: string | null = null; ;) {
       const entry: Entry | undefined = this.byNode.get(sweep.node)?.after(cursor).next().value;
       if (entry === undefined) return;
       cursor = entry.record.agentId;

@@ -2,6 +2,6 @@
  * Makes property tests use their whole maximum length. By default fast-check builds lists of at most ten
  * items.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 fc.configureGlobal({ defaultSizeToMaxWhenMaxSpecified: true });

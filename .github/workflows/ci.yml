@@ -14,8 +14,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: ${{ (github.ref_type == 'tag' || github.event_name == 'workflow_dispatch') && 180 || 60 }}
     container:
-      # .ci/run installs Debian's packages as root. Node.js 20 is the oldest version that flowbus supports.
-      image: node:20-bookworm
+      # .ci/run installs Debian's packages as root.
+      image: node:26-bookworm
       # --privileged: the fault tests mount small disks and create network namespaces. Otherwise they are skipped.
       # --init: the tests kill processes, and something must reap the orphans.
       # --shm-size: the shards of a broker share memory, and Docker's default is only 64 MiB.

@@ -167,7 +167,7 @@ export const nats: Bus = {
 export const natsWebSocket: Bus = {
   start: ({ program }) => startNats(program, true),
   async connect(url, name) {
-    // Node 20 has no global WebSocket.
+    // `ws` is faster than Node's own WebSocket, and flowbus uses it too.
     Object.assign(globalThis, { WebSocket });
     return new NatsClient(await wsconnect({ servers: url, name }), name);
   },

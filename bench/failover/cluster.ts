@@ -107,7 +107,7 @@ export class Cluster {
   /** Repeats `attempt` until it gives a value. */
   async until<T>(attempt: () => Promise<T | undefined>): Promise<T> {
     let failure = '';
-    for (const end = now() + WHOLE_LIMIT; now() < end && this.#running.size === NAMES.length; ) {
+    for (const end = now() + WHOLE_LIMIT; now() < end && this.#running.size === NAMES.length;) {
       try {
         const value = await attempt();
         if (value !== undefined) return value;

@@ -66,7 +66,7 @@ const operations = {
     // Delivery is at least once, so a repeat is no failure here.
     const acked = published.filter(({ error }) => error === null);
     const received = (): number => acked.filter(({ n }) => arrived.has(n)).length;
-    for (const limit = now() + DELIVERY_LIMIT; received() < acked.length && now() < limit; ) await sleep(100);
+    for (const limit = now() + DELIVERY_LIMIT; received() < acked.length && now() < limit;) await sleep(100);
     publishes.account = accountOf(acked.length, [received()]);
     return { tasks: runOf(asked, hit, from), publishes };
   },

@@ -295,7 +295,7 @@ const operations = {
     const recorder = requestTimes;
     let calls = 0;
     const caller = async (): Promise<void> => {
-      for (let began = now(); began < what.until; ) {
+      for (let began = now(); began < what.until;) {
         await request();
         const ended = now();
         if (began >= what.from) {

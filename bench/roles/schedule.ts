@@ -35,7 +35,7 @@ export async function onSchedule(
 ): Promise<Percentiles> {
   const { messages, warmup } = schedule;
   const lateness = new Recorder();
-  for (let next = 0; next < messages; ) {
+  for (let next = 0; next < messages;) {
     const early = dueOf(schedule, next) - now();
     if (early > 0) Atomics.wait(SLEEP_CELL, 0, 0, Math.min(early, LONGEST_SLEEP));
     let go = true;

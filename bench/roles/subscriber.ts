@@ -22,7 +22,7 @@ function count(): void {
 function workFor(duration: number): () => void {
   return () => {
     received++;
-    for (const end = performance.now() + duration; performance.now() < end; );
+    for (const end = performance.now() + duration; performance.now() < end;);
   };
 }
 

@@ -154,7 +154,7 @@ export class Part {
     // Drop half of the tombstones at a time, so that many removals share one walk over the records.
     const enough = this.count + SPARE_TOMBSTONES;
     if (this.#tombstones <= 2 * enough) return;
-    for (let record = this.#oldest; record !== null && this.#tombstones > enough; ) {
+    for (let record = this.#oldest; record !== null && this.#tombstones > enough;) {
       const { newer } = record;
       if (record.value === null) {
         this.floor = record.sequence;

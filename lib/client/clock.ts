@@ -84,7 +84,7 @@ export class TimeLimit {
   /** `onOver` gets the moment at which the timer first fired (monotonic ms). */
   constructor(limit: number, onOver: (firedAt: number) => void) {
     const due = performance.now() + limit;
-    // The limit may be over already, and recent versions of Node.js print a warning for a negative delay.
+    // The limit may be over already, and Node.js prints a warning for a negative delay.
     const delay = Math.max(0, limit);
     this.timer = setTimeout(() => {
       const firedAt = performance.now();

@@ -41,7 +41,7 @@ export async function finishWork(
   if (session.profile.capabilities.length > 0)
     await line.waitWhile(() => intake.isStillChosen, timeout === null ? undefined : timeout / 2);
   // Earlier messages may still wait at the broker.
-  for (let quiet = 0; quiet < QUIET_ROUNDS; ) {
+  for (let quiet = 0; quiet < QUIET_ROUNDS;) {
     await finishHandlers(session);
     const { accepted } = intake;
     await line.ping();

@@ -118,7 +118,7 @@ export class Quotas {
     this.#uses.add(use);
     this.#renewals ??= setInterval(() => this.renew(), TICKET_RENEWAL);
     try {
-      for (let granted = false; !granted; )
+      for (let granted = false; !granted;)
         granted = await this.#send({ ...call, action: 'take', lane, task }, { signal, began: since });
     } catch (error) {
       if ((error as FlowbusError).code === 'ABORTED') void this.#settle(use);

@@ -1,7 +1,4 @@
-/**
- * The limits of a container. Node 20 reports the cores of the whole machine, and counts the page cache as
- * used memory.
- */
+/** The limits of a container. A limit may come from any ancestor of its cgroup, and the page cache counts as free memory. */
 import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism, freemem, totalmem } from 'node:os';
 import { dirname, join } from 'node:path';

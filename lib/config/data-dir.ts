@@ -32,10 +32,7 @@ function reasonOf(error: unknown): string {
   }
 }
 
-/**
- * Creates one level at a time. Node 20's own `recursive` never returns when a file system answers ENOENT
- * although the parent exists, as /proc does.
- */
+/** Creates one level at a time, because each new name needs a flush of its parent. */
 function makeDirectory(path: string): void {
   const missing: string[] = [];
   for (let at = path; !existsSync(at); at = dirname(at)) missing.push(at);

@@ -6,17 +6,10 @@ import { linuxCall } from '../libc.js';
 /** The files of tmpfs and ramfs take memory. */
 const IN_MEMORY = [0x0102_1994, 0x8584_58f6];
 
-/**
- * The unit in which a file system counts its blocks. That is `frsize`, which only recent versions of Node.js report.
- * `bsize` is usually the same, but 256 times larger on the bind mounts of Docker Desktop.
- */
-export function blockSizeOf({ bsize, frsize }: { bsize: number; frsize?: number }): number {
-  return frsize || bsize;
-}
-
+/** Blocks count in units of `frsize`. `bsize` is 256 times larger on the bind mounts of Docker Desktop. */
 export function freeBytesIn(dir: string): number {
   const stats = statfsSync(dir);
-  return stats.bavail * blockSizeOf(stats);
+  return stats.bavail * stats.frsize;
 }
 
 /**
@@ -29,7 +22,7 @@ export function pagingDiskOf(dataDir: string | undefined): number | null {
   while (!existsSync(path)) path = dirname(path);
   try {
     const stats = statfsSync(path);
-    return IN_MEMORY.includes(stats.type) ? null : stats.blocks * blockSizeOf(stats);
+    return IN_MEMORY.includes(stats.type) ? null : stats.blocks * stats.frsize;
   } catch {
     return null;
   }

@@ -1,5 +1,5 @@
 /** The public keys that verify tokens. With them alone, the broker cannot make a token. */
-import { createPublicKey, type JsonWebKey, type KeyObject } from 'node:crypto';
+import { createPublicKey, type KeyObject, type webcrypto } from 'node:crypto';
 import { pemBlocks } from './pem.js';
 
 /** The algorithms for each kind of key. */
@@ -10,6 +10,8 @@ const ALGORITHMS: Readonly<Record<string, readonly string[]>> = {
   secp521r1: ['ES512'],
   rsa: ['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512'],
 };
+
+type JsonWebKey = webcrypto.JsonWebKey & { readonly kid?: unknown };
 
 /** Plain data, because the primary sends it to the workers. */
 export interface PublicKey {

@@ -67,7 +67,7 @@ async function unpack(
   const reader = slices.pipeThrough(new DecompressionStream(format)).getReader();
   const decoder = new TextDecoder();
   let text = '';
-  for (let left = MAX_SHOWN_ANSWER; left >= 0; ) {
+  for (let left = MAX_SHOWN_ANSWER; left >= 0;) {
     const { value } = await reader.read();
     if (value === undefined) return { text, isCut: false };
     text += decoder.decode(value.subarray(0, left), { stream: true });
@@ -104,7 +104,7 @@ const sizeOf = ({ payload, data }: StoredStep): number => payload?.size ?? JSON.
 /** The prompts before the step `n`, the latest first. Null if they are beyond the limits. */
 async function promptsBefore(api: TaskApi, address: string, n: number): Promise<StoredStep[] | null> {
   const prompts: StoredStep[] = [];
-  for (let [after, pages, size] = [0, 0, 0]; after < n - 1; ) {
+  for (let [after, pages, size] = [0, 0, 0]; after < n - 1;) {
     if (++pages > MAX_PAGES) return null;
     const page = await api<{ steps: StoredStep[]; after: number }>('GET', taskPath(address, '/steps'), {
       after,

@@ -89,7 +89,7 @@ export class RunReader implements Run {
     let steps = this.steps.get(address) ?? [];
     let after = this.#after.get(address) ?? 0;
     // A task that writes without a pause must not keep this loop reading.
-    for (let goal = Infinity; after < goal; ) {
+    for (let goal = Infinity; after < goal;) {
       const page = await api<StepPage>('GET', path, { after, only: RUN_STEPS.join() });
       const added = page.steps.map(({ n, kind, at, from, attempt, checkpoint, usage, data }) => ({
         n,

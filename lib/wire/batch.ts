@@ -55,7 +55,7 @@ export function* topicRuns(
   frames: number,
 ): Generator<{ at: number; frames: number }> {
   let at = start;
-  for (let left = frames; left > 0; ) {
+  for (let left = frames; left > 0;) {
     const begin = at;
     const topicId = readU32(bytes, at + OFFSET_TOPIC_ID);
     let count = 0;

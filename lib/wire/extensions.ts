@@ -260,7 +260,7 @@ export class Extensions {
     const b = this.#bytes;
     const end = this.#ends[Extension.headers];
     const pairs: [string, string][] = [];
-    for (let i = this.#starts[Extension.headers]; i < end; ) {
+    for (let i = this.#starts[Extension.headers]; i < end;) {
       const size = i + 1 + b[i];
       const next = size + 2 + (b[size] | (b[size + 1] << 8));
       pairs.push([readUtf8(b, i + 1, size), readUtf8(b, size + 2, next)]);

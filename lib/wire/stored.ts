@@ -101,7 +101,7 @@ export function readStored(
   end: number,
   take: (id: Uint8Array, from: number, to: number, stored: number) => void,
 ): boolean {
-  for (let o = start; o < end; ) {
+  for (let o = start; o < end;) {
     const size = b[o] & ~RUN;
     const isRun = (b[o] & RUN) !== 0;
     const counts = o + 1 + size;

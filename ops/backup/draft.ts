@@ -48,7 +48,7 @@ export class Draft {
     const size = total - tail.length;
     const piece = Buffer.allocUnsafe(Math.min(size, PIECE_BYTES));
     return this.add(name, async (_path, file) => {
-      for (let at = 0; at < size; ) {
+      for (let at = 0; at < size;) {
         const count = readSync(fd, piece, 0, Math.min(piece.length, size - at), at);
         // A journal cuts off a write that a full disk has refused.
         if (count === 0) return;

@@ -22,7 +22,7 @@ const help = (text: string, ...examples: string[]): string =>
   `\n${text}\n\nExamples:\n${examples.map((example) => `  flowbus deploy ${example}\n`).join('')}${EXIT_HELP}`;
 
 const INIT = 'init bus-1 bus-2 bus-3';
-const HOSTS = `A host needs Linux with systemd, Node.js 20.19 or later, and ssh as root or with sudo, both without a prompt.`;
+const HOSTS = `A host needs Linux with systemd, Node.js 26 or later, and ssh as root or with sudo, both without a prompt.`;
 const APPLY = `The command checks all hosts, shows its plan, and then carries it out. It installs the release that runs it.
 Nodes restart one at a time, once copies and standbys are whole. It stops at a node that does not return, and shows its log.
 It is safe to repeat and to interrupt.`;

@@ -48,7 +48,7 @@ export function signalCommand(shell: number, signal: NodeJS.Signals | 0): boolea
 /** Asks a command to end. Resolves when all its processes have ended, or were killed. */
 export async function endCommand(shell: number, grace = KILL_DELAY): Promise<void> {
   signalCommand(shell, 'SIGTERM');
-  for (const end = performance.now() + grace; performance.now() < end; ) {
+  for (const end = performance.now() + grace; performance.now() < end;) {
     await sleep(POLL);
     if (!signalCommand(shell, 0)) return;
   }

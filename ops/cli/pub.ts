@@ -100,7 +100,7 @@ async function storePatiently(
   onRefused: (error: FlowbusError) => void,
 ): Promise<Stored> {
   const messageId = randomUUID();
-  for (let refused = ''; ; ) {
+  for (let refused = ''; ;) {
     try {
       return await store(messageId);
     } catch (error) {

@@ -80,7 +80,7 @@ export class TaskWorker {
       );
     const drained = agent.drain().catch(() => {});
     // Without a broker, drain() would wait forever.
-    for (let mayWait = true; mayWait; ) {
+    for (let mayWait = true; mayWait;) {
       mayWait = this.#running > 0 || agent.connected;
       if (await endsWithin(drained, LAST_RESULTS)) return;
     }

@@ -78,7 +78,7 @@ export class Release {
         Exit.failed,
         'PACKING_FAILED',
         `flowbus cannot be packed for ${os} on ${cpu}: ${reason}`,
-        'This machine needs tar, npm 10 or later, and a registry.',
+        'This machine needs tar, npm 11 or later, and a registry.',
       );
     } finally {
       rmSync(cwd, { recursive: true, force: true });

@@ -84,7 +84,7 @@ async function restart(command: string, { name: url }: Endpoint): Promise<void> 
 
 /** Repeats the request until no move is left. Throws Lack. */
 async function rebalance(node: Endpoint, timeout: number): Promise<void> {
-  for (const end = performance.now() + timeout; ; ) {
+  for (const end = performance.now() + timeout; ;) {
     const { left } = JSON.parse(await ask(node, 'POST', '/v1/cluster/rebalance', REBALANCE_TIME));
     if (left === 0) return;
     if (performance.now() >= end) throw new Lack(`${left} moves are left after ${timeout / 1000} s`);

@@ -15,8 +15,7 @@ const SshExit = { noNode: 90, oldNode: 91, noSudo: 92, ssh: 255 } as const;
 
 /** An old Node.js must be able to parse this. The mask keeps what it creates readable for the node's user. */
 const LOADER = `
-const [major, minor] = process.versions.node.split(".").map(Number);
-if (major * 1000 + minor < 20019) process.exit(${SshExit.oldNode});
+if (parseInt(process.versions.node) < 26) process.exit(${SshExit.oldNode});
 process.umask(0o22);
 require("stream/consumers").json(process.stdin).then(async ({ program, name, request }) => {
   const { requests } = await import("data:text/javascript," + encodeURIComponent(program));
@@ -43,7 +42,7 @@ function errorOf({ name, ssh }: Host, exit: number | null, errors: string): Comm
   const reason = escapeControl(errors.trim().split(/\r?\n/).slice(-3).join(' ').replace(/\.$/, ''));
   const failure = (code: string, what: string, remedy: string): CommandError =>
     new CommandError(Exit.failed, code, `${name} ${what}`, remedy);
-  const install = 'Install Node.js 20.19 or later there, for all users.';
+  const install = 'Install Node.js 26 or later there, for all users.';
   switch (exit) {
     case SshExit.noNode:
       return failure('HOST_UNFIT', 'has no Node.js', install);
@@ -94,7 +93,7 @@ export class Remote {
 
   /** The program must write nothing more until it gets further input. */
   async answer<T>(): Promise<T> {
-    for (let unread = Buffer.alloc(0); ; ) {
+    for (let unread = Buffer.alloc(0); ;) {
       const { done, value } = await this.output.next();
       if (done) throw (await this.#failure) ?? errorOf(this.#host, 0, 'it has given no answer');
       unread = Buffer.concat([unread, value]);

@@ -1,6 +1,6 @@
 # The image of a flowbus node. Build it from the root of the checkout:
 # docker build -f ops/docker/Dockerfile -t flowbus .
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /src
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci --ignore-scripts
@@ -10,7 +10,7 @@ RUN npm run build && npm pack --ignore-scripts
 RUN tar -xzf flowbus-*.tgz && cp package-lock.json .npmrc package/ \
   && cd package && npm ci --omit=dev --ignore-scripts --prefer-offline && rm .npmrc
 
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 COPY --from=build /src/package /usr/local/lib/node_modules/flowbus
 RUN ln -s ../lib/node_modules/flowbus/ops/flowbus.js /usr/local/bin/flowbus \
   && install -d -o node -g node -m 0700 /data

@@ -373,7 +373,7 @@ export class LetterAnswers {
 
 /** `chosen` is newest first. The batches, and the letters in them, are oldest first. */
 function* batchesOf(chosen: readonly DeadLetter[]): Generator<DeadLetter[]> {
-  for (let i = chosen.length - 1; i >= 0; ) {
+  for (let i = chosen.length - 1; i >= 0;) {
     const batch: DeadLetter[] = [];
     for (let bytes = 0; i >= 0 && batch.length < BATCH_LETTERS && bytes < BATCH_BYTES; i--) {
       batch.push(chosen[i]);

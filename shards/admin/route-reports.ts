@@ -77,7 +77,7 @@ export function mergeReports(
 /** Halves the lists of `report` until its JSON fits into `bytes`. */
 export function shorten(report: RouteReport, bytes = PAGE_BYTES): RouteReport {
   const lists = [report.agents, report.groups, report.mailboxes, report.nearMisses];
-  for (let most = MAX_RECEIVERS; most > 0 && Buffer.byteLength(JSON.stringify(report)) > bytes; ) {
+  for (let most = MAX_RECEIVERS; most > 0 && Buffer.byteLength(JSON.stringify(report)) > bytes;) {
     most >>= 1;
     for (const list of lists) list.splice(most);
   }

@@ -4,8 +4,8 @@
  * Rows that come back narrow the gap. repair.ts decides when the rest is lost.
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { crc32 } from 'node:zlib';
 import type { ArchiveLoss } from '../../lib/mesh.js';
-import { crc32 } from '../journal/records.js';
 import { asBytes, type Database } from './database.js';
 import { ledgerPath } from './files.js';
 import { idOfArchive } from './lookups.js';

@@ -97,7 +97,7 @@ export class Repair {
     while (await archive.run('salvage'));
     const { generation } = archive;
     this.#salvaged = generation;
-    for (let place: ScrubPlace | null = [0, 0]; place !== null; ) {
+    for (let place: ScrubPlace | null = [0, 0]; place !== null;) {
       const began = performance.now();
       place = await archive.run('scrub', place);
       if (archive.generation !== generation) return;

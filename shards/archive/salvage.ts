@@ -66,7 +66,7 @@ export class DamagedFile {
       if (bad + leap > Number.MAX_SAFE_INTEGER) return null;
       seq = next(bad + leap);
     }
-    for (let good = bad + leap; good - bad > 1; ) {
+    for (let good = bad + leap; good - bad > 1;) {
       const middle = bad + Math.floor((good - bad) / 2);
       const found = next(middle);
       if (found === undefined) bad = middle;

@@ -125,7 +125,7 @@ function topicOf({ scratch, senderEnd, topicEnd }: HistoryReader): string {
 
 /** Yields the start of each message of the record in `scratch`. */
 function* framesOf({ scratch, topicEnd, framesEnd }: HistoryReader): Generator<number> {
-  for (let at = topicEnd; at + HEADER_SIZE <= framesEnd; ) {
+  for (let at = topicEnd; at + HEADER_SIZE <= framesEnd;) {
     yield at;
     at += Math.max(HEADER_SIZE, readU32(scratch, at + OFFSET_TOTAL));
   }

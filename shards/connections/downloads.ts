@@ -57,7 +57,7 @@ export async function openDownload(
 
 async function* partsOf(first: Part, read: (offset: number) => Promise<Part>, partSize: number) {
   const ahead = [Promise.resolve(first)];
-  for (let offset = partSize; ahead.length > 0; ) {
+  for (let offset = partSize; ahead.length > 0;) {
     const { data } = await ahead.shift()!;
     for (; ahead.length < PARTS_AHEAD && offset < first.info.length; offset += partSize) {
       const part = read(offset);

@@ -142,7 +142,7 @@ export class PacedFrames extends WaitingPublishes {
   #publish(bytes: Uint8Array, start: number, end: number): void {
     const sink = this.isLeftover ? NOBODY : this.#door;
     READER.open(bytes, start, end, end - start);
-    for (let step = READER.next(); step === Step.frame && !this.session.ended; )
+    for (let step = READER.next(); step === Step.frame && !this.session.ended;)
       step = this.context.publishing.publishRun(this.session, READER, sink);
   }
 

@@ -157,7 +157,7 @@ export class DeadLetters {
   *select(filter: LetterFilter, before: number, take: (letter: DeadLetter) => boolean): Steps<number> {
     const until = performance.now() + LONGEST_SEARCH;
     let looks = 0;
-    for (let letter = this.#all.below(before); letter !== null; ) {
+    for (let letter = this.#all.below(before); letter !== null;) {
       const { number } = letter;
       const isOver = ++looks > MAX_LOOKS || (looks % 1024 === 0 && performance.now() > until);
       if (isOver || (letter.box.isCurrent && letter.matches(filter) && !take(letter))) return number + 1;

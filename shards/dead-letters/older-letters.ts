@@ -11,11 +11,12 @@
  */
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { crc32 } from 'node:zlib';
 import { flushSync } from '../../lib/flush.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { type LetterNote, letterNote } from '../control/queries/letters.js';
 import { lettersDir, segmentPath, segmentsIn } from '../journal/directory.js';
-import { crc32, type JournalVisitor, type ReadMessage, readSegment } from '../journal/records.js';
+import { type JournalVisitor, type ReadMessage, readSegment } from '../journal/records.js';
 import type { SegmentSettings } from '../journal/segments.js';
 import { readClockChange } from '../runtime/wall-clock.js';
 import { isAssured } from './dead-letter.js';

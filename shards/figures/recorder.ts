@@ -95,7 +95,7 @@ export class Recorder {
   #last(window: number): Span {
     const spans = window <= MINUTE ? this.#seconds : this.#minutes;
     let first = spans.length;
-    for (let covered = 0; first > 0 && covered < window - SECOND / 2; ) covered += spans[--first].node.ms;
+    for (let covered = 0; first > 0 && covered < window - SECOND / 2;) covered += spans[--first].node.ms;
     return spans.slice(first).reduce(extend, emptySpan());
   }
 

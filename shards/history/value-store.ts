@@ -291,7 +291,7 @@ export class ValueStore {
     this.#newest[group] = Math.max(this.#newest[group], value.serial);
     this.#noteDue(group, forgetAt);
     const probe = this.#entry - this.#firstEntry(this.#hash) + 1;
-    for (let seen = this.#counts[MAX_PROBE]; seen < probe; )
+    for (let seen = this.#counts[MAX_PROBE]; seen < probe;)
       seen = Atomics.compareExchange(this.#counts, MAX_PROBE, seen, probe);
     const content = (this.#hash & ~CELL_BITS) | (cell + 1);
     if (Atomics.compareExchange(this.#index, this.#entry, this.#content, content) !== this.#content) {

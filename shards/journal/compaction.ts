@@ -173,7 +173,7 @@ export function* compact(
   for (let segment = journal.segmentToCompact; segment !== null; segment = journal.segmentToCompact) {
     const batch = new Batch(journal, segment);
     const records = batch.gather(keepers());
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone;) {
       if (!flush()) return false;
       const { fileBytes } = journal;
       leastBytes = Math.min(leastBytes, fileBytes);

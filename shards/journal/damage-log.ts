@@ -1,5 +1,5 @@
 /**
- * The file `damage` lists what a data directory has lost, as JSON lines. Any process of the node may add one.
+ * The file `damage` lists what a data directory has lost, one entry a line. Any process of the node may add one.
  *
  * The time of the latest finding tells the cluster which of the node's mailboxes and copies to distrust, see
  * control/placement.ts. So a finding must be in the file before anything relies on the damaged data.
@@ -11,7 +11,7 @@ import { flushSync } from '../../lib/flush.js';
 import { DAMAGE_REPORTED_FOR, type MailboxSample, type NodeDamage } from '../../lib/mesh.js';
 import { showSample } from '../../lib/telemetry/damage-reports.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
-import { count, either, list, object, oneOf, orNothing, text } from '../control/shape.js';
+import { lineOf, valueIn } from './checked-lines.js';
 import type { LostBytes } from './flushed-sizes.js';
 
 const FILE = 'damage';
@@ -28,20 +28,6 @@ type Loss = MailboxSample & { readonly kind: 'loss'; readonly slot: number };
 export type Finding = OfFile | OfDirectory;
 /** `at` is Unix ms, and rises from entry to entry. */
 export type DamageEntry = (Finding | Loss) & { readonly at: number };
-
-const isEntry = either(
-  object({
-    at: count,
-    kind: oneOf('unreadable', 'missing'),
-    file: text,
-    bytes: count,
-    slot: orNothing(count),
-  }),
-  either(
-    object({ at: count, kind: oneOf('older'), behind: count }),
-    object({ at: count, kind: oneOf('loss'), slot: count, count, names: list(text) }),
-  ),
-);
 
 export class DamageLog {
   /** When the latest damage was found. 0 if there was none. */
@@ -120,12 +106,11 @@ export class DamageLog {
 
   #add(fields: Finding | Loss): void {
     const at = this.#entries.reduce((time, one) => Math.max(time, one.at + 1), Date.now());
-    // JSON drops the fields that are undefined.
-    const line = JSON.stringify({ ...fields, at });
+    const line = lineOf({ ...fields, at });
+    // The entry must equal what other processes read, and JSON drops the fields that are undefined.
     this.learn(readEntry(line));
     try {
-      // The line break comes first, so a torn write spoils no later line.
-      appendFileSync(join(this.#dataDir, FILE), `\n${line}`, { mode: 0o600, flush: true });
+      appendFileSync(join(this.#dataDir, FILE), line, { mode: 0o600, flush: true });
       flushSync(this.#dataDir);
     } catch {
       // The disk is full. The other processes still hear of the entry.
@@ -140,10 +125,6 @@ function describe(finding: Finding): string {
 }
 
 function readEntry(line: string): DamageEntry[] {
-  try {
-    const entry: unknown = JSON.parse(line);
-    return isEntry(entry) ? [entry as DamageEntry] : [];
-  } catch {
-    return [];
-  }
+  const entry = valueIn(line);
+  return entry === null ? [] : [entry as DamageEntry];
 }

@@ -7,7 +7,8 @@
  */
 import { closeSync, constants, existsSync, openSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { crc32, type SegmentRead } from './records.js';
+import { crc32 } from 'node:zlib';
+import type { SegmentRead } from './records.js';
 
 export const FLUSHED_FILE = 'flushed';
 const ENTRY_BYTES = 16;

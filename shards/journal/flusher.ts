@@ -76,7 +76,7 @@ class OpenFile {
     try {
       if (this.#isFound) copyInPlace(fd, this.size, write);
       for (const { bytes, start, end, position } of this.parts)
-        for (let at = start; at < end; ) at += write(fd, bytes, at, end - at, position + at - start);
+        for (let at = start; at < end;) at += write(fd, bytes, at, end - at, position + at - start);
     } finally {
       closeSync(fd);
     }
@@ -93,10 +93,10 @@ class OpenFile {
 /** Linux still caches the pages that it failed to write. Writing them again marks them for the next flush. */
 function copyInPlace(fd: number, size: number, write: typeof writeSync): void {
   const piece = Buffer.allocUnsafe(Math.min(size, COPIED_AT_ONCE));
-  for (let position = 0; position < size; ) {
+  for (let position = 0; position < size;) {
     const count = readSync(fd, piece, 0, Math.min(piece.length, size - position), position);
     if (count === 0) return;
-    for (let at = 0; at < count; ) at += write(fd, piece, at, count - at, position + at);
+    for (let at = 0; at < count;) at += write(fd, piece, at, count - at, position + at);
     position += count;
   }
 }

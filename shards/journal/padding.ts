@@ -22,7 +22,7 @@ export function isPadding(bytes: Buffer): boolean {
  * nothing behind it was confirmed.
  */
 export function hasUnwrittenSector(file: Buffer, start: number, end: number): boolean {
-  for (let at = start; at < end; ) {
+  for (let at = start; at < end;) {
     const next = at + SECTOR - (at % SECTOR);
     if (isPadding(file.subarray(at, next))) return true;
     at = next;

@@ -332,7 +332,7 @@ export class RingLinks implements GaugedLinks {
     for (let i = 0; i < count; i++) {
       const at = (this.#first[half] + i) % count;
       const path = this.#paths[half * count + at];
-      for (let left = BATCH_LIMIT; left > 0; ) {
+      for (let left = BATCH_LIMIT; left > 0;) {
         const bytes = path.read(Math.min(left, PIECE));
         if (bytes === EMPTY) break;
         busy = true;

@@ -83,7 +83,7 @@ export class SocketPath implements RecordSink {
   }
 
   #push(socket: Socket, bytes: Uint8Array): void {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       if (!this.#hasTime(socket)) {
         socket.unshift(bytes.subarray(at));
         return;

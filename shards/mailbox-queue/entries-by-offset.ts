@@ -80,7 +80,7 @@ function pageOf(offset: number): number {
 /** The index of the first entry with this offset or a higher one. */
 function indexIn(entries: readonly MailboxEntry[], offset: number): number {
   let low = 0;
-  for (let high = entries.length; low < high; ) {
+  for (let high = entries.length; low < high;) {
     const middle = (low + high) >> 1;
     if (entries[middle].offset < offset) low = middle + 1;
     else high = middle;

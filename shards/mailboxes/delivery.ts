@@ -146,7 +146,7 @@ export class Delivery {
       throw new FlowbusError('BAD_CONTROL', `An ack may cover at most ${MAX_ACKED} messages.`);
     const { number } = session.sender;
     const acks = this.#acks;
-    for (let at = start; at < end; ) {
+    for (let at = start; at < end;) {
       const slot = slotOfHandle(handleOfTag(session, readU32(src, at)));
       let size = 0;
       for (; at < end && size < acks.length; at += ACK_SIZE) {

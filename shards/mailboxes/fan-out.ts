@@ -122,7 +122,7 @@ export class FanOut {
   /** Does about this much work of one queue, and moves the queue behind the others. */
   #advance(key: string, work: number): void {
     const queue = this.#queues.get(key)!;
-    for (let left = work; left > 0 && queue.length > 0; ) {
+    for (let left = work; left > 0 && queue.length > 0;) {
       const message = queue.first()!;
       const { mailboxes, size } = message;
       const some = mailboxes.splice(0, Math.ceil(left / workOf(size)));

@@ -64,7 +64,7 @@ export class SegmentPages {
 
   /** The rings of a large node take 100 MiB for each worker, so the writes must not block the primary. */
   async #fill([start, end]: Span): Promise<void> {
-    for (let at = start; at < end && !this.#isClosed; )
+    for (let at = start; at < end && !this.#isClosed;)
       at += (await writeAt(this.fd, ZEROS, 0, Math.min(ZEROS.length, end - at), at)).bytesWritten;
   }
 

@@ -77,7 +77,7 @@ class ChoreQueue {
 
   start(name: string, steps: Steps<unknown>): void {
     stepsSpent += START_COST;
-    for (const end = stepsSpent + FIRST_STEPS; stepsSpent < end; ) {
+    for (const end = stepsSpent + FIRST_STEPS; stepsSpent < end;) {
       const { done, value } = steps.next();
       if (done) return;
       stepsSpent += value === LONG_STEP ? FIRST_STEPS : 1;

@@ -146,13 +146,13 @@ export class HistoryPool {
     for (let i = GONE_AT; i < GONE + LANE_COUNT; i++) this.#raise((ring >> 3) + i, this.#bits[(at >> 3) + i]);
     const end = words[(at >> 2) + 1];
     const head = (ring >> 2) + HEAD;
-    for (let seen = Atomics.load(words, head); ((end - seen) | 0) > 0; )
+    for (let seen = Atomics.load(words, head); ((end - seen) | 0) > 0;)
       seen = Atomics.compareExchange(words, head, seen, end);
     this.bytes.fill(0, at, at + BLOCK_HEADER);
   }
 
   #raise(index: number, to: bigint): void {
-    for (let seen = Atomics.load(this.#bits, index); seen < to; )
+    for (let seen = Atomics.load(this.#bits, index); seen < to;)
       seen = Atomics.compareExchange(this.#bits, index, seen, to);
   }
 }

@@ -79,7 +79,7 @@ export class TimingWheel<T extends Timer<T>> {
   /** Fires the timers due at `now`, in at most `most` steps. False: the steps ran out, so call again soon. */
   advance(now: number, most: number): boolean {
     const present = Math.max(this.#tick, Math.floor(now / TICK));
-    for (let left = most; ; ) {
+    for (let left = most; ;) {
       const slot = this.#earliest();
       const begin = slot < 0 ? Number.POSITIVE_INFINITY : this.#beginOf(slot);
       if (begin > present) {

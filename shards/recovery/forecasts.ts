@@ -2,7 +2,6 @@
 import type { StatsFs } from 'node:fs';
 import { readFile, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
-import { blockSizeOf } from '../../lib/config/disk.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { replaceFile } from '../../lib/flush.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
@@ -32,11 +31,11 @@ export interface ForecastParts {
 
 /** The room that the archive may still take counts as used. Its growth stops at its limit, and so is no trend of the disk. */
 export function diskLevel(
-  disk: Pick<StatsFs, 'blocks' | 'bavail' | 'bsize'>,
+  disk: Pick<StatsFs, 'blocks' | 'bavail' | 'frsize'>,
   archive: Usage['archive'],
 ): number {
   const reserved = archive ? Math.max(0, archive.limit - archive.bytes) : 0;
-  return disk.blocks === 0 ? 0 : 1 - (disk.bavail - reserved / blockSizeOf(disk)) / disk.blocks;
+  return disk.blocks === 0 ? 0 : 1 - (disk.bavail - reserved / disk.frsize) / disk.blocks;
 }
 
 export class Forecasts {

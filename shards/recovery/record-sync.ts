@@ -47,7 +47,7 @@ export class RecordSync {
   async #exchange(node: string, position: Position): Promise<void> {
     const record = this.#record;
     try {
-      for (let isComplete = false; !isComplete; ) {
+      for (let isComplete = false; !isComplete;) {
         const { run, given, taken: after } = position;
         const ours = record.changesAfter(given);
         const call: RecoveryCall = { call: 'exchange', changes: ours, run, after };

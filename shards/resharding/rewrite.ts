@@ -6,6 +6,7 @@
  * attempts and consumers stay the same.
  */
 import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } from 'node:fs';
+import { crc32 } from 'node:zlib';
 import { flushSync } from '../../lib/flush.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { nameOfCopy } from '../control/consume-spec.js';
@@ -15,7 +16,6 @@ import { journalDir, lettersDir, segmentPath, segmentsIn, slotsIn } from '../jou
 import { FlushedSizes, type LostBytes } from '../journal/flushed-sizes.js';
 import {
   BLOCK_HEADER,
-  crc32,
   MAILBOX_RECORD,
   MAX_BLOCK,
   OFFSET_MAILBOX,
@@ -189,7 +189,7 @@ class JournalWriter {
     writeU32(block, 0, end - BLOCK_HEADER);
     writeU32(block, 4, crc32(block.subarray(BLOCK_HEADER, end)));
     if (this.#fd < 0) this.#fd = openSync(segmentPath(this.#dir, ++this.#segment), 'wx', 0o600);
-    for (let at = 0; at < end; ) at += writeSync(this.#fd, block, at, end - at);
+    for (let at = 0; at < end;) at += writeSync(this.#fd, block, at, end - at);
     this.#blockEnd = BLOCK_HEADER;
     this.#fileBytes += end;
     if (this.#fileBytes >= this.#segmentBytes) this.#closeFile();

@@ -94,7 +94,7 @@ export class Backlogs {
 
   /** While memory is tight, stuck sessions drop a little each, in rounds. */
   *#shedding(sessions: Sessions): Steps {
-    for (let hasShed = true; hasShed; ) {
+    for (let hasShed = true; hasShed;) {
       hasShed = false;
       for (const session of sessions()) {
         if (!this.#shedsStuck) return;

@@ -330,7 +330,7 @@ export class Inbound implements LinkReader {
 
   /** Counts frames as lost. They still have the peer's topic ids. */
   #drop(ids: HeardIds, reason: Reason, src: Uint8Array, start: number, end: number): void {
-    for (let at = start; at < end; ) {
+    for (let at = start; at < end;) {
       const total = readU32(src, at + OFFSET_TOTAL);
       if (total < HEADER_SIZE) return;
       const isSpelled = src[at + OFFSET_TOPIC_LENGTH] !== 0;

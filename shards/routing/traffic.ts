@@ -83,7 +83,7 @@ export class Traffic {
    */
   droppedChunk(chunk: Chunk, reason: Reason = Reason.shed, consumer = 0): void {
     const deliveries: number[] = [];
-    for (let at = chunk.start; at < chunk.end; ) {
+    for (let at = chunk.start; at < chunk.end;) {
       const type = chunk.bytes[at + OFFSET_TYPE];
       if (type === FrameType.publish || type === FrameType.past) this.dropped(chunk.bytes, at, reason, 1);
       else if ((type === FrameType.deliver || type === FrameType.relay) && consumer !== 0)

@@ -136,7 +136,7 @@ describe('assured delivery (alone)', function () {
     }
     await Promise.all(publishers.map((publisher) => publisher.kill()));
     // Keeps waiting as long as messages arrive, however slow the machine is.
-    for (let missing = own.missing.length + shared.missing.length; missing > 0; ) {
+    for (let missing = own.missing.length + shared.missing.length; missing > 0;) {
       const before = missing;
       await until(
         () => `any of ${missing} that were acked to come, after ${log.join(', ')}`,

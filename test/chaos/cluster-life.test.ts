@@ -146,7 +146,7 @@ class Life {
   }
 
   async #runUntil(holds: () => boolean): Promise<void> {
-    for (const end = this.#time.now + CALM; !holds() && this.#time.now < end; ) await this.#pass(100);
+    for (const end = this.#time.now + CALM; !holds() && this.#time.now < end;) await this.#pass(100);
   }
 
   #pass(ms: number): Promise<void> {

@@ -67,7 +67,7 @@ else if (faults.includes('lacks-processor')) {
   // It works for 30 ms in each 200 ms, and reports nothing.
   for (let i = 0; i < 15; i++) {
     const before = process.cpuUsage();
-    for (let used = process.cpuUsage(before); used.user + used.system < 30_000; )
+    for (let used = process.cpuUsage(before); used.user + used.system < 30_000;)
       used = process.cpuUsage(before);
     await new Promise((resolve) => setTimeout(resolve, 170));
   }

@@ -217,7 +217,7 @@ describe('flow control (alone)', () => {
     await slow.subscribe('slow.x', (message) => {
       count++;
       if (message.text() === 'urgent') before = count - warm;
-      for (const end = performance.now() + 1; count < warm && performance.now() < end; );
+      for (const end = performance.now() + 1; count < warm && performance.now() < end;);
       return count === warm ? released : undefined;
     });
     const publisher = await join(node.url, nameOn(1, 'publisher'));

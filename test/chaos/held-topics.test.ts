@@ -82,8 +82,8 @@ describe('a slow subscriber', () => {
       });
       await board.subscribe('state', (message) => states.push(message.json<number>()), { whenSlow });
       const count = await fill(robot, 'logs.robot');
-      for (let state = 0; state < 9; ) {
-        for (const end = state + 3; state < end; ) assert.equal(robot.publish('state', ++state), true);
+      for (let state = 0; state < 9;) {
+        for (const end = state + 3; state < end;) assert.equal(robot.publish('state', ++state), true);
         await until('the newest state', () => states.at(-1) === state);
       }
       assert.ok(logs < count / 2, `${logs} of ${count} logs came first`);

@@ -66,7 +66,7 @@ process.on('message', (command: Command) => {
     case 'close':
       links.close().then(() => {
         answer({ closed: true });
-        process.disconnect();
+        process.disconnect!();
       });
       break;
   }

@@ -169,7 +169,7 @@ describe('A model call', function () {
         for (const path of STREAMED) {
           model.holdTail = true;
           const reader = (await post(task, STREAM, path)).body!.getReader();
-          for (let text = ''; !text.includes('answer '); ) text += Buffer.from((await reader.read()).value!);
+          for (let text = ''; !text.includes('answer ');) text += Buffer.from((await reader.read()).value!);
           model.holdTail = false;
           while (!(await reader.read()).done);
         }

@@ -120,7 +120,7 @@ describe('mesh, with nodes in processes of their own', function () {
     await until('numbers come from the other', () => received('quick') > before + 500, { limit: LONG });
     still.kill('SIGCONT');
     const sent = a.gateway.life('still')?.sent;
-    for (let answer: Answer = {}; answer.received !== sent; ) {
+    for (let answer: Answer = {}; answer.received !== sent;) {
       await pause(20);
       answer = await ask(still);
       assert.deepEqual(answer.wrong, []);

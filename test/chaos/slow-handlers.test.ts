@@ -215,7 +215,7 @@ describe('a slow handler', function () {
       const load = await JsonClient.joinAs(node.url, nameOn(0, 'load'));
       const publish = JSON.stringify({ op: 'publish', topic: 'load', data: Array(2000).fill({ a: 1 }) });
       // The agent stays behind, but by so little that it may still move.
-      for (let sent = 0; (await publisher.agents({ id: indexer.agent.agentId }))[0].shard === 0; ) {
+      for (let sent = 0; (await publisher.agents({ id: indexer.agent.agentId }))[0].shard === 0;) {
         for (; sent < indexer.begun + 250; sent++) indexer.send(publisher);
         for (let i = 0; i < 500; i++) load.send(publish);
         await load.settle();

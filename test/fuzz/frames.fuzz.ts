@@ -153,7 +153,7 @@ const settleText = JSON.stringify({ op: 'ping', ref: SETTLE });
 function outcome(batch: Uint8Array, sender: number): { frames: number; end: string | null } {
   const reader = new BatchReader();
   reader.open(batch, 0, batch.length, MAX_PAYLOAD);
-  for (let frames = 0; ; ) {
+  for (let frames = 0; ;) {
     const step = reader.next();
     if (step === Step.end) return { frames, end: null };
     frames++;

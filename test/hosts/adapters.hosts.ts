@@ -10,7 +10,6 @@ import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join as joinBus, startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { resultOf } from '../integration/doors/attached.js';
-import { newNode } from '../package/toolchains.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { labelled, Model, type Script, type Turn } from './model.js';
@@ -81,9 +80,8 @@ for (const adapter of ADAPTERS)
       assert.ok(kinds.includes('child'));
     }
 
-    before(async function () {
-      // Both adapters need Node.js 22.
-      command = [newNode(this), program(adapter.program)];
+    before(async () => {
+      command = [process.execPath, program(adapter.program)];
       node = await startBroker({ shards: 1, dataDir: tempDir('data') });
       model = await Model.start();
       host = adapter.make(model);

@@ -4,7 +4,6 @@ import type { RunningNode } from '../../shards/processes/primary.js';
 import { startBroker } from '../integration/broker/node.js';
 import { endAll } from '../integration/cli/run.js';
 import { BridgeRun } from '../integration/doors/bridge-callers.js';
-import { newNode } from '../package/toolchains.js';
 import { tempDir } from '../support/temp-dir.js';
 import { bareEnv, program, run } from './programs.js';
 
@@ -26,8 +25,8 @@ describe("the bridge, in MCP's conformance scenarios", () => {
   let node: RunningNode | undefined;
   let bridge: BridgeRun | undefined;
 
-  before(async function () {
-    command = [newNode(this), program('conformance'), 'server'];
+  before(async () => {
+    command = [process.execPath, program('conformance'), 'server'];
     node = await startBroker({ shards: 1, dataDir: tempDir('data') });
     bridge = await BridgeRun.start(node.url);
     command.push('--url', `${bridge.url}/mcp`);

@@ -55,7 +55,7 @@ describe('the activity of a crowd', () => {
       isDone = true;
     });
     while (!isDone) {
-      const before = { steps, checkups: checked.length };
+      const before: { steps: number; checkups: number } = { steps, checkups: checked.length };
       await turn();
       assert.ok((steps - before.steps) * COST < 10, `a turn took ${steps - before.steps} steps`);
       assert.ok(checked.length - before.checkups <= 10, 'the checkups came as a burst');

@@ -65,8 +65,7 @@ describe('the package flowbus-client', function () {
     project.write('signed.cjs', entries('require') + SIGNED);
     const flags = ['--bundle', '--platform=node', '--format=esm', '--outfile=signed-bundle.mjs'];
     project.run(join(ROOT, 'node_modules/.bin/esbuild'), 'signed.mjs', ...flags);
-    // Node 20 has a WebSocket only with this flag.
-    const node = ['--experimental-websocket', '--no-experimental-require-module'];
+    const node = ['--no-experimental-require-module'];
     for (const file of ['signed.mjs', 'signed.cjs', 'signed-bundle.mjs'])
       assert.equal(project.run(process.execPath, ...node, file, broker.url), 'true\ntrue\n', file);
   });

@@ -4,7 +4,7 @@ import { cpSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { contextOf } from './docker-context.js';
 import { Project, program, ROOT } from './project.js';
-import { imageNode, toolchain } from './toolchains.js';
+import { toolchain } from './toolchains.js';
 
 /** Secrets that the manual and the deployment files leave in a checkout, and some with other usual names. */
 const PRIVATE = [
@@ -38,7 +38,7 @@ function build(context: string, env: NodeJS.ProcessEnv): Project {
   let workdir = '/';
   for (const [instruction, ...words] of INSTRUCTIONS) {
     if (instruction === 'FROM') {
-      assert.match(words[0], /^node:24-/, 'the test has the Node.js and the npm of this base');
+      assert.match(words[0], /^node:26-/, 'the test has the Node.js and the npm of this base');
       stage = new Project(env);
       stages.set(`--from=${words[2]}`, stage);
       workdir = '/';
@@ -83,8 +83,8 @@ describe('the container image', function () {
     );
   });
 
-  it('builds from its context, has the tested version of every package, and runs the bus', async function () {
-    const env = toolchain(11, imageNode(this));
+  it('builds from its context, has the tested version of every package, and runs the bus', async () => {
+    const env = toolchain(11);
     const context = new Project();
     for (const file of contextOf(checkout.path)) cpSync(join(checkout.path, file), join(context.path, file));
     const image = build(context.path, env);

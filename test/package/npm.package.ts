@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Project, program, ROOT } from './project.js';
-import { newNode, toolchain } from './toolchains.js';
+import { toolchain } from './toolchains.js';
 
 /** Returns the first group of `pattern` in a page. */
 function quoted(page: string, pattern: RegExp): string {
@@ -16,8 +16,8 @@ const PACK = quoted(MANUAL, /^\| `flowbus` \|[^|]*\| `(.*?)`/m);
 const FROM_ARCHIVE = quoted(MANUAL, /`(npm i \S*flowbus-[\d.]+\.tgz)`/);
 const FROM_GIT = quoted(MANUAL, /^(npm i .*git\+file:\S+)/m);
 
-/** Each npm takes minutes. By default the image's test stands for npm 10, and the other tests for the machine's npm. */
-const MAJORS = process.env.EVERY_NPM ? [10, 11, 12] : [12];
+/** Each npm takes minutes. By default the image's test stands for npm 11, and the other tests for the machine's npm. */
+const MAJORS = process.env.EVERY_NPM ? [11, 12] : [12];
 
 for (const major of MAJORS) {
   describe(`npm ${major}`, function () {
@@ -26,8 +26,8 @@ for (const major of MAJORS) {
     let project: Project;
     let env: NodeJS.ProcessEnv;
 
-    before(function () {
-      env = toolchain(major, major === 12 ? newNode(this) : process.execPath);
+    before(() => {
+      env = toolchain(major);
       checkout = new Project(env);
       checkout.copyCheckout();
       checkout.commit();

@@ -275,7 +275,7 @@ function lastingOf(record: TaskRecord): unknown[] {
 
 async function storyOf(node: Member, address: string): Promise<Story> {
   const steps: Step<unknown>[] = [];
-  for (let after = 0; ; ) {
+  for (let after = 0; ;) {
     const path = `/v1/tasks/${encodeURIComponent(address)}/steps?after=${after}`;
     const page = await call<Story & { after: number }>(node, path);
     steps.push(...page.steps);

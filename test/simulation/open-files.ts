@@ -46,7 +46,7 @@ const { statfsSync } = fs;
 fs.statfsSync = ((path: string) => {
   const stats = statfsSync(path);
   const free = [...freeBytes].find(([dir]) => `${path}/`.startsWith(`${dir}/`))?.[1];
-  return free === undefined ? stats : Object.assign(stats, { bavail: Math.floor(free() / stats.bsize) });
+  return free === undefined ? stats : Object.assign(stats, { bavail: Math.floor(free() / stats.frsize) });
 }) as typeof statfsSync;
 syncBuiltinESMExports();
 

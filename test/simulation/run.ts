@@ -311,7 +311,7 @@ class Run {
   /** Waits for jobs that a dead worker still holds, or that are waiting for a retry. */
   async #untilDone(): Promise<void> {
     const { world, model } = this.#stage;
-    for (let before = -1; model.work.undone > 0 && model.work.undone !== before; ) {
+    for (let before = -1; model.work.undone > 0 && model.work.undone !== before;) {
       before = model.work.undone;
       const end = world.now + LONGEST_WORK;
       while (model.work.undone === before && world.now < end) await world.sleep(QUIET);

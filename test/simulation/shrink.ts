@@ -15,7 +15,7 @@ export async function shrink(plan: Plan, kind: FindingKind, limit: number): Prom
     return findings.some((finding) => finding.kind === kind);
   };
   let { actions } = plan;
-  for (let size = Math.ceil(actions.length / 2); size > 0 && realTime() < end; ) {
+  for (let size = Math.ceil(actions.length / 2); size > 0 && realTime() < end;) {
     let isShorter = false;
     // Start at the end, because actions after the fault are the easiest to remove.
     for (let at = actions.length - size; at > -size && realTime() < end; at -= size) {

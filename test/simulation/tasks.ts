@@ -312,7 +312,7 @@ export class Tasks {
   async checkAtRest(): Promise<void> {
     this.#readsEverywhere = false;
     const records = new Map<string, TaskRecord>();
-    for (let cursor: string | null = ''; cursor !== null; ) {
+    for (let cursor: string | null = ''; cursor !== null;) {
       const page: TaskPage = JSON.parse(await this.#get(0, `/v1/tasks${cursor && `?cursor=${cursor}`}`));
       for (const record of page.tasks) records.set(record.id, record);
       cursor = page.cursor && encodeURIComponent(page.cursor);

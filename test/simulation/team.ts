@@ -83,7 +83,7 @@ export class Team {
   async finish(): Promise<void> {
     const { world, model } = this.#stage;
     const open = (): string[] => this.#programs.flatMap((program) => [...program.wishes.keys()]);
-    for (let left = open().length, since = world.now; left > 0 && world.now < since + PATIENCE; ) {
+    for (let left = open().length, since = world.now; left > 0 && world.now < since + PATIENCE;) {
       await world.sleep(RESTART);
       if (open().length < left) since = world.now;
       left = open().length;

@@ -1,6 +1,6 @@
 /**
- * Shortens the start of the programs that tests start thousands of times. Node 20 has no compile cache, so it
- * resolves and compiles their modules each time. A precompiled program is one script with its dependencies inside,
+ * Shortens the start of the programs that tests start thousands of times. Even with a compile cache, Node
+ * resolves and reads their modules each time. A precompiled program is one script with its dependencies inside,
  * and V8's bytecode of that script. `precompiled-start.cts` runs it in place of the program's file.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';

@@ -1,5 +1,5 @@
 /** An OpenID provider on loopback. It serves a discovery document and a key set, and signs tokens. */
-import { generateKeyPairSync, type KeyPairKeyObjectResult } from 'node:crypto';
+import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
@@ -18,7 +18,9 @@ export class Provider {
   status = 200;
   /** The URL of the issuer. */
   url = '';
-  readonly #pair: KeyPairKeyObjectResult = generateKeyPairSync('ec', { namedCurve: 'P-256' });
+  readonly #pair: Record<'publicKey' | 'privateKey', KeyObject> = generateKeyPairSync('ec', {
+    namedCurve: 'P-256',
+  });
   readonly #server: Server;
 
   private constructor(tls?: { cert: string; key: string }) {

@@ -425,7 +425,7 @@ export class ClientConsumers {
   private async askAgain(consumer: ClientConsumer): Promise<void> {
     consumer.asking++;
     let failures = 0;
-    for (let isAnswered = false; !isAnswered && this.all.has(consumer); ) {
+    for (let isAnswered = false; !isAnswered && this.all.has(consumer);) {
       try {
         await this.ask(consumer);
         // The prefetch may have changed between the end of `ask` and this line.
@@ -455,7 +455,7 @@ export class ClientConsumers {
   private async askWithRetries(consumer: ClientConsumer): Promise<void> {
     consumer.asking++;
     try {
-      for (const end = performance.now() + MAILBOX_WAIT; ; ) {
+      for (const end = performance.now() + MAILBOX_WAIT; ;) {
         try {
           return await this.ask(consumer);
         } catch (error) {

@@ -29,7 +29,7 @@ export class Isolation {
   async run(consumer: ClientConsumer, message: AssuredMessage, handle: () => unknown): Promise<unknown> {
     this.suspect = message;
     message.signal.addEventListener('abort', this.onLost);
-    for (let isAlone = false; !isAlone; ) {
+    for (let isAlone = false; !isAlone;) {
       // A handler that has outlived its lease may hang, so it does not count.
       isAlone = this.consumers.owed <= 1;
       message.working();

@@ -265,7 +265,7 @@ export class LargeMessages {
       assured: (flags & Flag.assured) !== 0,
       delayed: extensions.delay !== undefined,
     };
-    for (let isFailingOver = false; ; ) {
+    for (let isFailingOver = false; ;) {
       try {
         await message.begun;
         const address = await upload.address;

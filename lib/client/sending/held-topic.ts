@@ -121,7 +121,7 @@ export class HeldTopic extends Wait {
 
   /** Removes up to `most` bytes of messages, oldest first, but at least one message. */
   take(most: number, give: (bytes: Uint8Array, start: number, end: number) => void): void {
-    for (let taken = 0; this.size > 0; ) {
+    for (let taken = 0; this.size > 0;) {
       const batch = this.batches[0];
       const start = batch.sent;
       const end = start + readU32(batch.bytes, start + OFFSET_TOTAL);

@@ -189,7 +189,7 @@ export class Holds {
   private siftBatch(batch: OutgoingBatch): void {
     const { bytes, view, sent, used } = batch;
     let to = sent;
-    for (let at = sent; at < used; ) {
+    for (let at = sent; at < used;) {
       const end = at + readU32(bytes, at + OFFSET_TOTAL);
       const held = this.unsifted.get(view.getInt32(at + OFFSET_CHECKSUM, true));
       const before = held?.size ?? 0;

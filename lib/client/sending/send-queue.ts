@@ -127,7 +127,7 @@ export class OutgoingBatch {
   expire(end: number, now: number): number {
     const { bytes } = this;
     let to = this.sent;
-    for (let at = to; at < end; ) {
+    for (let at = to; at < end;) {
       const next = at + readU32(bytes, at + OFFSET_TOTAL);
       if (age(bytes, at, next, now)) {
         if (to !== at) bytes.copyWithin(to, at, next);
@@ -207,7 +207,7 @@ export class Unanswered {
   take(isWanted = this.isAwaited): Frames[] {
     const taken: Frames[] = [];
     for (const { bytes, sent, used } of this.takeAll()) {
-      for (let at = sent; at < used; ) {
+      for (let at = sent; at < used;) {
         const end = at + readU32(bytes, at + OFFSET_TOTAL);
         if (this.isOpen(bytes, at, isWanted)) {
           bytes[at + OFFSET_FLAGS] |= Flag.repeated;

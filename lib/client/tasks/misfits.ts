@@ -16,7 +16,7 @@ type Worker = Pick<AgentRecord, 'agentId' | 'since' | 'offers'>;
 export async function refusalsOf(attempt: Host): Promise<Refusal[]> {
   const { steps, worker, updatedAt } = attempt.record!;
   let refusals: Refusal[] = [];
-  for (let after = 1; after < steps; ) {
+  for (let after = 1; after < steps;) {
     const page = await attempt.read(['later', 'interrupted', 'suspended', 'retry'], after, 0);
     for (const step of page.steps) {
       if (step.kind === 'later' && MISFIT_PAUSES.includes(JSON.parse(new TextDecoder().decode(step.data)).ms))

@@ -38,7 +38,7 @@ _WAKE_PAUSE = 0.025
 # These hold a stack trace of Node.js with its message.
 _QUOTED_LINES = 40
 _HOW_TO_GET = (
-    'It needs Node.js 20.19 or later. In a checkout of flowbus, run "npm ci && npm run build && npm pack", '
+    'It needs Node.js 26 or later. In a checkout of flowbus, run "npm ci && npm run build && npm pack", '
     'and then "npm i -g ./flowbus-*.tgz". Or name the ops/flowbus.js of a built checkout: '
     'as program in start_broker(), or with "pytest -o flowbus_program=<checkout>/ops/flowbus.js".'
 )

@@ -121,7 +121,7 @@ export class Caller {
 
   /** Resolves when the task has ended or asks, or else after `ms`. */
   async wait(address: string, ms = Number.POSITIVE_INFINITY): Promise<Standing> {
-    for (const end = performance.now() + ms; ; ) {
+    for (const end = performance.now() + ms; ;) {
       const left = (): number => Math.max(0, Math.ceil(end - performance.now()));
       const read = (): Promise<Standing> => this.read(address, Math.min(left(), MAX_READ_WAIT));
       const standing = await this.#persist(read, left());
@@ -131,7 +131,7 @@ export class Caller {
 
   /** The steps of these kinds that `task` had, and still keeps. */
   async *steps({ address, steps: last }: TaskRecord, only: string): AsyncGenerator<HttpStep> {
-    for (let after = 0; after < last; ) {
+    for (let after = 0; after < last;) {
       type Page = { steps: HttpStep[]; after: number };
       const page = await this.get<Page>(pathOf(address, '/steps'), { after, only });
       yield* page.steps.filter(({ n }) => n <= last);
@@ -181,7 +181,7 @@ export class Caller {
   }
 
   async #persist<T>(request: () => Promise<T>, ms = PATIENCE): Promise<T> {
-    for (const end = performance.now() + Math.min(ms, PATIENCE); ; ) {
+    for (const end = performance.now() + Math.min(ms, PATIENCE); ;) {
       try {
         return await request();
       } catch (error) {

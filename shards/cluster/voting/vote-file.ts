@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { draftOf, flush } from '../../../lib/flush.js';
 import { LargeMap } from '../../../lib/large-map.js';
 import type { Placement } from '../../control/placement.js';
-import { crc32 } from '../../journal/records.js';
+import { lineOf, valueIn } from '../../journal/checked-lines.js';
 import { inPieces, type Steps } from '../../queues/chores.js';
 import { isVote } from '../node-messages.js';
 import type { Vote, Votes } from './ballots.js';
@@ -116,23 +116,15 @@ export class VoteFile implements Votes {
   }
 }
 
-/** Each line begins with its line break, so a torn write spoils no later one. */
 function append(path: string, votes: Iterable<Vote>): void {
-  const texts = Array.from(votes, (vote) => JSON.stringify({ ...vote, wish: undefined }));
-  appendFileSync(path, texts.map((text) => `\n${checksumOf(text)}\t${text}`).join(''), { mode: 0o600 });
+  const lines = Array.from(votes, (vote) => lineOf({ ...vote, wish: undefined }));
+  appendFileSync(path, lines.join(''), { mode: 0o600 });
 }
 
-/** One changed digit could announce a placement that nobody has voted for. */
-function checksumOf(text: string): string {
-  return crc32(Buffer.from(text)).toString(16);
-}
-
-/** Lines of format 4 have no checksum. */
+/** One changed digit could announce a placement that nobody has voted for. Only lines of format 4 have no checksum. */
 function readVote(line: string): Vote | null {
-  const [text, checksum] = line.split('\t').reverse();
-  if (checksum !== undefined && checksum !== checksumOf(text)) return null;
   try {
-    const vote: unknown = JSON.parse(text);
+    const vote: unknown = line.startsWith('{') ? JSON.parse(line) : valueIn(line);
     return isVote(vote) ? vote : null;
   } catch {
     return null;

@@ -152,7 +152,7 @@ function beginWait(wait: number, call: AuthorisedCall, caller: TaskCaller, { str
 /** Resolves when the task has ended, has an open question, or the time `until` has come. */
 async function outcomeOf(caller: TaskCaller, first: ReadCall, until: number): Promise<Outcome> {
   let latest: Step | undefined;
-  for (let read: ReadCall = { ...first, only: ['question'] }; ; ) {
+  for (let read: ReadCall = { ...first, only: ['question'] }; ;) {
     const { task, steps, after, hidden } = await caller.read(read, until);
     latest = steps.at(-1) ?? latest;
     read = { ...read, task: task.address, after };

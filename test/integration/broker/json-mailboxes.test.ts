@@ -183,7 +183,7 @@ describe('mailboxes by JSON and HTTP', () => {
     await publisher.ask({ op: 'publish', topic, data: 1, assured: true });
     await until('it', () => worker.messages.length === 1);
     const [{ mailbox, offset }] = worker.messages;
-    for (const end = performance.now() + 1.5 * SHORT_LEASE; performance.now() < end; )
+    for (const end = performance.now() + 1.5 * SHORT_LEASE; performance.now() < end;)
       assert.equal((await worker.ask({ op: 'working', mailbox, offset })).op, 'ack');
     assert.equal(worker.messages.length, 1);
     // The consumer stops extending the lease.

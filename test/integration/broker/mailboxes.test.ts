@@ -161,7 +161,7 @@ describe('mailboxes', () => {
       const done: number[] = [];
       agent.on('message', async (message) => {
         const work = message.text() === 'long' ? 1.5 * SHORT_LEASE : 0;
-        for (const end = performance.now() + work; performance.now() < end; ) {
+        for (const end = performance.now() + work; performance.now() < end;) {
           message.working();
           await pause(20);
         }
@@ -368,7 +368,7 @@ describe('mailboxes', () => {
           return new Promise<void>((resolve) => finish.push(resolve));
         };
         let group = '';
-        for (let agent: Agent | null = null; agent === null; ) {
+        for (let agent: Agent | null = null; agent === null;) {
           group = `steady-${++serial}`;
           agent = await member(0, group, 'steady.*', handler);
           if ((await mailboxOf(group, 'steady.*'))?.shard === home) break;
@@ -392,7 +392,7 @@ describe('mailboxes', () => {
       const done: string[] = [];
       const seen: string[] = [];
       let topic = '';
-      for (let home: number | undefined; home !== 1; ) {
+      for (let home: number | undefined; home !== 1;) {
         topic = `through.${++serial}`;
         const agent = await member(1, 'g', topic, (message) => void done.push(message.text()));
         home = (await mailboxOf('g', topic))?.shard;

@@ -1,5 +1,4 @@
 /** A node beside nodes before 0.4.0. A bare libp2p host that offers only their wire stands in for them. */
-import '../../../discovery/network/with-resolvers.js';
 import assert from 'node:assert/strict';
 import { noise } from '@libp2p/noise';
 import { tcp } from '@libp2p/tcp';

@@ -18,7 +18,7 @@ function countThreads(): () => Promise<void> | undefined {
       this.on('message', () => --open <= 0 && onAnswered?.());
     }
 
-    override postMessage(value: unknown, moved: readonly threads.TransferListItem[] = []): void {
+    override postMessage(value: unknown, moved: readonly threads.Transferable[] = []): void {
       open = Math.max(0, open) + 1;
       countMovedBuffers(moved);
       super.postMessage(value, moved);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FIRST_KEYS, LargeMap, LargeSet } from '../../../lib/large-map.js';
 import { largestCollection } from '../../support/largest-collection.js';
 
@@ -10,7 +10,7 @@ const KEYS: Record<string, (i: number) => string | number> = {
 
 for (const [kind, keyOf] of Object.entries(KEYS))
   describe(`a large map of ${kind}`, () => {
-    it('holds the same entries as a Map, while it grows and shrinks', () => {
+    it('holds the same entries as a Map, while it grows and shrinks', async () => {
       const range = fc.record({
         adds: fc.boolean(),
         from: fc.nat(FIRST_KEYS),
@@ -28,7 +28,7 @@ for (const [kind, keyOf] of Object.entries(KEYS))
           }
         assert.deepEqual([map.size, [...map.values()].length, new Map(map)], [model.size, model.size, model]);
       });
-      fc.assert(property, { numRuns: 30 });
+      await fc.assert(property, { numRuns: 30 });
     });
 
     it('visits each key that stays once, while others come and go', () => {

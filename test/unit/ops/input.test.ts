@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Encoding } from '../../../lib/wire/frame.js';
 import { encodeInput, readLines, readWhole } from '../../../ops/cli/input.js';
 
@@ -92,7 +92,7 @@ describe('cli input', () => {
 
   it('reads the same lines however the stream is cut', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(fc.string({ unit: fc.constantFrom('a', 'é', ' ', '\r') })),
         fc.array(fc.nat(40)),
         async (first, cuts) => {

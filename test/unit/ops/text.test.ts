@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Message } from '../../../lib/client/index.js';
 import {
   columns,
@@ -38,12 +38,12 @@ describe('cli text', () => {
     assert.equal(escapeLines('a\tb\r\nc\n\x1b[2J\rd\x9b'), 'a\tb\r\nc\n\\u001b[2J\\rd\\u009b');
   });
 
-  it('escapes control characters from other agents', () => {
+  it('escapes control characters from other agents', async () => {
     assert.equal(
       escapeControl('a\nb\r\t\x1b[2J\x7f\u009b\u2028'),
       'a\\nb\\r\\t\\u001b[2J\\u007f\\u009b\\u2028',
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (text) => {
         assert.doesNotMatch(escapeControl(text), /[\p{Cc}\u2028\u2029]/u);
       }),
@@ -93,8 +93,8 @@ describe('cli text', () => {
     assert.doesNotMatch(line, /[\r\n]/);
   });
 
-  it('puts any JSON on one line without changing it', () => {
-    fc.assert(
+  it('puts any JSON on one line without changing it', async () => {
+    await fc.assert(
       fc.property(fc.jsonValue(), fc.constantFrom(0, 2), (value, indent) => {
         const text = JSON.stringify(value, null, indent);
         const line = oneLineJson(text);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   type AgentQuery,
   type AgentRecord,
@@ -208,9 +208,9 @@ describe('Directory', () => {
       assert.deepEqual(ids(all(directory, {}, 100)), names.slice(2000).sort());
     });
 
-    it('lists each remaining agent exactly once while others come and go', () => {
+    it('lists each remaining agent exactly once while others come and go', async () => {
       const name = fc.integer({ min: 0, max: 30 }).map((i) => `a${i}`);
-      fc.assert(
+      await fc.assert(
         fc.property(
           fc.uniqueArray(name),
           fc.array(fc.tuple(fc.boolean(), name, fc.constantFrom('x', 'y')), { maxLength: 60 }),
@@ -304,7 +304,7 @@ describe('Directory', () => {
     assert.deepEqual(ids(all(directory, { online: true }, 10)), ['c', 'f']);
   });
 
-  it('agrees with a plain map under random operations', () => {
+  it('agrees with a plain map under random operations', async () => {
     const states = fc.constantFrom<AgentState>('online', 'suspect', 'offline');
     const name = fc.constantFrom('a', 'b', 'c', 'd', 'e', 'f');
     const arbitraryRecord = fc
@@ -327,7 +327,7 @@ describe('Directory', () => {
       fc.constant('expire' as const),
     );
     const rank = (r: AgentRecord) => `${r.epoch} ${r.node} ${r.shard}`;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
         const directory = new Directory();
         const model = new Map<string, AgentRecord>();

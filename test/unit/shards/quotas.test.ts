@@ -37,7 +37,7 @@ describe('the rule of a quota', () => {
   const summary = () => home.list().quotas[0];
 
   function pass(ms: number): void {
-    for (const end = now + ms; now < end; ) {
+    for (const end = now + ms; now < end;) {
       now += 250;
       for (const repeat of repeats.splice(0)) repeat();
       home.check();

@@ -395,7 +395,7 @@ describe('a shard whose peer restarts', () => {
     await shards[1].start([]);
     shards[1].sessions.open({ ...HELLO, agentId: 'found' });
     // Deliver record by record, because a lookup may come between any two.
-    for (let rest = true; rest; ) {
+    for (let rest = true; rest;) {
       rest = false;
       for (const slot of [0, 1]) {
         for (const path of [0, 1]) {

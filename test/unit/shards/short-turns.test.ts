@@ -30,7 +30,7 @@ function stuck(): Counter {
 }
 
 function spin(ms: number): void {
-  for (const end = performance.now() + ms; performance.now() < end; );
+  for (const end = performance.now() + ms; performance.now() < end;);
 }
 
 /** Collects the names that the turn meter is given from now on. */

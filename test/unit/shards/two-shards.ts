@@ -337,7 +337,7 @@ export function twoShards() {
   /** Nacks each delivery until the message is a dead letter. */
   async function kill(slot: number, session: Session, mailbox: number, reason: string): Promise<void> {
     const { got } = session.sink as Subscriber;
-    for (let seen = 0; ; ) {
+    for (let seen = 0; ;) {
       if (got.length > seen) nack(slot, session, mailbox, got[seen++].offset, reason);
       for (const shard of shards) shard.mailboxes.check();
       run();

@@ -81,7 +81,7 @@ export class Wires {
 
   /** Delivers the waiting records path by path, until none are left. */
   run(paths: readonly [number, number]): void {
-    for (let rest = true; rest; ) {
+    for (let rest = true; rest;) {
       rest = false;
       for (const slot of [0, 1]) {
         const reader = this.readers[slot];

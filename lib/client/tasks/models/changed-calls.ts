@@ -155,7 +155,7 @@ export class ChangedCalls {
     const { name, now } = call;
     const fitting = (): Answer[] => this.#fitting(call, byPosition);
     // By the turn of an answer, a call that has not changed would have taken it.
-    for (let first: Answer | undefined; first !== fitting()[0]; ) {
+    for (let first: Answer | undefined; first !== fitting()[0];) {
       first = fitting()[0];
       if (first !== undefined) await order.turn(first.step.n);
     }

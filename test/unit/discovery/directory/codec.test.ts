@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { decodeMessage, encodeMessage } from '../../../../discovery/directory/codec.js';
 import type { MeshMessage } from '../../../../discovery/directory/message.js';
 import { FlowbusError } from '../../../../lib/errors.js';
@@ -62,8 +62,8 @@ describe('messages of the mesh', () => {
       );
   });
 
-  it('decodes any bytes to a message or throws BAD_CONTROL', () => {
-    fc.assert(
+  it('decodes any bytes to a message or throws BAD_CONTROL', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 80 }), (bytes) => {
         try {
           assert.ok(decodeMessage(bytes).type);

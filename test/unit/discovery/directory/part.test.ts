@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Part } from '../../../../discovery/directory/part.js';
 
 const value = (text: string) => Buffer.from(text);
 
 /** Brings a copy up to date in pages of `bytes`, like a node that pulls. */
 function catchUp(copy: Part, owner: Part, bytes: number): void {
-  for (let last = false; !last; ) {
+  for (let last = false; !last;) {
     const page = owner.since(copy.sequence, bytes);
     for (const change of page.changes) assert.ok(copy.apply(change));
     copy.advanceTo(page.to);
@@ -87,7 +87,7 @@ describe('Part', () => {
     assert.ok(part.since(0, Number.POSITIVE_INFINITY).changes.length <= 2 * 1024 + 1);
   });
 
-  it('ends with the same records and hash in a copy, however the copy pulls', () => {
+  it('ends with the same records and hash in a copy, however the copy pulls', async () => {
     const step = fc.oneof(
       fc.record({
         kind: fc.constant('write' as const),
@@ -97,7 +97,7 @@ describe('Part', () => {
       fc.record({ kind: fc.constant('remove' as const), key: fc.integer({ min: 0, max: 8 }) }),
       fc.record({ kind: fc.constant('pull' as const), bytes: fc.integer({ min: 1, max: 60 }) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const owner = new Part();
         const copy = new Part();

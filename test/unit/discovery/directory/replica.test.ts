@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type SimulatedNode, Simulation } from '../../../../bench/simulated-mesh.js';
 import type { DirectMessage, GossipMessage, PartChanges } from '../../../../discovery/directory/message.js';
 import { Part } from '../../../../discovery/directory/part.js';
@@ -183,13 +183,13 @@ describe('DirectoryReplica', () => {
     assert.equal(first.observed.records.get('node-1')?.has('node-1-agent-3'), false);
   });
 
-  it('converges on all running nodes after any sequence of events (long)', () => {
+  it('converges on all running nodes after any sequence of events (long)', async () => {
     const event = fc.record({
       what: fc.constantFrom('write', 'remove', 'kill', 'restart', 'leave', 'cut', 'heal', 'wait'),
       node: fc.integer({ min: 0, max: 3 }),
       much: fc.integer({ min: 1, max: 30 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(event, { maxLength: 25 }), fc.integer(), (events, seed) => {
         const simulation = new Simulation({
           nodes: 4,
@@ -270,7 +270,7 @@ class Rig {
   }
 
   wait(time: number): void {
-    for (const end = this.now + time; this.now < end; ) {
+    for (const end = this.now + time; this.now < end;) {
       this.now += 10;
       this.replica.tick(this.now);
     }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FrameReader, FrameType, frameOf } from '../../../../discovery/link/frame.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { MAX_NODE_BATCH } from '../../../../lib/mesh.js';
@@ -19,9 +19,9 @@ describe('frames of a node link', () => {
     assert.equal(frame.toString('hex'), `${'01'}${'020000'}${'060504030201'}6869`);
   });
 
-  it('are found however the stream is cut', () => {
+  it('are found however the stream is cut', async () => {
     const any = fc.record({ number: fc.nat(), text: fc.string({ maxLength: 300, unit: 'binary-ascii' }) });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(any),
         fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1 }),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FrameType, frameOf } from '../../../../discovery/link/frame.js';
 import { encodeGreeting } from '../../../../discovery/link/greeting.js';
 import { LINK_TIMING } from '../../../../discovery/link/links.js';
@@ -50,8 +50,8 @@ describe('MeshLinks', () => {
     cable = new Cable(a, b);
   });
 
-  it('carries batches once and in order across breaks, give-ups and restarts', () => {
-    fc.assert(
+  it('carries batches once and in order across breaks, give-ups and restarts', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         world = { now: 1 };
         const sides = [new Side('a', world, 100), new Side('b', world, 500)] as const;

@@ -192,7 +192,7 @@ export class Cable {
 
   /** Delivers until nothing is in flight. */
   flow(): void {
-    for (let moved = true; moved; ) {
+    for (let moved = true; moved;) {
       this.#a.links.settle();
       this.#b.links.settle();
       moved = this.#streams?.some(({ queued }) => queued.length > 0) ?? false;

@@ -93,7 +93,8 @@ describe('a whole answer as a stream', () => {
     ['response', 'responses'],
   ] as const)
     it(`gives streamText what generateText got: ${name}`, async () => {
-      const model = createOpenAI(serving(ANSWERS[name][0]))[api]('m');
+      const provider = createOpenAI(serving(ANSWERS[name][0]));
+      const model = api === 'chat' ? provider.chat('m') : provider.responses('m');
       const call = { model, prompt: 'Hi', tools: { weather: { inputSchema: jsonSchema({}) } } };
       const whole = await generateText(call);
       const stream = streamText(call);

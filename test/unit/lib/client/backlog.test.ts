@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Message } from '../../../../lib/client/message.js';
 import { IncomingTopic } from '../../../../lib/client/receiving/announcements.js';
 import { Backlog, RouteKind } from '../../../../lib/client/receiving/backlog.js';
@@ -24,12 +24,12 @@ function waiting(lane: number, frameSize: number, isInOrder = false): Waiting {
 }
 
 describe('Backlog', () => {
-  it('keeps each kind of message in order, and counts its contents', () => {
+  it('keeps each kind of message in order, and counts its contents', async () => {
     const step = fc.oneof(
       fc.record({ lane: fc.nat(4), size: fc.integer({ min: 40, max: 5000 }) }),
       fc.constant(null),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const backlog = new Backlog<Waiting>(50_000);
         const kinds: Waiting[][] = [[], [], []];
@@ -55,12 +55,12 @@ describe('Backlog', () => {
     );
   });
 
-  it('keeps the last values of a topic in order, and its other messages in order per lane', () => {
+  it('keeps the last values of a topic in order, and its other messages in order per lane', async () => {
     const step = fc.oneof(
       { weight: 3, arbitrary: fc.record({ lane: fc.nat(4), topic: fc.nat(2), isValue: fc.boolean() }) },
       { weight: 1, arbitrary: fc.constant(null) },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const backlog = new Backlog<Waiting>(1_000_000);
         const all: Waiting[] = [];

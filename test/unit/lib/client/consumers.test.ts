@@ -297,7 +297,7 @@ describe('an agent that consumes from a mailbox', () => {
     await connect({ agentId: 'me' });
     let slow = 0;
     await agent.subscribe('x', () => {
-      for (const end = performance.now() + 1.5; performance.now() < end; );
+      for (const end = performance.now() + 1.5; performance.now() < end;);
       slow++;
     });
     for (let i = 0; i < 20; i++) broker.last.deliver('x', 'other', 7, { payload: new Uint8Array(1000) });

@@ -149,7 +149,7 @@ describe('Dispatch', () => {
     await start(1);
     let came: number[] = [];
     await agent.subscribe('x', (msg) => {
-      for (const end = performance.now() + 1.5; performance.now() < end; );
+      for (const end = performance.now() + 1.5; performance.now() < end;);
       came.push(Number(msg.text()));
     });
     const frames = (from: number, until: number, lane: number) =>
@@ -171,7 +171,7 @@ describe('Dispatch', () => {
     await start(1);
     let calls = 0;
     await agent.subscribe('x', () => {
-      for (const end = performance.now() + 60; performance.now() < end; );
+      for (const end = performance.now() + 60; performance.now() < end;);
       calls++;
     });
     broker.last.push(...Array.from({ length: 3 }, () => message('x', 'other', 9, { payload: 'task' })));

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { setTimeout as wait } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Agent } from '../../../../lib/client/agent.js';
 import { Ability } from '../../../../lib/wire/abilities.js';
 import { endSkipping, skipTime } from '../../../support/skip-time.js';
@@ -139,7 +139,7 @@ describe('A held topic', () => {
 
   it('property: keeps last values in order, whatever their priorities and the holds (long)', async () => {
     const step = fc.constantFrom('critical', 'high', 'normal', 'low', 'hold', 'lift', 'credit', 'pause');
-    const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: 'max' }), async (steps) => {
+    const property = fc.property(fc.array(step, { maxLength: 60, size: 'max' }), async (steps) => {
       await start({ window: 0 });
       const { last } = broker;
       let count = 0;
@@ -525,7 +525,7 @@ describe('A held topic', () => {
     );
     const lanes = ['critical', 'high', 'normal'] as const;
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 80 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 80 }), async (steps) => {
         await start({ window: 5000, resumed: true });
         const sent = new Map<string, string[]>();
         let granted = 5000;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Agent, Message } from '../../../../lib/client/index.js';
 import {
   Announcements,
@@ -36,7 +36,7 @@ describe('Inbox', () => {
       });
     const bytes = fc.oneof(damaged, fc.uint8Array({ maxLength: 100 }));
     await fc.assert(
-      fc.asyncProperty(fc.array(bytes, { maxLength: 5 }), async (batches) => {
+      fc.property(fc.array(bytes, { maxLength: 5 }), async (batches) => {
         const broker = new FakeBroker();
         const agent = await broker.connect({ reconnect: false });
         agent.on('error', () => undefined);
@@ -152,9 +152,9 @@ describe('Announcements', () => {
     assert.equal(announcements.spelledOut(Uint8Array.of(0xff), 0, 1), null);
   });
 
-  it('property: seeds match the protocol, whichever sender is cached', () => {
+  it('property: seeds match the protocol, whichever sender is cached', async () => {
     const name = fc.string({ unit: 'grapheme', minLength: 1, maxLength: 20 });
-    fc.assert(
+    await fc.assert(
       fc.property(name, fc.array(name, { minLength: 1, maxLength: 5 }), (text, senders) => {
         const topic = new IncomingTopic(text, RouteKind.subscriptions);
         const known = senders.map((sender, i) => new Sender(i + 1, sender));

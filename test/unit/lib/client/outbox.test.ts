@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Agent } from '../../../../lib/client/agent.js';
 import { LANES, type Priority } from '../../../../lib/wire/frame.js';
 import { until } from '../../../support/until.js';
@@ -240,7 +240,7 @@ describe('Outbox', () => {
       fc.constant('break' as const),
     );
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 60 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 60 }), async (steps) => {
         const fake = new FakeBroker({ window: 5000, resumed: true });
         const publisher = await fake.connect({ reconnect: { minDelay: 1, maxDelay: 1 } });
         let count = 0;

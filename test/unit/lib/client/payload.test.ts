@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Body, encodePayload, type Payload } from '../../../../lib/client/payload.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
 
@@ -14,7 +14,7 @@ function encoded(payload: Payload): [Uint8Array, number] {
 }
 
 describe('Body', () => {
-  it('property: texts of any length are UTF-8, lone surrogates replaced (long)', () => {
+  it('property: texts of any length are UTF-8, lone surrogates replaced (long)', async () => {
     const text = fc.oneof(
       fc.string({ unit: 'binary', maxLength: 100 }),
       fc.string({ unit: 'grapheme', maxLength: 6000 }),
@@ -22,7 +22,7 @@ describe('Body', () => {
         .array(fc.integer({ min: 0, max: 0xffff }), { maxLength: 60 })
         .map((units) => String.fromCharCode(...units)),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(text, (value) => {
         const [bytes, encoding] = encoded(value);
         assert.deepEqual(bytes, new TextEncoder().encode(value));
@@ -31,8 +31,8 @@ describe('Body', () => {
     );
   });
 
-  it('property: bytes stay as they are', () => {
-    fc.assert(
+  it('property: bytes stay as they are', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (value) => {
         assert.deepEqual(encoded(value), [value, Encoding.bytes]);
       }),
@@ -47,8 +47,8 @@ describe('Body', () => {
     assert.deepEqual(encoded(Buffer.from([9]))[0], Uint8Array.of(9));
   });
 
-  it('property: anything else is JSON', () => {
-    fc.assert(
+  it('property: anything else is JSON', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.object(), fc.integer(), fc.boolean(), fc.constant(null)), (value) => {
         const [bytes, encoding] = encoded(value);
         assert.equal(new TextDecoder().decode(bytes), JSON.stringify(value));
@@ -100,8 +100,8 @@ describe('Body', () => {
     }
   });
 
-  it('property: an encoded payload is independent of the original, and is sent unchanged', () => {
-    fc.assert(
+  it('property: an encoded payload is independent of the original, and is sent unchanged', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (value) => {
         const before = value.slice();
         const kept = encodePayload(value);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
 import { deflateSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Message } from '../../../../lib/client/message.js';
 import { Load } from '../../../../lib/client/payloads/load.js';
 import { type Parked, Parking } from '../../../../lib/client/payloads/parking.js';
@@ -48,7 +48,7 @@ describe('Parking', () => {
     // A number ends one of the downloads.
     const steps = fc.array(fc.oneof(arrival, fc.nat()), { maxLength: 40, size: 'max' });
     await fc.assert(
-      fc.asyncProperty(steps, async (all) => {
+      fc.property(steps, async (all) => {
         const downloads: (() => void)[] = [];
         const held = [0, 0, 0];
         const line: PartSource = {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { OutgoingTopics } from '../../../../lib/client/sending/outgoing-topics.js';
 import { type Rewriter, rewriteFrames } from '../../../../lib/client/sending/requeue.js';
 import { OutgoingBatch } from '../../../../lib/client/sending/send-queue.js';
@@ -52,7 +52,7 @@ function read(batches: OutgoingBatch[], sender: number): Seen[] {
 }
 
 describe('rewriteFrames', () => {
-  it('property: changes only the hop fields, the reply address and the sequence numbers', () => {
+  it('property: changes only the hop fields, the reply address and the sequence numbers', async () => {
     const message = fc.record({
       topic: fc.constantFrom('a.b', 'c', 'ü.x'),
       lane: fc.integer({ min: 0, max: 4 }),
@@ -60,7 +60,7 @@ describe('rewriteFrames', () => {
       replyTo: fc.constantFrom(undefined, OLD, 'elsewhere'),
       key: fc.constantFrom(undefined, 'k'),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(message, { maxLength: 40 }), fc.boolean(), (messages, renumber) => {
         const topics = new OutgoingTopics('me');
         const source = new OutgoingBatch(65_536);

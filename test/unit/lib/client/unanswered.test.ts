@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Unanswered } from '../../../../lib/client/sending/send-queue.js';
 import { Encoding, Flag, LANE_NORMAL, OFFSET_FLAGS, readU32, writeU32 } from '../../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
@@ -26,9 +26,9 @@ describe('Unanswered', () => {
     return new Uint8Array(Buffer.concat(frames));
   }
 
-  it('returns the unacked messages in order and marked as repeated, whichever were acked', () => {
+  it('returns the unacked messages in order and marked as repeated, whichever were acked', async () => {
     const step = fc.record({ size: fc.integer({ min: 1, max: 20 }), answered: fc.array(fc.nat(60)) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), fc.nat(4), (steps, live) => {
         open.clear();
         const unanswered = make(1024 * 1024);

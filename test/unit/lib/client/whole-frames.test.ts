@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { WholeFrames } from '../../../../lib/client/transport/whole-frames.js';
 
 const MAX_PAYLOAD = 100_000;
@@ -27,10 +27,10 @@ function passedOn(reads: readonly Buffer[], isUpgraded = true): { pushed: Buffer
 }
 
 describe('WholeFrames', () => {
-  it('passes each message on in one buffer, wherever the reads cut the stream', () => {
+  it('passes each message on in one buffer, wherever the reads cut the stream', async () => {
     const size = fc.oneof(fc.nat(200), fc.constantFrom(0, 125, 126, 65535, 65536, MAX_PAYLOAD));
     const cut = fc.oneof(fc.integer({ min: 1, max: 12 }), fc.integer({ min: 1, max: 200_000 }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(size, { maxLength: 6 }), fc.array(cut, { maxLength: 30 }), (sizes, cuts) => {
         const messages = sizes.map((size, i) => Buffer.alloc(size, i + 1));
         const stream = Buffer.concat(messages.flatMap((message) => [header(message.length), message]));

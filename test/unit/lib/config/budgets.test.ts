@@ -68,7 +68,7 @@ describe('the budgets of memory', () => {
     const dataDir = tempDir('budgets');
     if (pagingDiskOf(dataDir) === null) this.skip();
     const sizeOn = (disk: number, given = {}): number => {
-      mock.method(fs, 'statfsSync', () => ({ blocks: disk / 4096, bsize: 4096 }));
+      mock.method(fs, 'statfsSync', () => ({ blocks: disk / 4096, frsize: 4096 }));
       syncBuiltinESMExports();
       try {
         return makeConfig({ dataDir, ...given }).archiveSize / GIB;

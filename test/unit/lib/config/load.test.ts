@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { usableCores } from '../../../../lib/config/cgroup.js';
 import {
   authSecretsOf,
@@ -598,9 +598,9 @@ describe('configuration', () => {
     assert.throws(() => makeConfig({ shards: 0 }), { message: /^shards 0: must be/ });
   });
 
-  it('answers any text in any setting with a configuration or a FlowbusError of one line (long)', () => {
+  it('answers any text in any setting with a configuration or a FlowbusError of one line (long)', async () => {
     const names = CONFIG_KEYS.map((key) => key.name).filter((name) => name !== 'authSecretFile');
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...names), fc.string({ unit: 'binary' }), (name, value) => {
         try {
           loadConfig({ flags: { [name]: value, allowUnauthenticated: true } });

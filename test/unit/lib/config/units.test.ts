@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../../../lib/config/index.js';
 import { formatCount } from '../../../../lib/config/units.js';
 
@@ -56,8 +56,8 @@ describe('sizes and durations', () => {
     assert.equal(parseSize('9'.repeat(1_000_000)), undefined);
   });
 
-  it('reads back whatever it writes', () => {
-    fc.assert(
+  it('reads back whatever it writes', async () => {
+    await fc.assert(
       fc.property(fc.maxSafeNat(), (value) => {
         assert.equal(parseSize(formatSize(value)), value);
         assert.equal(parseDuration(formatDuration(value)), value);
@@ -70,12 +70,12 @@ describe('sizes and durations', () => {
     assert.equal(formatDuration(3_600_000), '1h');
   });
 
-  it('writes counts with commas between the thousands', () => {
-    fc.assert(fc.property(fc.nat(), (count) => formatCount(count) === count.toLocaleString('en-US')));
+  it('writes counts with commas between the thousands', async () => {
+    await fc.assert(fc.property(fc.nat(), (count) => formatCount(count) === count.toLocaleString('en-US')));
   });
 
-  it('survives any text (long)', () => {
-    fc.assert(
+  it('survives any text (long)', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (text) => {
         const size = parseSize(text);
         assert.ok(size === undefined || (Number.isSafeInteger(size) && size >= 0));

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Breaker, type BreakerPolicy } from '../../../../lib/queues/breaker.js';
 import type { BreakerReason } from '../../../../lib/wire/control.js';
 
@@ -150,10 +150,10 @@ describe('Breaker', () => {
     assert.equal(rig.breaker.state, 'closed');
   });
 
-  it('agrees with a model of its rule, and admits nothing while open', () => {
+  it('agrees with a model of its rule, and admits nothing while open', async () => {
     const step = fc.record({ ok: fc.boolean(), wait: fc.nat(60) });
     const policies = fc.record({ failures: fc.integer({ min: 1, max: 4 }), window: fc.nat(200) });
-    fc.assert(
+    await fc.assert(
       fc.property(policies, fc.array(step, { maxLength: 60 }), (policy, steps) => {
         const rig = new Rig(policy);
         const { failures, window } = policy;

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { CountedMap } from '../../../../lib/queues/counted-map.js';
 
 describe('CountedMap', () => {
-  it('behaves like a Map, however far the newest key is from the oldest', () => {
+  it('behaves like a Map, however far the newest key is from the oldest', async () => {
     const step = fc.oneof(
       fc.record({ what: fc.constant('add'), step: fc.integer({ min: 1, max: 40 }) }),
       fc.record({ what: fc.constant('text'), step: fc.nat(20) }),
       fc.record({ what: fc.constant('delete'), step: fc.nat(100) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), fc.nat(0xffff_ffff), (steps, first) => {
         const map = new CountedMap<number | string, { key: number | string }>();
         const expected = new Map<number | string, { key: number | string }>();

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Fifo } from '../../../../lib/queues/fifo.js';
 
 describe('Fifo', () => {
-  it('property: behaves like an array', () => {
+  it('property: behaves like an array', async () => {
     const step = fc.oneof(
       { weight: 6, arbitrary: fc.record({ push: fc.integer({ min: 1, max: 200 }) }) },
       { weight: 6, arbitrary: fc.record({ shift: fc.integer({ min: 1, max: 300 }) }) },
       { weight: 1, arbitrary: fc.constant('takeAll' as const) },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const fifo = new Fifo<number>();
         let model: number[] = [];

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type Grant, parseGrant } from '../../../../lib/security/grant.js';
 import { identityOf, withoutToken } from '../../../../lib/security/identity.js';
 import { NameSet, OWN_NAME, TopicSet } from '../../../../lib/security/pattern-sets.js';
@@ -20,7 +20,7 @@ const publishes = (rights: Rights, ...topics: string[]): string[] =>
   topics.filter((topic) => rights.publishRefusal(topic, NOBODY) === null);
 
 describe('a set of topics', () => {
-  it('covers a pattern exactly when it has all topics of the pattern', () => {
+  it('covers a pattern exactly when it has all topics of the pattern', async () => {
     // The level `other` is in no pattern. Three levels of a pattern cannot tell longer topics apart.
     let topics = ['a', 'b', 'other'];
     for (let last = topics, length = 2; length <= 6; length++) {
@@ -30,7 +30,7 @@ describe('a set of topics', () => {
     const pattern = fc
       .array(fc.constantFrom('a', 'b', '*', '**'), { minLength: 1, maxLength: 3 })
       .map((levels) => levels.join('.'));
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(pattern, { maxLength: 4 }),
         fc.array(pattern, { maxLength: 1 }),

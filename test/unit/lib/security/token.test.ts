@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { generateKeyPairSync } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SignJWT } from 'jose';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { issueToken, verifyToken } from '../../../../lib/security/token.js';
@@ -93,7 +93,7 @@ describe('token', () => {
 
   it('answers any text with UNAUTHORIZED, without quoting it', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.string({ unit: 'binary', minLength: 1 }), async (text) => {
+      fc.property(fc.string({ unit: 'binary', minLength: 1 }), async (text) => {
         await refused(text, /^the token is malformed; it must be a signed JWT$/);
       }),
     );

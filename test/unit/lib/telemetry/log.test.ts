@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { createLogger, formatLine } from '../../../../lib/telemetry/log.js';
 
 const CONFIG = { logLevel: 'info', logFormat: 'json', node: 'node-a' } as const;
@@ -61,8 +61,8 @@ describe('log', () => {
     assert.match(formatLine(lines[0], false), /^[^\p{Cc}]*\n$/u);
   });
 
-  it('formats any line (long)', () => {
-    fc.assert(
+  it('formats any line (long)', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.string({ unit: 'binary' }),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   AGENT_PREFIX,
   agentAddress,
@@ -82,11 +82,11 @@ describe('topic text', () => {
     assert.match(topicProblem('a.*') ?? 'valid', /'\*' at position 2; only patterns may/);
   });
 
-  it('measures bytes, not characters', () => {
+  it('measures bytes, not characters', async () => {
     assert.equal(topicProblem(`${'é'.repeat(127)}x`), null);
     assert.equal(topicProblem('日'.repeat(85)), null);
     assert.equal(topicProblem(`${'😀'.repeat(63)}xyz`), null);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit: 'grapheme', minLength: 1, maxLength: 120 }), (text) => {
         const reason = topicProblem(text);
         fc.pre(reason === null || reason.includes('bytes'));
@@ -168,9 +168,9 @@ describe('matches', () => {
     }
   });
 
-  it('agrees with the definition on every small pattern and topic', () => {
+  it('agrees with the definition on every small pattern and topic', async () => {
     const level = fc.constantFrom('a', 'b', '*', '**', '**');
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(level, { minLength: 1, maxLength: 7 }),
         fc.array(fc.constantFrom('a', 'b'), { minLength: 1, maxLength: 8 }),
@@ -223,7 +223,7 @@ describe('decodeTopic', () => {
     assert.equal(decodeTopic(new Uint8Array(255).fill(97), 0, 255), 'a'.repeat(255));
   });
 
-  it('agrees with the platform on any bytes', () => {
+  it('agrees with the platform on any bytes', async () => {
     const nearText = fc.array(
       fc.oneof(
         fc.string({ unit: 'binary', maxLength: 3 }).map((text) => [...encoder.encode(text)]),
@@ -232,7 +232,7 @@ describe('decodeTopic', () => {
       ),
       { maxLength: 8 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(nearText, (parts) => {
         const bytes = Uint8Array.from(parts.flat());
         let expected: string | null = null;
@@ -249,7 +249,7 @@ describe('decodeTopic', () => {
 });
 
 describe('overlap of patterns', () => {
-  it('holds exactly when some topic matches both patterns', () => {
+  it('holds exactly when some topic matches both patterns', async () => {
     const level = fc.constantFrom('a', 'b', '*', '**');
     const pattern = fc.array(level, { minLength: 1, maxLength: 3 }).map((levels) => levels.join('.'));
     // Two patterns of three levels each never need more than six.
@@ -259,7 +259,7 @@ describe('overlap of patterns', () => {
       if (prefix.length < 6) for (const name of ['a', 'b', 'c']) grow([...prefix, name]);
     };
     grow([]);
-    fc.assert(
+    await fc.assert(
       fc.property(pattern, pattern, (a, b) => {
         const proof = topics.some((topic) => matches(a, topic) && matches(b, topic));
         assert.equal(patternsOverlap(a, b), proof, `${a} and ${b}`);

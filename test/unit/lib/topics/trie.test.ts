@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { matches } from '../../../../lib/topics/topic.js';
 import { PatternTrie } from '../../../../lib/topics/trie.js';
 
@@ -55,8 +55,8 @@ describe('PatternTrie', () => {
     assert.deepEqual(found(trie, 'b.x'), ['**', '*.**', '*.x']);
   });
 
-  it('adds and removes many values of one pattern in any order', () => {
-    fc.assert(
+  it('adds and removes many values of one pattern in any order', async () => {
+    await fc.assert(
       fc.property(
         fc.constantFrom('a.b', 'a.*'),
         fc.array(fc.tuple(fc.boolean(), fc.nat(40)), { minLength: 200, maxLength: 400, size: 'max' }),
@@ -81,9 +81,9 @@ describe('PatternTrie', () => {
     );
   });
 
-  it('finds exactly what the reference matcher finds, and prunes to nothing', () => {
+  it('finds exactly what the reference matcher finds, and prunes to nothing', async () => {
     const step = fc.tuple(fc.boolean(), patterns, fc.constantFrom('1', '2', '3'));
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(step, { maxLength: 60 }),
         fc.array(topics, { minLength: 1, maxLength: 12 }),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { type AvroSchema, avroControl, avroPayload } from '../../../../lib/wire/avro.js';
 import { MAX_DEPTH } from '../../../../lib/wire/avro-walk.js';
@@ -70,9 +70,9 @@ const anything = fc.record({
 });
 
 describe('Avro payloads', () => {
-  it('round-trip every type', () => {
+  it('round-trip every type', async () => {
     const payload = avroPayload(everything);
-    fc.assert(
+    await fc.assert(
       fc.property(anything, (value) => {
         fc.pre(!Object.hasOwn(value.map, '__proto__'));
         const bytes = payload.encode(value);
@@ -83,14 +83,14 @@ describe('Avro payloads', () => {
     );
   });
 
-  it('decode any bytes to a value or to BAD_CONTROL', () => {
+  it('decode any bytes to a value or to BAD_CONTROL', async () => {
     const payload = avroPayload(everything);
     const mutated = fc.tuple(anything, fc.nat(), fc.nat(255)).map(([value, at, byte]) => {
       const b = new Uint8Array(payload.encode(value));
       b[at % b.length] = byte;
       return b;
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array({ maxLength: 60 }), mutated), (b) => {
         try {
           payload.decode(b);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import {
   Encoding,
@@ -105,7 +105,7 @@ describe('BatchReader', () => {
     }
   });
 
-  it('reads the same frames with `nextAlike` as with `next` alone, whatever the headers', () => {
+  it('reads the same frames with `nextAlike` as with `next` alone, whatever the headers', async () => {
     const sized = (size: number): Uint8Array => byId(frame('a.b', new Uint8Array(size)), 0x8000_0001, 'me');
     let alike = 0;
     const read = (batch: Uint8Array, takesShortcut: boolean): unknown[] => {
@@ -120,7 +120,7 @@ describe('BatchReader', () => {
       return seen;
     };
     const change = fc.tuple(fc.nat(), fc.nat(7));
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.nat(21)),
         fc.array(change, { maxLength: 2 }),
@@ -137,8 +137,8 @@ describe('BatchReader', () => {
     assert.ok(alike > 1000, `only ${alike} frames were alike`);
   });
 
-  it('never leaves the batch, never throws and always ends, whatever the bytes', () => {
-    fc.assert(
+  it('never leaves the batch, never throws and always ends, whatever the bytes', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { maxLength: 8 }),
         fc.uint8Array({ maxLength: 200 }),

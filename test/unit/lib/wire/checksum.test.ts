@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import zlib from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import wabt from 'wabt';
 import { batchChecksumHolds, forgetBatch, sealFrames } from '../../../../lib/wire/batch-checksum.js';
 import {
@@ -21,16 +21,15 @@ import {
   writeU32,
 } from '../../../../lib/wire/frame.js';
 
-/** `zlib.crc32` exists from Node 20.15, but the type definitions have it only from 22.2. */
-const reference = (zlib as unknown as { crc32(data: Uint8Array, value?: number): number }).crc32;
+const reference = zlib.crc32;
 
 describe('checksum', () => {
   it('is 0xcbf43926 for the check text of the standard', () => {
     assert.equal(crc32(Buffer.from('123456789'), 0, 9, 0), 0xcbf43926);
   });
 
-  it('matches zlib for any range of bytes and any start value', () => {
-    fc.assert(
+  it('matches zlib for any range of bytes and any start value', async () => {
+    await fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 200 }),
         fc.nat(),
@@ -49,8 +48,8 @@ describe('checksum', () => {
     );
   });
 
-  it('continues from an earlier result', () => {
-    fc.assert(
+  it('continues from an earlier result', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array(), fc.nat(), (b, i) => {
         const cut = i % (b.length + 1);
         assert.equal(crc32(b, cut, b.length, crc32(b, 0, cut, 0)), crc32(b, 0, b.length, 0));
@@ -69,8 +68,8 @@ describe('checksum', () => {
     }
   });
 
-  it('seeds with sender, zero byte and topic', () => {
-    fc.assert(
+  it('seeds with sender, zero byte and topic', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'grapheme' }), fc.string({ unit: 'grapheme' }), (sender, topic) => {
         assert.equal(checksumSeed(sender, topic), reference(Buffer.from(`${sender}\0${topic}`)));
       }),
@@ -81,8 +80,8 @@ describe('checksum', () => {
     assert.notEqual(checksumSeed('ab', 'c'), checksumSeed('a', 'bc'));
   });
 
-  it('covers everything except itself and the hop fields', () => {
-    fc.assert(
+  it('covers everything except itself and the hop fields', async () => {
+    await fc.assert(
       fc.property(
         fc.uint8Array({ minLength: HEADER_SIZE, maxLength: 120 }),
         fc.nat(),
@@ -103,8 +102,8 @@ describe('checksum', () => {
 });
 
 describe('batchChecksumHolds', () => {
-  it('agrees with the checksum of single frames, whatever the sizes, offsets and seeds', () => {
-    fc.assert(
+  it('agrees with the checksum of single frames, whatever the sizes, offsets and seeds', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.integer({ min: HEADER_SIZE, max: 900 }), { minLength: 1, maxLength: 60 }),
         fc.nat(0xffffffff),
@@ -146,8 +145,8 @@ describe('batchChecksumHolds', () => {
     }
   });
 
-  it('accepts frames from sealFrames, in any part of a large or small batch', () => {
-    fc.assert(
+  it('accepts frames from sealFrames, in any part of a large or small batch', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.record({ size: fc.integer({ min: HEADER_SIZE, max: 900 }), seed: fc.nat(0xffffffff) }), {
           minLength: 1,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { unpackCall } from '../../../../lib/wire/compact-calls.js';
 import { NUMBERED_KINDS } from '../../../../lib/wire/compact-record.js';
@@ -207,7 +207,7 @@ describe('the frame compactTask', () => {
     assert.deepEqual(out.packed, before);
   });
 
-  it('gets BAD_CONTROL when it is cut off or too long, and no other error when it is damaged', () => {
+  it('gets BAD_CONTROL when it is cut off or too long, and no other error when it is damaged', async () => {
     assert.throws(() => read(Uint8Array.of(...payloadOf(ASK), 0)), { code: 'BAD_CONTROL' });
     for (const payload of CALLS.map(payloadOf))
       for (let end = 0; end < payload.length; end++)
@@ -222,7 +222,7 @@ describe('the frame compactTask', () => {
         assert.ok(error instanceof FlowbusError && error.code === 'BAD_CONTROL', error as Error);
       }
     });
-    fc.assert(property, { seed: 1, numRuns: 2000 });
+    await fc.assert(property, { seed: 1, numRuns: 2000 });
   });
 
   it('skips the parser only for calls that the parser would pass unchanged', () => {
@@ -256,7 +256,7 @@ describe('the frame compactTask', () => {
 });
 
 describe('packed values', () => {
-  it('come back unchanged, also names that share a place in the cache', () => {
+  it('come back unchanged, also names that share a place in the cache', async () => {
     const text = fc.oneof(fc.string({ unit: 'binary', maxLength: 200 }), fc.stringMatching(/^a[a-cä]{3}z$/));
     const values = fc.array(fc.tuple(fc.option(fc.maxSafeNat(), { nil: undefined }), text), {
       maxLength: 20,
@@ -273,6 +273,6 @@ describe('packed values', () => {
         given,
       );
     });
-    fc.assert(property, { seed: 1 });
+    await fc.assert(property, { seed: 1 });
   });
 });

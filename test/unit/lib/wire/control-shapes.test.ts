@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { MAILBOX_KINDS } from '../../../../lib/mailbox.js';
 import { avroControl } from '../../../../lib/wire/avro.js';
@@ -152,11 +152,11 @@ function roundTrip<K extends ControlKind>(codec: ControlCodec, kind: K, value: C
 for (const [name, codec] of CODECS) {
   describe(`control payloads as ${name}`, () => {
     for (const kind of CONTROL_KINDS) {
-      it(`${kind} round-trips, and keeps no reference to the bytes`, () => {
-        fc.assert(fc.property(ARBITRARIES[kind], (value) => roundTrip(codec, kind, value)));
+      it(`${kind} round-trips, and keeps no reference to the bytes`, async () => {
+        await fc.assert(fc.property(ARBITRARIES[kind], (value) => roundTrip(codec, kind, value)));
       });
 
-      it(`${kind} decodes any bytes to a value or to BAD_CONTROL`, () => {
+      it(`${kind} decodes any bytes to a value or to BAD_CONTROL`, async () => {
         const mutated = fc
           .tuple(ARBITRARIES[kind], fc.nat(), fc.nat(255), fc.nat(3))
           .map(([value, at, byte, cut]) => {
@@ -164,7 +164,7 @@ for (const [name, codec] of CODECS) {
             b[at % b.length] = byte;
             return b.subarray(0, b.length - cut);
           });
-        fc.assert(
+        await fc.assert(
           fc.property(fc.oneof(fc.uint8Array({ maxLength: 100 }), mutated), (b) => {
             try {
               const value = codec.decode(kind, b, 0, b.length);

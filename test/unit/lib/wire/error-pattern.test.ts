@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { LIKE, patternIn, patternOf } from '../../../../lib/wire/error-pattern.js';
 
 describe('the pattern of an error', () => {
@@ -8,7 +8,9 @@ describe('the pattern of an error', () => {
       assert.equal(patternOf(`APIConnectionTimeoutError: no ${id}.`), 'apiconnectiontimeouterror: no #.');
   });
 
-  it('is found by its own filter', () => {
-    fc.assert(fc.property(fc.string(), (text) => patternIn(LIKE + patternOf(text)) === patternOf(text)));
+  it('is found by its own filter', async () => {
+    await fc.assert(
+      fc.property(fc.string(), (text) => patternIn(LIKE + patternOf(text)) === patternOf(text)),
+    );
   });
 });

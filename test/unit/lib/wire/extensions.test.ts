@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   EXTENSION_FLAGS,
   Extension,
@@ -77,9 +77,9 @@ const SAMPLES: [Extension, Uint8Array][] = [
 ];
 
 describe('extensions', () => {
-  it('round-trip, at any offset, with one reader for all', () => {
+  it('round-trip, at any offset, with one reader for all', async () => {
     const reader = new Extensions();
-    fc.assert(
+    await fc.assert(
       fc.property(outgoing, fc.nat(9), (e, o) => {
         const size = extensionsSize(e);
         const b = new Uint8Array(o + size + 3).fill(0xff);
@@ -104,7 +104,7 @@ describe('extensions', () => {
     );
   });
 
-  it('never throws or loops, whatever the bytes, and points inside them (long)', () => {
+  it('never throws or loops, whatever the bytes, and points inside them (long)', async () => {
     const reader = new Extensions();
     const anyBytes = fc.oneof(
       fc.uint8Array({ maxLength: 80 }),
@@ -119,7 +119,7 @@ describe('extensions', () => {
         )
         .map((parts) => Uint8Array.from(parts.flatMap(([type, value]) => [...tlv(type, value)]))),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(anyBytes, fc.nat(), (b, i) => {
         const start = i % (b.length + 1);
         const code = reader.read(b, start, b.length);

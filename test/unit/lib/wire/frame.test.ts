@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   Encoding,
   Flag,
@@ -39,8 +39,8 @@ const u32 = fc.integer({ min: 0, max: 0xffffffff });
 const u24 = fc.integer({ min: 0, max: MAX_SENDER });
 
 describe('frame', () => {
-  it('writes and reads integers as DataView does, little-endian', () => {
-    fc.assert(
+  it('writes and reads integers as DataView does, little-endian', async () => {
+    await fc.assert(
       fc.property(u32, u24, fc.maxSafeNat(), fc.nat(7), (a, b, c, o) => {
         const bytes = new Uint8Array(32);
         const view = new DataView(bytes.buffer);
@@ -57,8 +57,8 @@ describe('frame', () => {
     );
   });
 
-  it('puts every header field where the diagram says', () => {
-    fc.assert(
+  it('puts every header field where the diagram says', async () => {
+    await fc.assert(
       fc.property(
         fc.record({
           type: fc.constantFrom(...Object.values(FrameType)),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   itemTexts,
   JsonText,
@@ -9,8 +9,10 @@ import {
 } from '../../../../lib/wire/json-text.js';
 
 describe('JSON as text', () => {
-  it('writes plain data as JSON.stringify does', () => {
-    fc.assert(fc.property(fc.jsonValue(), (value) => assert.equal(writeJson(value), JSON.stringify(value))));
+  it('writes plain data as JSON.stringify does', async () => {
+    await fc.assert(
+      fc.property(fc.jsonValue(), (value) => assert.equal(writeJson(value), JSON.stringify(value))),
+    );
     assert.equal(writeJson({ a: undefined, b: [undefined] }), '{"b":[null]}');
   });
 
@@ -23,9 +25,9 @@ describe('JSON as text', () => {
     assert.throws(() => new JsonText('1,"from":"flowbus"'), SyntaxError);
   });
 
-  it('finds a member however the object is laid out', () => {
+  it('finds a member however the object is laid out', async () => {
     const members = fc.dictionary(fc.string(), fc.jsonValue());
-    fc.assert(
+    await fc.assert(
       fc.property(members, fc.jsonValue(), members, fc.nat(2), (before, data, after, indent) => {
         const text = JSON.stringify({ ...before, data, ...after }, null, indent);
         assert.equal(memberText(text, 'data'), JSON.stringify(JSON.parse(text).data));

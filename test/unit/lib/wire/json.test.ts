@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { dataOf, type JsonMessage, type JsonOp, jsonRecord, parseOp } from '../../../../lib/wire/json.js';
@@ -268,7 +268,7 @@ describe('JSON protocol', () => {
     }
   });
 
-  it('parses any text to an operation or to BAD_JSON', () => {
+  it('parses any text to an operation or to BAD_JSON', async () => {
     const field = fc.constantFrom(
       'op',
       'ref',
@@ -289,7 +289,7 @@ describe('JSON protocol', () => {
       fc.dictionary(field, value).map((o) => JSON.stringify(o)),
       fc.json(),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(texts, (text) => {
         try {
           parseOp(text);
@@ -310,8 +310,8 @@ describe('JSON protocol', () => {
       : assert.fail(op.op);
   }
 
-  it('round-trips data through a payload', () => {
-    fc.assert(
+  it('round-trips data through a payload', async () => {
+    await fc.assert(
       fc.property(fc.jsonValue(), (data) => {
         const { encoding, bytes } = payloadOf(data, false);
         assert.equal(encoding, typeof data === 'string' ? Encoding.text : Encoding.json);
@@ -338,9 +338,9 @@ describe('JSON protocol', () => {
     assert.equal(dataOf(Encoding.json, brackets, 0, brackets.length).encoding, undefined);
   });
 
-  it('turns any bytes into serializable data', () => {
+  it('turns any bytes into serializable data', async () => {
     const unit = fc.constantFrom('[', ']', '{', '}', '"', '\\', ':', ',', '1', 'a', ' ');
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array(), fc.string({ unit }).map(utf8)), fc.nat(4), (b, encoding) => {
         JSON.parse(writeJson(dataOf(encoding, b, 0, b.length)));
       }),
@@ -368,7 +368,7 @@ describe('JSON protocol', () => {
     assert.deepEqual(shown(deep), { ...record, metadata: deep });
   });
 
-  it('property: data is at most six times the size of its payload', () => {
+  it('property: data is at most six times the size of its payload', async () => {
     const controls = fc.string({ unit: fc.constantFrom('\u0000', '\u001f', '"', '\\', 'ü', '\u2028') });
     const numbers = fc.array(fc.constantFrom('9e20', '-9e20', '1e-6', '0')).map((list) => `[${list.join()}]`);
     const payload = fc.oneof(
@@ -376,7 +376,7 @@ describe('JSON protocol', () => {
       fc.tuple(fc.constant(Encoding.json), fc.oneof(fc.json(), numbers, controls).map(utf8)),
       fc.tuple(fc.constant(Encoding.bytes), fc.uint8Array()),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(payload, ([encoding, bytes]) => {
         const { data } = dataOf(encoding, bytes, 0, bytes.length);
         assert.ok(Buffer.byteLength(writeJson(data)) <= 6 * bytes.length + 4);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { readStored, StoredWriter } from '../../../../lib/wire/stored.js';
 
 type Ack = [id: string, stored: number];
@@ -28,7 +28,7 @@ function counted(prefix: string, counter: number): string {
 }
 
 describe('the acks of assured publishes', () => {
-  it('round-trip for any ids', () => {
+  it('round-trip for any ids', async () => {
     const id = fc.oneof(
       // Few distinct ids, so that consecutive ones occur, and counters that wrap.
       fc
@@ -36,7 +36,7 @@ describe('the acks of assured publishes', () => {
         .map(([prefix, counter]) => counted(prefix, counter)),
       fc.uint8Array({ minLength: 1, maxLength: 64 }).map((bytes) => Buffer.from(bytes).toString('latin1')),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(id, fc.integer({ min: 1, max: 2 })), { maxLength: 40 }), (acks) => {
         assert.deepEqual(read(write(acks)), acks);
       }),

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { TextCursor } from '../../../../lib/wire/text-cursor.js';
 
 describe('The cursor in the text of a task', () => {
-  it('gives each byte once and in order, whichever pieces are lost or repeated', () => {
+  it('gives each byte once and in order, whichever pieces are lost or repeated', async () => {
     const write = fc.record({
       size: fc.integer({ min: 1, max: 9 }),
       copies: fc.nat(2),
       isStored: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(write), fc.boolean(), (writes, namesPositions) => {
         const cursor = new TextCursor();
         const got: number[] = [];

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { isUtf8 as nodeIsUtf8 } from 'node:buffer';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   fromBase64,
   fromHex,
@@ -23,8 +23,8 @@ const nearlyUtf8 = fc.tuple(anyText, fc.nat(), fc.nat(255), fc.nat()).map(([text
 });
 
 describe('text', () => {
-  it('measures and writes like TextEncoder, and reads the result back', () => {
-    fc.assert(
+  it('measures and writes like TextEncoder, and reads the result back', async () => {
+    await fc.assert(
       fc.property(anyText, fc.nat(5), (text, o) => {
         const expected = utf8(text);
         assert.equal(utf8Size(text), expected.length);
@@ -57,8 +57,8 @@ describe('text', () => {
     });
   }
 
-  it('judges UTF-8 as Node does', () => {
-    fc.assert(
+  it('judges UTF-8 as Node does', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array(), nearlyUtf8), (b) => {
         assert.equal(isUtf8(b, 0, b.length), nodeIsUtf8(b));
       }),
@@ -89,8 +89,8 @@ describe('text', () => {
     assert.throws(() => readUtf8(Uint8Array.of(0xff), 0, 1), { code: 'BAD_UTF8' });
   });
 
-  it('round-trips hexadecimal and base64', () => {
-    fc.assert(
+  it('round-trips hexadecimal and base64', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (b) => {
         assert.equal(toHex(b), Buffer.from(b).toString('hex'));
         assert.equal(toBase64(b), Buffer.from(b).toString('base64'));
@@ -113,8 +113,8 @@ describe('text', () => {
     });
   }
 
-  it('never throws on invalid base64', () => {
-    fc.assert(
+  it('never throws on invalid base64', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom('A', '=', '/', '-', ' ', 'é') }), (text) => {
         fromBase64(text);
       }),

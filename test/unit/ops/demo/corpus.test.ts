@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { cut, piecesOf, readCorpus } from '../../../../ops/demo/corpus.js';
 import { addCount, countWords, differenceOf, emptyCount } from '../../../../ops/demo/count.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -11,8 +11,8 @@ const text = fc
   .map((parts) => parts.join(''));
 
 describe('the corpus of the demo', () => {
-  it('is cut into bounded parts that keep the text and its words', () => {
-    fc.assert(
+  it('is cut into bounded parts that keep the text and its words', async () => {
+    await fc.assert(
       fc.property(text, fc.integer({ min: 8, max: 60 }), (whole, most) => {
         const parts = cut(whole, most);
         if (parts === null) return;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   addCount,
   type Count,
@@ -39,8 +39,8 @@ describe('the words of the demo', () => {
     ]);
   });
 
-  it('survives encoding, even with words that are property names of objects', () => {
-    fc.assert(
+  it('survives encoding, even with words that are property names of objects', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'grapheme', maxLength: 400 }), (text) => {
         const count = countWords(`${text} constructor __proto__ `);
         assert.equal(differenceOf(travelled(count), count), null);

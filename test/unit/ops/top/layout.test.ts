@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import truncate from 'cli-truncate';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { arrange, type Block, line, table } from '../../../../ops/cli/top/layout.js';
 
 function agents(names: readonly string[]): Block {
@@ -49,11 +49,11 @@ describe('the layout of flowbus top', () => {
     );
   });
 
-  it('fits any text into any size, without control characters', () => {
+  it('fits any text into any size, without control characters', async () => {
     const nasty = fc.constantFrom('\x1b[2J', '\n', '\x9b', '\u202e', '日', '👩‍🚀', 'e\u0301', 'a');
     const names = fc.array(fc.string({ unit: nasty }), { minLength: 1, maxLength: 3 });
     const side = fc.integer({ min: 1, max: 40 });
-    fc.assert(
+    await fc.assert(
       fc.property(names, side, side, (rows, width, height) => {
         const lines = arrange([line(0, ...rows), agents(rows)], { width, height });
         assert.equal(lines.length, Math.min(height, rows.length + 2));

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { LetterPage, LetterSummary } from '../../../../lib/dead-letter.js';
 import { mergeAnswers } from '../../../../shards/admin/answers.js';
 import { newestFirst } from '../../../../shards/admin/dead-letter-view.js';
@@ -22,9 +22,9 @@ function shown(kept: readonly LetterLocation[], cursor: string | null, looks: nu
 }
 
 describe('mergeAnswers', () => {
-  it('merges pages in order without gaps or repeats, however far each shard has searched', () => {
+  it('merges pages in order without gaps or repeats, however far each shard has searched', async () => {
     const numbers = fc.uniqueArray(fc.integer({ min: 1, max: 40 }), { maxLength: 20 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(numbers, fc.integer({ min: 1, max: 7 })), { maxLength: 5 }), (shards) => {
         const kept = shards.map(([own], i) =>
           own.map((number) => ({ node: 'abc'[i >> 1], slot: i & 1, number })),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { ClusterNode, MailboxMove } from '../../../../lib/mesh.js';
 import { obstacleOf } from '../../../../shards/admin/mailbox-moves.js';
 import { type PlacedMailbox, planMoves } from '../../../../shards/admin/mailbox-plan.js';
@@ -30,8 +30,8 @@ function spread(mailboxes: readonly PlacedMailbox[]): number {
 }
 
 describe('the plan of a rebalance', () => {
-  it('evens out all mailboxes, and those of capabilities among themselves', () => {
-    fc.assert(
+  it('evens out all mailboxes, and those of capabilities among themselves', async () => {
+    await fc.assert(
       fc.property(placements, (mailboxes) => {
         const after = applied(mailboxes, planMoves(mailboxes, NODES));
         assert.ok(spread(after) <= 1 && spread(after.filter(({ kind }) => kind === 'capability')) <= 1);
@@ -40,8 +40,8 @@ describe('the plan of a rebalance', () => {
     );
   });
 
-  it('keeps the other moves when some are done, in whatever order a node lists its table', () => {
-    fc.assert(
+  it('keeps the other moves when some are done, in whatever order a node lists its table', async () => {
+    await fc.assert(
       fc.property(placements, fc.nat(0xffff), (mailboxes, bits) => {
         const plan = planMoves(mailboxes, NODES);
         const done = plan.filter((_, i) => (bits >> i) & 1);

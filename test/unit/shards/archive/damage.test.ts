@@ -26,7 +26,7 @@ const rows = records.map((record) => rowOf(record, { bytes: 300 }));
 async function repair({ archive }: Disk): Promise<void> {
   const work = async (): Promise<void> => {
     while (await archive.run('salvage'));
-    for (let place: ScrubPlace | null = [0, 0]; place !== null; ) place = await archive.run('scrub', place);
+    for (let place: ScrubPlace | null = [0, 0]; place !== null;) place = await archive.run('scrub', place);
   };
   await work().catch(work);
   archive.findGaps();

@@ -84,7 +84,7 @@ describe('the retention of archived tasks', () => {
     const disk = new Disk();
     await fill(disk, 'old', false);
     const size = disk.archive.read(usedBytes)!;
-    mock.method(fs, 'statfsSync', () => ({ bavail: 200, bsize: 1024 }));
+    mock.method(fs, 'statfsSync', () => ({ bavail: 200, frsize: 1024 }));
     syncBuiltinESMExports();
     disk.retention.check();
     await until('the end of the sweep', () => disk.calls.includes('vacuum'));

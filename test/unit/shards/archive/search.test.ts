@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { TaskPage, TaskRecord } from '../../../../lib/wire/task.js';
 import { PERIOD } from '../../../../shards/archive/database.js';
 import { tombstoneOf } from '../../../../shards/archive/rows.js';
@@ -78,11 +78,9 @@ async function listed(pageAt: (cursor: string | null) => TaskPage | Promise<Task
 
 describe('a list of archived tasks', () => {
   it('has the pages and counts that it would have in memory (long)', async () => {
-    const all = fc
-      .sample(task, { numRuns: 160, seed: 1 })
-      .map((given, i) =>
-        recordOf(['t', '', '😀'][i % 3] + i, given.error ? { ...given, state: 'failed' } : given),
-      );
+    const all = (await fc.sample(task, { numRuns: 160, seed: 1 })).map((given, i) =>
+      recordOf(['t', '', '😀'][i % 3] + i, given.error ? { ...given, state: 'failed' } : given),
+    );
     const [onDisk, inBoth, onlyInMemory, deleted] = [
       all.slice(0, 100),
       all.slice(100, 120),
@@ -95,7 +93,7 @@ describe('a list of archived tasks', () => {
       ...deleted.map((one) => tombstoneOf(one, 1)),
     );
     const indexes = indexesOf([...inBoth, ...onlyInMemory]);
-    const holds = fc.asyncProperty(query, time, async (given, recent) => {
+    const holds = fc.property(query, time, async (given, recent) => {
       const { history, since, until, parent, error } = given.filter;
       const reader = error ? given.reader : undefined;
       const at = (cursor: string | null): Query<'task-list'> => ({

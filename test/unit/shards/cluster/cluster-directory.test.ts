@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Session } from '../../../../shards/routing/session.js';
 import { Cluster, type Reader } from '../cluster.js';
 
@@ -44,7 +44,7 @@ interface Connected {
 describe('the directory of a cluster', () => {
   it('converges on every shard to one session per agent, and presence events agree (long)', async () => {
     await fc.assert(
-      fc.asyncProperty(ops, async (todo) => {
+      fc.property(ops, async (todo) => {
         const cluster = new Cluster();
         for (const name of NAMES) await cluster.add(name);
         const watchers = cluster.nodes.flatMap((one) =>
@@ -104,7 +104,7 @@ describe('the directory of a cluster', () => {
           }
         }
       }),
-      { numRuns: 150, interruptAfterTimeLimit: 4000 },
+      { numRuns: 150, plugins: [fc.interruptAfterTimeLimit(4000)] },
     );
   });
 });

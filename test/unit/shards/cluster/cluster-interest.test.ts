@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Cluster, type Node } from '../cluster.js';
 
 const NAMES = ['a', 'b', 'c'];
@@ -35,7 +35,7 @@ function wantedOn({ shards }: Node): string[] {
 describe('subscriptions between nodes', () => {
   it('converge after any losses of links and gateways (long)', async () => {
     await fc.assert(
-      fc.asyncProperty(ops, async (todo) => {
+      fc.property(ops, async (todo) => {
         const cluster = new Cluster();
         for (const name of NAMES) await cluster.add(name);
         const agents = cluster.nodes.map((one) =>
@@ -69,7 +69,7 @@ describe('subscriptions between nodes', () => {
             assert.deepEqual([...exchange.gateway!.interest].sort(), all);
         }
       }),
-      { numRuns: 100, interruptAfterTimeLimit: 4000 },
+      { numRuns: 100, plugins: [fc.interruptAfterTimeLimit(4000)] },
     );
   });
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Encoding, FrameType, writeU24 } from '../../../../lib/wire/frame.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { FrameWriter, senderAnnouncement, topicAnnouncement } from '../../../../lib/wire/writer.js';
@@ -77,7 +77,7 @@ describe('batches of another node', () => {
     const { cluster, sink, take } = await setUp();
     take(Buffer.concat(announcements));
     await fc.assert(
-      fc.asyncProperty(messages, async (sent) => {
+      fc.property(messages, async (sent) => {
         sink.got.length = 0;
         take(Buffer.concat(sent.map(frame)));
         await cluster.run();
@@ -107,7 +107,7 @@ describe('batches of another node', () => {
       maxLength: 4,
     });
     await fc.assert(
-      fc.asyncProperty(messages, damage, fc.nat(60), async (sent, flips, cutOff) => {
+      fc.property(messages, damage, fc.nat(60), async (sent, flips, cutOff) => {
         sink.got.length = 0;
         const batch = Buffer.concat([...announcements, ...sent.map(frame)]);
         for (const [where, byte] of flips) batch[Math.floor((where / 10_000) * batch.length)] = byte;
@@ -166,7 +166,7 @@ describe('batches of another node', () => {
   it('do no harm if they are random bytes', async () => {
     const { cluster, sink, take } = await setUp();
     await fc.assert(
-      fc.asyncProperty(fc.uint8Array({ maxLength: 300 }), async (noise) => {
+      fc.property(fc.uint8Array({ maxLength: 300 }), async (noise) => {
         take(noise);
         await cluster.run();
         assert.deepEqual(sink.got, []);

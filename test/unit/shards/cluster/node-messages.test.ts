@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import { FrameType } from '../../../../lib/wire/frame.js';
@@ -57,8 +57,8 @@ describe('readNodeMessage', () => {
     for (const message of bad) assert.throws(() => read(message), { code: 'BAD_CONTROL' });
   });
 
-  it('fails only with BAD_CONTROL, whatever the input', () => {
-    fc.assert(
+  it('fails only with BAD_CONTROL, whatever the input', async () => {
+    await fc.assert(
       fc.property(fc.jsonValue(), fc.constantFrom('mailboxes', 'consume', 'breaker', 'x'), (value, t) => {
         try {
           read(typeof value === 'object' && value !== null ? { ...value, t } : value);
@@ -130,7 +130,7 @@ describe('a node that receives damaged relay frames', () => {
     const relayed = heard.filter(({ batch }) => payloadsOf(batch).length > 0);
     assert.ok(relayed.length > 10);
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.nat(relayed.length - 1),
         fc.array(fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 })), { minLength: 1, maxLength: 4 }),
         async (which, changes) => {

@@ -25,7 +25,7 @@ describe('BinaryConnection', () => {
     const none = { id: null, type: null, capability: null, online: null, cursor: null };
     const question = encodeControl(avroControl, 'query', 1, { kind: 'agents', ...none });
     const left: number[] = [];
-    for (let batch: Buffer | null = Buffer.concat(new Array(5).fill(question)); batch !== null; ) {
+    for (let batch: Buffer | null = Buffer.concat(new Array(5).fill(question)); batch !== null;) {
       connection.alive();
       batch = connection.receive(batch, true);
       context.exchange.endTurn();

@@ -378,7 +378,7 @@ describe('a socket that reads into the shared buffer', () => {
       const closing = (): number =>
         all.filter(({ adopted }) => adopted.writableEnded || adopted.closed).length;
       for (const { client } of all) end(client);
-      for (let before = 0; before < all.length; ) {
+      for (let before = 0; before < all.length;) {
         await turn();
         assert.ok(closing() - before <= 32, `${closing() - before} sockets closed in one turn`);
         before = closing();

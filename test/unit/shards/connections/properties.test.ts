@@ -3,7 +3,7 @@
  * messages that a second implementation of the rules in docs/implementers/protocol.md accepts.
  */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { ERRORS, type ErrorCode, isErrorCode } from '../../../../lib/errors.js';
 import { decodeTopic, topicProblem } from '../../../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
@@ -237,7 +237,7 @@ describe('a connection that gets arbitrary input', function () {
     let delivered = 0;
     let refused = 0;
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(parts, { minLength: 1, maxLength: 12 }),
         fc.uint8Array({ maxLength: 50 }),
         async (list, tail) => {
@@ -296,7 +296,7 @@ describe('a connection that gets arbitrary input', function () {
         ),
     );
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(fc.tuple(fc.constantFrom(...types), payloads, fc.boolean()), { minLength: 1, maxLength: 8 }),
         async (list) => {
           const attacker = await FakeClient.join(context, 'attacker');
@@ -332,7 +332,7 @@ describe('a connection that gets arbitrary input', function () {
         .map((hello) => controlFrame(FrameType.hello, 1, Encoding.json, Buffer.from(JSON.stringify(hello)))),
     );
     await fc.assert(
-      fc.asyncProperty(bytes, async (message) => {
+      fc.property(bytes, async (message) => {
         const attacker = FakeClient.binary(context);
         attacker.receive(message);
         await turn();
@@ -381,7 +381,7 @@ describe('a connection that gets arbitrary input', function () {
       { weight: 6, arbitrary: operation.map((value) => JSON.stringify(value)) },
     );
     await fc.assert(
-      fc.asyncProperty(fc.boolean(), fc.array(texts, { maxLength: 10 }), async (polite, list) => {
+      fc.property(fc.boolean(), fc.array(texts, { maxLength: 10 }), async (polite, list) => {
         const attacker = FakeClient.json(context);
         if (polite) {
           attacker.receive(Buffer.from('{"op":"hello","agentId":"json"}'), false);
@@ -404,26 +404,23 @@ describe('a connection that gets arbitrary input', function () {
 
   it('keeps the interleaved input of two connections apart', async () => {
     await fc.assert(
-      fc.asyncProperty(
-        fc.array(fc.tuple(fc.boolean(), parts), { minLength: 2, maxLength: 12 }),
-        async (list) => {
-          const clients = [await FakeClient.join(context, 'one'), await FakeClient.join(context, 'two')];
-          everything.messages.length = 0;
-          const expected: Uint8Array[] = [];
-          for (const [first, from] of list) {
-            const which = first ? 0 : 1;
-            const { sender } = clients[which].welcome!;
-            // Neither connection has been told any id.
-            const batch = frameOf({ ...from, damage: [] }, sender, 99);
-            if (clients[which].closeReason === null) expected.push(...deliverable(batch, sender, -1));
-            clients[which].receive(batch);
-          }
-          const got = everything.messages.filter((frame) => !isPresence(frame) && !shortLived(frame));
-          assert.deepEqual(byLane(got), byLane(expected));
-          goesOn();
-          for (const client of clients) client.leave();
-        },
-      ),
+      fc.property(fc.array(fc.tuple(fc.boolean(), parts), { minLength: 2, maxLength: 12 }), async (list) => {
+        const clients = [await FakeClient.join(context, 'one'), await FakeClient.join(context, 'two')];
+        everything.messages.length = 0;
+        const expected: Uint8Array[] = [];
+        for (const [first, from] of list) {
+          const which = first ? 0 : 1;
+          const { sender } = clients[which].welcome!;
+          // Neither connection has been told any id.
+          const batch = frameOf({ ...from, damage: [] }, sender, 99);
+          if (clients[which].closeReason === null) expected.push(...deliverable(batch, sender, -1));
+          clients[which].receive(batch);
+        }
+        const got = everything.messages.filter((frame) => !isPresence(frame) && !shortLived(frame));
+        assert.deepEqual(byLane(got), byLane(expected));
+        goesOn();
+        for (const client of clients) client.leave();
+      }),
       { numRuns: 300 },
     );
   });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import { Encoding, FrameType, LANE_COUNT } from '../../../../lib/wire/frame.js';
 import { LiveOffsets } from '../../../../lib/wire/past.js';
@@ -31,7 +31,7 @@ class Reader extends Counter {
 }
 
 describe('the offsets of live messages', () => {
-  it('stay correct when earlier messages expire or are shed (long)', () => {
+  it('stay correct when earlier messages expire or are shed (long)', async () => {
     const step = fc.record({
       lane: fc.nat(LANE_COUNT - 1),
       isKept: fc.boolean(),
@@ -41,7 +41,7 @@ describe('the offsets of live messages', () => {
       /** Further bytes that the agent asks for. */
       wants: fc.constantFrom(0, 0, 3000, 50_000),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 150 }), (steps) => {
         const { exchange, sessions } = makeShard(new Wires(), 0, 1, { backlog: 128 * 1024 });
         const { session } = sessions.open(HELLO);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { fingerprintOf } from '../../../../shards/history/fingerprint.js';
 import { PatternMatcher } from '../../../../shards/history/pattern-matcher.js';
@@ -18,11 +18,11 @@ describe('PatternMatcher', () => {
     assert.deepEqual(left, ['state.1.a', 'state.7.a']);
   });
 
-  it('never rules out a matching topic, however little of it is known', () => {
+  it('never rules out a matching topic, however little of it is known', async () => {
     const joined = (...levels: string[]) =>
       fc.array(fc.constantFrom(...levels), { minLength: 1, maxLength: 4 }).map((all) => all.join('.'));
     const patterns = fc.array(joined('a', 'a', 'ab', 'ä', '*', '**'), { maxLength: 40, size: 'max' });
-    fc.assert(
+    await fc.assert(
       fc.property(patterns, joined('a', 'ab', 'ä'), fc.nat(12), (all, topic, known) => {
         // Cells of the store hold other bytes behind the topic.
         const bytes = utf8(`${topic}${'~'.repeat(12)}`);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { DEFAULT_RETAINED_SIZE } from '../../../../lib/config/keys.js';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import { Encoding, FrameType, OFFSET_PAYLOAD_SIZE, readU32 } from '../../../../lib/wire/frame.js';
@@ -83,13 +83,13 @@ class Topics extends Counter {
 }
 
 describe('the workers that share a store of last values', () => {
-  it('agree on the last value of each topic after any publishes and clearings', () => {
+  it('agree on the last value of each topic after any publishes and clearings', async () => {
     const step = fc.record({
       by: fc.nat(1),
       topic: fc.nat(30),
       size: fc.oneof(fc.constant(0), fc.nat(200), fc.nat(64_000)),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 400, size: 'max' }), (steps) => {
         const { shards, set, values } = makeNode();
         const expected = new Map<string, number>();

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { checksumSeed, sealFrame } from '../../../../lib/wire/checksum.js';
 import { Encoding, Flag, OFFSET_FLAGS } from '../../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
@@ -170,7 +170,7 @@ describe('last values of one topic, published on four shards', () => {
 
   it('reach all subscribers in publish order, whichever link is faster (long)', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 60 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 60 }), async (steps) => {
         const bench = await Bench.open();
         for (const one of steps) {
           if ('publish' in one) bench.publish(one.publish, one.topic, one.lane, one.isValue);

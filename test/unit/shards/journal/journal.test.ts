@@ -196,6 +196,7 @@ describe('Journal', () => {
       assert.deepEqual(texts(mailboxes), ['1:whole'], `cut at ${cut} of ${both.length}`);
       again.close();
     }
+    for (const name of segments().slice(1)) rmSync(join(dir, name));
     writeFileSync(path, both);
     appendFileSync(path, Buffer.alloc(4096));
     unread = [];

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, rmSync, statSync, truncateSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { append, compact, type MailboxKeeper } from '../../../../shards/journal/compaction.js';
 import { Journal } from '../../../../shards/journal/journal.js';
 import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
@@ -185,9 +185,9 @@ class Life {
 }
 
 describe('a journal', () => {
-  it('keeps every acked message through crashes, torn writes and a full disk (long)', () => {
+  it('keeps every acked message through crashes, torn writes and a full disk (long)', async () => {
     const step = fc.record({ what: fc.nat(20), size: fc.nat(4000), which: fc.nat(1000) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
         const life = new Life();
         try {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { segmentPath } from '../../../../shards/journal/directory.js';
 import { Journal } from '../../../../shards/journal/journal.js';
 import { PADDING } from '../../../../shards/journal/padding.js';
@@ -172,7 +172,7 @@ describe('Journal at a loss of power', () => {
     });
   });
 
-  it('keeps every acked message with fsync always, wherever the file ends', () => {
+  it('keeps every acked message with fsync always, wherever the file ends', async () => {
     const step = fc.oneof(
       {
         weight: 4,
@@ -185,7 +185,7 @@ describe('Journal at a loss of power', () => {
     let run = 0;
     let cuts = 0;
     let acked = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { minLength: 10, maxLength: 40 }), (steps) => {
         const scene = new Scene(join(root, `run-${++run}`));
         for (const { op, size } of steps) {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { MAX_RECORD } from '../../../../shards/links/links.js';
 import {
   CORRUPT,
@@ -62,8 +62,8 @@ describe('record stream', () => {
     assert.equal(Buffer.from(bytes).toString('hex'), '0d0000000200000044332211aa');
   });
 
-  it('gives the same records however it is cut', () => {
-    fc.assert(
+  it('gives the same records however it is cut', async () => {
+    await fc.assert(
       fc.property(
         fc.array(record, { maxLength: 12 }),
         fc.array(fc.integer({ min: 1, max: 3000 })),
@@ -103,8 +103,8 @@ describe('record stream', () => {
     }
   });
 
-  it('survives noise', () => {
-    fc.assert(
+  it('survives noise', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.uint8Array({ minLength: 1, maxLength: 300 }), { maxLength: 20 }), (chunks) => {
         const { parser } = collect();
         for (const chunk of chunks) if (parser.push(chunk) === CORRUPT) break;

@@ -26,7 +26,7 @@ describe('full links whose records take a millisecond each', () => {
       try {
         await all[0].start({
           onRecord: (from, _urgent, _kind, stamp) => {
-            for (const end = performance.now() + 1; performance.now() < end; );
+            for (const end = performance.now() + 1; performance.now() < end;);
             got[from - 1].push(stamp);
             batches[0]++;
             return true;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Consumer } from '../../../../shards/mailbox-queue/consumer.js';
 import { Rig } from './mailbox-rig.js';
 
@@ -7,13 +7,13 @@ import { Rig } from './mailbox-rig.js';
 const WAITING = 5000;
 
 describe('a mailbox with a long backlog', () => {
-  it('delivers each message once and intact through packing, returns, renewals and expiry (long)', () => {
+  it('delivers each message once and intact through packing, returns, renewals and expiry (long)', async () => {
     const step = fc.record({
       what: fc.nat(10),
       count: fc.integer({ min: 1, max: 300 }),
       which: fc.nat(1000),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), fc.nat(4), (steps, lanes) => {
         const rig = new Rig({ maxMessages: 1_000_000, maxBytes: 1e9, maxAge: 1e9, lease: 1e6 });
         const { mailbox } = rig;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Balance } from '../../../../lib/wire/control.js';
 import { Balancer } from '../../../../shards/mailbox-queue/balance.js';
 import { Consumer } from '../../../../shards/mailbox-queue/consumer.js';
@@ -52,9 +52,9 @@ describe('Balancer', () => {
     assert.deepEqual(give(balancer, 'round-robin', 3), [2, 1, 2]);
   });
 
-  it('serves the remaining consumers equally, within one, while others join and leave', () => {
+  it('serves the remaining consumers equally, within one, while others join and leave', async () => {
     const change = fc.record({ messages: fc.nat(20), join: fc.boolean(), leave: fc.nat(10) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 20 }), (changes) => {
         const balancer = balancerOf(1e6, 1e6);
         const stayed = [...balancer.consumers];
@@ -80,10 +80,10 @@ describe('Balancer', () => {
     assert.deepEqual(give(balancer, 'least-in-flight', 7), [1, 2, 1, 2, 0, 1, 2]);
   });
 
-  it('finds the consumers with room in a large group, and does not overfill them', () => {
+  it('finds the consumers with room in a large group, and does not overfill them', async () => {
     const arbitrary = fc.array(fc.nat(3), { minLength: 1, maxLength: 40 });
     for (const balance of ['least-in-flight', 'round-robin'] as const) {
-      fc.assert(
+      await fc.assert(
         fc.property(arbitrary, (rooms) => {
           const balancer = balancerOf(...rooms);
           const room = rooms.reduce((sum, n) => sum + n, 0);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { CopiedEntries } from '../../../../shards/mailbox-queue/copied-entries.js';
 import { EntryBlock, ROWS } from '../../../../shards/mailbox-queue/entry-block.js';
 import { blankEntry, type MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
@@ -33,7 +33,7 @@ describe('CopiedEntries', () => {
     assert.equal(entries.take(1)?.topic, 't1');
   });
 
-  it('returns each message as it was added and saved, packed or not', () => {
+  it('returns each message as it was added and saved, packed or not', async () => {
     const step = fc.record({
       act: fc.constantFrom('add', 'add', 'addExpiring', 'take', 'move'),
       first: fc.integer({ min: 1, max: 4000 }),
@@ -76,6 +76,6 @@ describe('CopiedEntries', () => {
       for (const offset of entries.keys()) takeAndCheck(offset);
       assert.equal(model.size, 0);
     });
-    fc.assert(property, { numRuns: 30 });
+    await fc.assert(property, { numRuns: 30 });
   });
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { EntriesByOffset } from '../../../../shards/mailbox-queue/entries-by-offset.js';
 import { EntryBlock } from '../../../../shards/mailbox-queue/entry-block.js';
 import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
@@ -24,7 +24,7 @@ describe('EntriesByOffset', () => {
     assert.equal(blocks, 0);
   });
 
-  it('keeps the last entry set at each offset, and drains in offset order', () => {
+  it('keeps the last entry set at each offset, and drains in offset order', async () => {
     const step = fc.record({
       offset: fc.oneof(fc.integer({ min: 1, max: 3000 }), fc.integer({ min: 2 ** 40, max: 2 ** 40 + 50 })),
       count: fc.integer({ min: 1, max: 1500 }),
@@ -32,7 +32,7 @@ describe('EntriesByOffset', () => {
       failures: fc.constantFrom(0, 0, 0, 2),
       deletes: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
         const entries = new EntriesByOffset();
         const model = new Map<number, string>();

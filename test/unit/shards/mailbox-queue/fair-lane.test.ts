@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { standInFrame } from '../../../support/stand-in-frame.js';
 import { FRAME, POLICY, Rig } from './mailbox-rig.js';
 
@@ -69,7 +69,7 @@ describe('turns in a mailbox', () => {
   for (const keys of [[''], ['', 'red', 'blue']])
     it(
       keys.length === 1 ? 'follow the model' : 'keep the order of keys, and hold back no job that could run',
-      () => {
+      async () => {
         const step = fc.tuple(
           fc.constantFrom('put', 'put', 'put', 'take', 'take', 'ack', 'release', 'withdraw'),
           fc.constantFrom('', 'a', 'a/x', 'a/y', 'b/x', 'c'),
@@ -108,7 +108,7 @@ describe('turns in a mailbox', () => {
           for (const { offset } of running) mailbox.ack(worker, offset, 0);
           assert.equal(rig.run().length, waiting().length);
         });
-        fc.assert(property, { seed: 64, numRuns: 200 });
+        await fc.assert(property, { seed: 64, numRuns: 200 });
       },
     );
 

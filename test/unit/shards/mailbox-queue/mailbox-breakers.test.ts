@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Consumer } from '../../../../shards/mailbox-queue/consumer.js';
 import { EntryState, type MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { TICK } from '../../../../shards/queues/timing-wheel.js';
@@ -172,9 +172,9 @@ describe('Mailbox, with circuit breakers', () => {
     assert.equal(rig.feed(), well);
   });
 
-  it('delivers nothing past an open breaker and loses nothing, under random operations', () => {
+  it('delivers nothing past an open breaker and loses nothing, under random operations', async () => {
     const step = fc.record({ what: fc.nat(9), wait: fc.nat(120) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const rig = new Rig();
         const sick = rig.consumer(4, true);

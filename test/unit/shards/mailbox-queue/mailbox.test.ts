@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Consumer } from '../../../../shards/mailbox-queue/consumer.js';
 import { EntryState, type MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { TICK } from '../../../../shards/queues/timing-wheel.js';
@@ -418,10 +418,10 @@ describe('Mailbox', () => {
     assert.equal(rig.mailbox.part, 1 / 20);
   });
 
-  it('keeps its counts right under random operations', () => {
+  it('keeps its counts right under random operations', async () => {
     type Step = { what: number; who: number; which: number };
     const step: fc.Arbitrary<Step> = fc.record({ what: fc.nat(6), who: fc.nat(2), which: fc.nat(40) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const rig = new Rig({ maxAttempts: 3, poisonAfter: 2 });
         const { mailbox } = rig;

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { OffsetIndex } from '../../../../shards/mailbox-queue/offset-index.js';
 
 describe('OffsetIndex', () => {
-  it('agrees with a sorted set, also in a walk that pauses for each change', () => {
+  it('agrees with a sorted set, also in a walk that pauses for each change', async () => {
     const change = fc.record({ adds: fc.boolean(), from: fc.nat(700), count: fc.nat(300) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(1, 2 ** 45), fc.array(change), (base, changes) => {
         const index = new OffsetIndex<number>();
         const model = new Set<number>();

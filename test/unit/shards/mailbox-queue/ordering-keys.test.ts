@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Consumer } from '../../../../shards/mailbox-queue/consumer.js';
 import type { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { TICK } from '../../../../shards/queues/timing-wheel.js';
@@ -56,9 +56,9 @@ describe('Mailbox, with ordering keys', () => {
     assert.equal(two.inFlight, 2);
   });
 
-  it('keeps the order of each key whichever consumers fail, hang and die', () => {
+  it('keeps the order of each key whichever consumers fail, hang and die', async () => {
     const step = fc.record({ what: fc.nat(5), who: fc.nat(2) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 150 }), (steps) => {
         const rig = new Rig();
         const { mailbox } = rig;
@@ -89,7 +89,7 @@ describe('Mailbox, with ordering keys', () => {
         for (const consumer of [...mailbox.consumers]) mailbox.detach(consumer, null, rig.wall);
         const last = rig.consumer(100);
         rig.pass(POLICY.retryCap + TICK);
-        for (let entry = mailbox.take(last, rig.now, rig.wall); entry !== null; ) {
+        for (let entry = mailbox.take(last, rig.now, rig.wall); entry !== null;) {
           ack(last, entry);
           entry = mailbox.take(last, rig.now, rig.wall);
         }

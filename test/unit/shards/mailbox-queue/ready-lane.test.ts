@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { blankEntry, MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { OffsetIndex } from '../../../../shards/mailbox-queue/offset-index.js';
 import { PackedEntries, ReadyLane } from '../../../../shards/mailbox-queue/ready-lane.js';
@@ -55,9 +55,9 @@ async function roomLeftBy(fill: () => void, enough: number): Promise<number> {
 }
 
 describe('A lane of ready messages', () => {
-  it('keeps the order and all fields of its messages, packed or not', () => {
+  it('keeps the order and all fields of its messages, packed or not', async () => {
     const step = fc.record({ what: fc.nat(8), count: fc.integer({ min: 1, max: 12 }) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
         const lane = new ReadyLane(new OffsetIndex(), 4);
         // The objects of packed messages are reused.

@@ -26,7 +26,7 @@ describe('a mailbox with stand-ins', () => {
 
   /** Hands out messages as the dispatcher does, until the mailbox asks for no further turn. */
   function feed(): void {
-    for (let dues = -1; dues !== rig.dues; ) {
+    for (let dues = -1; dues !== rig.dues;) {
       dues = rig.dues;
       while (rig.feed() !== null);
     }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { MAX_RECORD } from '../../../../shards/links/links.js';
 import {
@@ -56,8 +56,8 @@ function parts(sizes: SegmentSizes): [number, number][] {
 }
 
 describe('segment layout', () => {
-  it('gives every part its own lines, within the segment', () => {
-    fc.assert(
+  it('gives every part its own lines, within the segment', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 9 }),
         fc.integer({ min: 0, max: 5000 }),
@@ -103,8 +103,8 @@ describe('segment layout', () => {
     assert.equal(sizes.urgentBytes, 1024 * KIB);
   });
 
-  it('uses at most half of the free memory, with rings that hold a record', () => {
-    fc.assert(
+  it('uses at most half of the free memory, with rings that hold a record', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
         fc.integer({ min: 0, max: 200_000 }),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   agentIdOf,
   MAX_REQUEST_LINE,
@@ -45,8 +45,8 @@ describe('RequestLine', () => {
     assert.deepEqual(reader.head, REQUEST.subarray(0, end + 1));
   });
 
-  it('keeps all bytes, however they are split', () => {
-    fc.assert(
+  it('keeps all bytes, however they are split', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(), { maxLength: 12 }), (cuts) => {
         const reader = new RequestLine();
         const pieces = cut(REQUEST, cuts);
@@ -57,8 +57,8 @@ describe('RequestLine', () => {
     );
   });
 
-  it('gives the same result for any bytes, split or whole', () => {
-    fc.assert(
+  it('gives the same result for any bytes, split or whole', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), fc.array(fc.nat(), { maxLength: 8 }), (bytes, cuts) => {
         const whole = new RequestLine();
         const pieced = new RequestLine();
@@ -124,8 +124,8 @@ describe('agentIdOf', () => {
     });
   }
 
-  it('never throws, whatever the text (long)', () => {
-    fc.assert(
+  it('never throws, whatever the text (long)', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (text) => {
         const agentId = agentIdOf(`GET /?agentId=${text}`);
         assert.ok(agentId === null || Buffer.byteLength(agentId) <= 64);

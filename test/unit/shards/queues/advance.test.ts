@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import {
   Encoding,
@@ -177,8 +177,8 @@ describe('last values that move ahead of a later value in another lane', () => {
   const task = fc.record({ lane: fc.nat(LANE_COUNT - 1), passes: fc.boolean() });
   const take = fc.record({ budget: fc.integer({ min: 50, max: 20_000 }) });
 
-  it('take earlier messages of their topic along, and keep all history offsets beside jobs that pass (long)', () => {
-    fc.assert(
+  it('take earlier messages of their topic along, and keep all history offsets beside jobs that pass (long)', async () => {
+    await fc.assert(
       fc.property(
         fc.boolean(),
         fc.array(fc.oneof({ weight: 3, arbitrary: put }, take, task), { maxLength: 80 }),

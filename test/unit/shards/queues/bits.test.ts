@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Bits } from '../../../../shards/queues/bits.js';
 
 describe('Bits', () => {
-  it('is a set of small integers', () => {
-    fc.assert(
+  it('is a set of small integers', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.constantFrom('add', 'has'), fc.nat(5000))), (steps) => {
         const bits = new Bits();
         const model = new Set<number>();

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { DeadlineHeap } from '../../../../shards/queues/deadline-heap.js';
 
 interface Item {
@@ -27,8 +27,8 @@ function inOrder(items: readonly Item[]): Item[] {
 }
 
 describe('DeadlineHeap', () => {
-  it('pops only due, undeleted items, by time and then by insertion order', () => {
-    fc.assert(
+  it('pops only due, undeleted items, by time and then by insertion order', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(50)), fc.nat(50), fc.integer({ min: 1, max: 5 }), (times, now, part) => {
         const { heap, items } = heapOf(times);
         const isDeleted = ({ index }: Item): boolean => index % part === 1;
@@ -45,7 +45,7 @@ describe('DeadlineHeap', () => {
     );
   });
 
-  it('keeps that order when sorted and unsorted items come and go in turn', () => {
+  it('keeps that order when sorted and unsorted items come and go in turn', async () => {
     const actions = fc.array(fc.tuple(fc.constantFrom('push', 'push', 'delete', 'pop'), fc.nat(50)), {
       size: 'large',
     });
@@ -65,7 +65,7 @@ describe('DeadlineHeap', () => {
       }
       assert.deepEqual(popAll(heap, 50), inOrder(kept));
     });
-    fc.assert(property);
+    await fc.assert(property);
   });
 
   it('does not store an item that is never due', () => {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Fullness, FullnessState } from '../../../../shards/queues/fullness.js';
 
 const { open, underPressure, emergency } = FullnessState;
@@ -43,13 +43,13 @@ describe('Fullness', () => {
     assert.deepEqual([fullness.state, fullness.holds], [emergency, true]);
   });
 
-  it('reports every change of state, and nothing else', () => {
+  it('reports every change of state, and nothing else', async () => {
     const step = fc.record({
       part: fc.double({ min: 0, max: 1, noNaN: true }),
       progress: fc.boolean(),
       wait: fc.nat(800),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step), (steps) => {
         const fullness = new Fullness(1000);
         let now = 0;

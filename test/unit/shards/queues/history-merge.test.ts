@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { HistoryCursor } from '../../../../lib/wire/past.js';
 import { HistoryMerge, type Wanted } from '../../../../shards/queues/history-merge.js';
 import { HistoryPool, PoolLayout } from '../../../../shards/queues/history-pool.js';
@@ -83,8 +83,8 @@ function readAll(merge: HistoryMerge, wants: (item: Item) => boolean = () => tru
 }
 
 describe('a merge of histories', () => {
-  it('returns the last matching messages of all histories, oldest first', () => {
-    fc.assert(
+  it('returns the last matching messages of all histories, oldest first', async () => {
+    await fc.assert(
       fc.property(fc.array(run([0, 40]), { maxLength: 40 }), fc.nat(30), (runs, last) => {
         const node = new Node();
         for (const one of runs) node.write(one);
@@ -101,8 +101,8 @@ describe('a merge of histories', () => {
     );
   });
 
-  it('returns the messages since a given time, then new ones', () => {
-    fc.assert(
+  it('returns the messages since a given time, then new ones', async () => {
+    await fc.assert(
       fc.property(fc.array(run([0, 40]), { maxLength: 40 }), fc.nat(45), fc.nat(40), (runs, since, early) => {
         const node = new Node();
         for (const one of runs.slice(0, early)) node.write(one);
@@ -121,8 +121,8 @@ describe('a merge of histories', () => {
     );
   });
 
-  it('returns exactly the messages that a cursor lacks in each lane, or reports their loss', () => {
-    fc.assert(
+  it('returns exactly the messages that a cursor lacks in each lane, or reports their loss', async () => {
+    await fc.assert(
       fc.property(
         fc.array(run([0, 400]), { maxLength: 60 }),
         fc.array(fc.tuple(fc.nat(2), fc.nat(4), fc.nat(150)), { maxLength: 15 }),
@@ -155,9 +155,9 @@ describe('a merge of histories', () => {
     );
   });
 
-  it('reports a gap exactly when a message that may be wanted was evicted', () => {
+  it('reports a gap exactly when a message that may be wanted was evicted', async () => {
     const queries = fc.record({ last: fc.nat(30), since: fc.nat(90), isLast: fc.boolean() });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(run([0, 400]), { maxLength: 90, size: 'max' }), queries, (runs, query) => {
         const node = new Node();
         for (const one of runs) node.write(one);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { HistoryPool, PoolLayout } from '../../../../shards/queues/history-pool.js';
 import { HistoryReader, HistoryWriter } from '../../../../shards/queues/history-ring.js';
 
@@ -53,7 +53,7 @@ function readAll(reader: HistoryReader): Item[] {
 }
 
 describe('history ring', () => {
-  it('returns the latest records in both directions, also to an overtaken reader (long)', () => {
+  it('returns the latest records in both directions, also to an overtaken reader (long)', async () => {
     const steps = fc.array(
       fc.oneof(
         fc.record({ size: fc.integer({ min: 0, max: 900 }), count: fc.integer({ min: 1, max: 3 }) }),
@@ -62,7 +62,7 @@ describe('history ring', () => {
       ),
       { maxLength: 120 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (all) => {
         const ring = pair();
         let { writer } = ring;
@@ -130,8 +130,8 @@ describe('history ring', () => {
     assert.equal(write(writer, 10).first, 1);
   });
 
-  it('does not hang on corrupt memory (long)', () => {
-    fc.assert(
+  it('does not hang on corrupt memory (long)', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.nat(CAPACITY / 4 + 31), fc.integer()), { minLength: 1, maxLength: 20 }),
         (scribbles) => {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { BatchReader, Step } from '../../../../lib/wire/batch.js';
 import { Encoding, FrameType } from '../../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../../lib/wire/writer.js';
@@ -70,8 +70,8 @@ class Setup {
 }
 
 describe('Lanes', () => {
-  it('keeps the order of each lane, loses nothing and repeats nothing, whatever the sizes and budgets', () => {
-    fc.assert(
+  it('keeps the order of each lane, loses nothing and repeats nothing, whatever the sizes and budgets', async () => {
+    await fc.assert(
       fc.property(
         fc.array(
           fc.oneof(

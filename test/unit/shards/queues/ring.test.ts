@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   RECORD_HEADER,
   RingReader,
@@ -159,7 +159,7 @@ describe('ring', () => {
     }
   });
 
-  it('agrees with a plain queue: wraps, full, restarts, positions past 2^31 and 2^32', () => {
+  it('agrees with a plain queue: wraps, full, restarts, positions past 2^31 and 2^32', async () => {
     const write = fc.record({
       op: fc.constant('write' as const),
       size: fc.integer({ min: 0, max: 200 }),
@@ -183,7 +183,7 @@ describe('ring', () => {
       fc.integer({ min: 0x7fffff00, max: 0x7fffffff }),
       fc.integer({ min: -512, max: -1 }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(position, fc.constantFrom(256, 512, 1024), steps, (at, capacity, list) => {
         const bench = new Bench(capacity, at & ~7);
         let unpublished: Read[] = [];
@@ -351,8 +351,8 @@ describe('ring', () => {
       }
     });
 
-    it('recovers from any position', () => {
-      fc.assert(
+    it('recovers from any position', async () => {
+      await fc.assert(
         fc.property(
           fc.array(
             fc.tuple(
@@ -387,8 +387,8 @@ describe('ring', () => {
       );
     });
 
-    it('neither hangs nor leaves its memory on random bytes', () => {
-      fc.assert(
+    it('neither hangs nor leaves its memory on random bytes', async () => {
+      await fc.assert(
         fc.property(
           fc.uint8Array({ minLength: 256, maxLength: 256 }),
           fc.integer({ min: 0, max: 32 }),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../../lib/wire/writer.js';
 import { ChunkPool, HEADROOM } from '../../../../shards/queues/chunks.js';
@@ -50,13 +50,13 @@ describe('SharedFrames', () => {
     streams = [new SharedFrames(pool), new SharedFrames(pool)];
   });
 
-  it('gives each lane its frames in order, however the lanes are filled and read', () => {
+  it('gives each lane its frames in order, however the lanes are filled and read', async () => {
     const step = fc.record({
       act: fc.constantFrom(0, 0, 1, 'own' as const, 'read' as const),
       who: fc.subarray([0, 1, 2]),
       size: fc.oneof(fc.nat(200), fc.nat(30_000)),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80, size: 'max' }), (steps) => {
         const all = [0, 1, 2].map(() => ({
           lanes: newLanes(),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { TICK, type Timer, TimingWheel } from '../../../../shards/queues/timing-wheel.js';
 
 class Bell implements Timer<Bell> {
@@ -80,11 +80,11 @@ describe('TimingWheel', () => {
     assert.deepEqual(times, [24, 48, 72, 96]);
   });
 
-  it('agrees with a plain list under random adds, cancels and waits', () => {
+  it('agrees with a plain list under random adds, cancels and waits', async () => {
     // In milliseconds, over all wheels and beyond the last.
     const wait = fc.oneof(fc.nat(700), fc.nat(60_000), fc.nat(100 * HOUR), fc.nat(4000 * HOUR));
     const step = fc.record({ what: fc.nat(3), which: fc.nat(30), wait });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(2 ** 40), fc.array(step, { maxLength: 120 }), (began, steps) => {
         let now = began;
         const expected = new Map<Bell, number>();

@@ -52,7 +52,7 @@ class World {
 
   /** Runs one round in each second. */
   pass(ms: number): void {
-    for (const end = this.now + ms; this.now < end; ) {
+    for (const end = this.now + ms; this.now < end;) {
       this.now += SECOND;
       this.stuck = this.stuck.map((agent) => ({ ...agent, stalledFor: agent.stalledFor + SECOND }));
       const { subjects } = this.#healer;

@@ -92,7 +92,7 @@ describe('the forecast of a level', () => {
   it('warns of a disk that others fill, and not of one on which only the archive grows', () => {
     const levelWith = (bytes: number, others: number) =>
       diskLevel(
-        { blocks: 250, bavail: (400 - bytes - others) / 4, bsize: 4 },
+        { blocks: 250, bavail: (400 - bytes - others) / 4, frsize: 4 },
         { bytes, limit: (400 - others) / 2 },
       );
     assert.deepEqual(

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { MAX_OWED, OwedReplies } from '../../../../shards/routing/owed-replies.js';
 
 describe('the replies that an agent owes', () => {
-  it('are those of a plain list, in any order of answers, also when the clock wraps', () => {
+  it('are those of a plain list, in any order of answers, also when the clock wraps', async () => {
     const step = fc.record({
       life: fc.nat(400),
       answers: fc.option(fc.nat(40), { freq: 3 }),
       looks: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 300, size: 'max' }), (steps) => {
         const owed = new OwedReplies();
         const deadlines = new Map<number, number>();

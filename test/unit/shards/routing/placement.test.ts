@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Placement } from '../../../../shards/routing/placement.js';
 
 class Shards {
@@ -61,8 +61,8 @@ describe('Placement', () => {
     assert.deepEqual(placeAll(new Placement(3, new Shards(3))), once);
   });
 
-  it('places on live shards only, and on none when none is live', () => {
-    fc.assert(
+  it('places on live shards only, and on none when none is live', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 8 }),
         fc.array(fc.nat(7)),

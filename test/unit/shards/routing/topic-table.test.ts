@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { matches } from '../../../../lib/topics/topic.js';
 import { type Topic, TopicTable } from '../../../../shards/routing/topic-table.js';
 
@@ -160,7 +160,7 @@ describe('TopicTable', () => {
     assert.equal(topics.invalidate(new Array(16).fill('**').join('.')), 2);
   });
 
-  it('keeps its bound, evictions and routes right under random operations', () => {
+  it('keeps its bound, evictions and routes right under random operations', async () => {
     const level = fc.constantFrom('a', 'b', '_c');
     // Few enough texts that most steps meet a known one.
     const some = [
@@ -186,7 +186,7 @@ describe('TopicTable', () => {
       { weight: 3, arbitrary: fc.tuple(fc.constant('invalidate' as const), pattern) },
       fc.tuple(fc.constantFrom('get' as const, 'hit' as const, 'pin' as const), text),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 12 }), fc.array(step, { maxLength: 120 }), (capacity, steps) => {
         const model = new Map<string, Topic>();
         const idle = (topic: Topic) => !topic.pinned && !topic.touched && topic.hits === topic.hitsSeen;

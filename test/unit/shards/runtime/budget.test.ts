@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Chores } from '../../../../shards/queues/chores.js';
 import { ChunkPool } from '../../../../shards/queues/chunks.js';
 import { Backlogs } from '../../../../shards/routing/backlogs.js';
@@ -20,9 +20,9 @@ import { publish } from '../wires.js';
 const MIB = 1024 * 1024;
 
 describe('a pool of the node', () => {
-  it('never gives out more than its size, and gives all of it to any one of 60 shards', () => {
+  it('never gives out more than its size, and gives all of it to any one of 60 shards', async () => {
     const step = fc.tuple(fc.nat(59), fc.integer({ min: -MIB, max: 4 * MIB }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { size: 'large' }), (steps) => {
         const tables = new Map<string, Float64Array>();
         const used = new Array<number>(60).fill(0);

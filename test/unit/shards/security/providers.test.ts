@@ -1,6 +1,6 @@
 /** Tokens in the shapes of real providers. The values are made up, and each shape names its source. */
 import assert from 'node:assert/strict';
-import { generateKeyPairSync, type KeyPairKeyObjectResult, randomUUID } from 'node:crypto';
+import { generateKeyPairSync, type KeyObject, randomUUID } from 'node:crypto';
 import { mock } from 'node:test';
 import { SignJWT } from 'jose';
 import { makeConfig } from '../../../../lib/config/index.js';
@@ -8,7 +8,7 @@ import { parsePublicKeys } from '../../../../lib/security/public-keys.js';
 import { issueToken } from '../../../../lib/security/token.js';
 import { TokenVerifier } from '../../../../shards/security/token-verifier.js';
 
-type Pair = KeyPairKeyObjectResult;
+type Pair = Record<'publicKey' | 'privateKey', KeyObject>;
 type Settings = Parameters<typeof makeConfig>[0];
 
 const RSA = generateKeyPairSync('rsa', { modulusLength: 2048 });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { TASK_STATES, type TaskFilter, type TaskPage, type TaskRecord } from '../../../../lib/wire/task.js';
 import { compare } from '../../../../shards/archive/search.js';
 import { atOnce } from '../../../../shards/queues/chores.js';
@@ -66,7 +66,7 @@ class Shelf {
 }
 
 describe('the list of the tasks of a shard', () => {
-  it('has each matching task once, newest first, after any changes', () => {
+  it('has each matching task once, newest first, after any changes', async () => {
     const state = fc.constantFrom(...TASK_STATES);
     const number = fc.nat(1500);
     const change = fc.record({ first: number, count: fc.nat(900), time: fc.nat(2), state: fc.option(state) });
@@ -111,7 +111,7 @@ describe('the list of the tasks of a shard', () => {
         for (const page of pages) assert.deepEqual(page.counts, counts);
       }
     });
-    fc.assert(property, { numRuns: 20 });
+    await fc.assert(property, { numRuns: 20 });
   });
 
   it('looks at about ten times the tasks to page through ten times as many', () => {

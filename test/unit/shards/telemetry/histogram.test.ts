@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { HISTOGRAM_CELLS, Histogram, MAX_MICROS } from '../../../../shards/telemetry/histogram.js';
 
 function recorded(values: readonly number[]): Histogram {
@@ -33,8 +33,8 @@ describe('telemetry histogram', () => {
     assert.deepEqual([odd.count, odd.sum, odd.below(1)], [5, 2 * MAX_MICROS, 3]);
   });
 
-  it('counts the values below the edge of a cell exactly', () => {
-    fc.assert(
+  it('counts the values below the edge of a cell exactly', async () => {
+    await fc.assert(
       fc.property(many, fc.nat({ max: 17 }), (values, n) => {
         const bound = 125 * 2 ** n;
         assert.equal(recorded(values).below(bound), values.filter((value) => value < bound).length);

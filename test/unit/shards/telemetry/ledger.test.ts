@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import {
   LEDGER_BYTES,
   Ledger,
@@ -111,13 +111,13 @@ describe('drop ledger', () => {
     assert.equal(sum, 400);
   });
 
-  it('agrees with a plain map, whatever is counted (long)', () => {
+  it('agrees with a plain map, whatever is counted (long)', async () => {
     const drop = fc.tuple(
       fc.string({ unit: 'binary', minLength: 1, maxLength: 8 }).filter((root) => !root.includes('\0')),
       fc.constantFrom(...REASON_NAMES),
       fc.nat(1000),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(drop, { maxLength: 60 }), (drops) => {
         const ledger = opened();
         const model = new Map<string, number>();

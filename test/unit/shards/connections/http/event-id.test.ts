@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { LANE_COUNT } from '../../../../../lib/wire/frame.js';
 import { HistoryCursor, MAX_SLOTS } from '../../../../../lib/wire/past.js';
 import { readEventId, writeEventId } from '../../../../../shards/connections/http/event-id.js';
@@ -17,12 +17,12 @@ describe('event ids', () => {
     assert.equal(id, `${HISTORY}.0.0-c.b-7-7-7-7-14`);
   });
 
-  it('survive a round trip', () => {
+  it('survive a round trip', async () => {
     const offset = fc.integer({ min: 1, max: 2 ** 47 });
     const reached = fc.array(fc.tuple(fc.nat(MAX_SLOTS - 1), fc.nat(LANE_COUNT - 1), offset), {
       maxLength: 100,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(reached, fc.nat(2 ** 47), (steps, at) => {
         const position = new HistoryCursor();
         for (const step of steps) position.advance(...step);
@@ -34,7 +34,7 @@ describe('event ids', () => {
     );
   });
 
-  it('are refused when malformed', () => {
+  it('are refused when malformed', async () => {
     for (const text of [
       '',
       '5',
@@ -53,7 +53,7 @@ describe('event ids', () => {
       assert.equal(readEventId(text), null, text);
     const part = fc.constantFrom('.', '-', '0', 'zz', 'A', HISTORY, ' ');
     const near = fc.array(part, { maxLength: 20 }).map((parts) => parts.join(''));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.string(), near), (text) => {
         const id = readEventId(text);
         if (id !== null) assert.ok(new HistoryCursor().read(id.cursor), text);

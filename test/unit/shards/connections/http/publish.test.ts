@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../../lib/errors.js';
 import { topicProblem } from '../../../../../lib/topics/topic.js';
 import { Encoding } from '../../../../../lib/wire/frame.js';
@@ -16,12 +16,12 @@ function codeOf(act: () => unknown): string {
 }
 
 describe('HTTP publish', () => {
-  it('accepts every valid topic, percent-encoded, and nothing else', () => {
+  it('accepts every valid topic, percent-encoded, and nothing else', async () => {
     const text = fc.oneof(
       fc.string({ unit: 'grapheme' }),
       fc.string({ unit: fc.constantFrom('a', '.', '*', 'ü') }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(text, (topic) => {
         const valid = topicProblem(topic) === null;
         const code = codeOf(() => assert.equal(topicOf(encodeURIComponent(topic)), topic));
@@ -39,16 +39,16 @@ describe('HTTP publish', () => {
     }
   });
 
-  it('fails on a bad path only with BAD_TOPIC', () => {
-    fc.assert(
+  it('fails on a bad path only with BAD_TOPIC', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom('%', 'F', '0', 'e', '2', '.', 'x') }), (path) => {
         assert.ok(['ok', 'BAD_TOPIC'].includes(codeOf(() => topicOf(path))));
       }),
     );
   });
 
-  it('accepts the same JSON as JSON.parse', () => {
-    fc.assert(
+  it('accepts the same JSON as JSON.parse', async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.json(), fc.string(), fc.constantFrom('', ' ', '\ufeff{}', '01')), (text) => {
         const code = codeOf(() => payloadOf('application/json', Buffer.from(text)));
         let wanted = 'ok';
@@ -62,8 +62,8 @@ describe('HTTP publish', () => {
     );
   });
 
-  it('does not validate a binary body', () => {
-    fc.assert(
+  it('does not validate a binary body', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array(), (bytes) => {
         assert.equal(
           codeOf(() => payloadOf(undefined, bytes)),
