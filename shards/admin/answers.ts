@@ -113,7 +113,10 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
       };
     case 'archive-recall': {
       const parts = withOp('archive-recall');
-      if (silent.length > 0) return failed(new FlowbusError('MAILBOX_UNAVAILABLE'));
+      if (silent.length > 0)
+        return failed(
+          new FlowbusError('MAILBOX_UNAVAILABLE', 'A shard has not said which archived tasks it has.'),
+        );
       return {
         op: query.op,
         isDone: parts.every((one) => one.isDone),

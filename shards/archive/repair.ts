@@ -6,6 +6,7 @@
  */
 
 import type { ArchiveLoss } from '../../lib/mesh.js';
+import { sleep } from '../../lib/repeating.js';
 import { nodeOf } from '../control/placement.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import type { Steps } from '../queues/chores.js';
@@ -102,7 +103,7 @@ export class Repair {
       place = await archive.run('scrub', place);
       if (archive.generation !== generation) return;
       // New rows get at least half of the thread's time.
-      if (place !== null) await new Promise((go) => setTimeout(go, performance.now() - began).unref());
+      if (place !== null) await sleep(performance.now() - began, { ref: false });
     }
     this.#scrubbed = generation;
     this.#scrubAt = exchange.clock + DAY;

@@ -166,14 +166,14 @@ export const C = {
   standbysRefused: 146,
   standbysClaimed: 147,
   nodeSick: 148,
-  damageFoundAt: 152,
-  damagedBytes: 153,
-  damagedMailboxes: 154,
+  damageFoundAt: 149,
+  damagedBytes: 150,
+  damagedMailboxes: 151,
 } as const;
 export type CounterName = keyof typeof C;
 
 /** Raise this in steps of eight, so that not every new counter moves the layout. */
-export const COUNTER_CELLS = 160;
+export const COUNTER_CELLS = 152;
 
 export interface MetricEntry {
   /** A gauge is reset when its process restarts. A counter continues. */

@@ -1,6 +1,6 @@
 /** Fits lines and tables into a terminal of any size. It leaves out the least important rows and columns. */
 import CliTable from 'cli-table3';
-import truncate from 'cli-truncate';
+import cliTruncate from 'cli-truncate';
 import { escapeControl } from '../text.js';
 
 /** In characters. Both may be infinite. */
@@ -122,6 +122,11 @@ function aligned(
     columns,
     width,
   );
+}
+
+/** A pipe has an infinite width, which the library refuses. */
+function truncate(text: string, width: number): string {
+  return Number.isFinite(width) ? cliTruncate(text, width) : text;
 }
 
 /** Controls of the writing direction are replaced too. They would reverse the figures behind a name. */

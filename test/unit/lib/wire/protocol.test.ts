@@ -196,6 +196,7 @@ describe('the protocol pages', () => {
       'pressure',
       'read',
       'reply',
+      'rollCall',
       'route',
       'step',
       'stored',
