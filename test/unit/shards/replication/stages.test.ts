@@ -49,9 +49,24 @@ describe('The stages of a copy', () => {
     assert.deepEqual([replica.stage.name, replica.request], ['lacking', 0]);
   });
 
+  it('queue a candidate before the homes that came earlier', () => {
+    const replicas = open();
+    const home = replicaIn(replicas, 'agent:a', 'queued');
+    const candidate = replicaIn(replicas, 'agent:b');
+    Object.assign(candidate.home.notice, { store: 'copy', placement: { homeStore: 'home' } });
+    candidate.become(CopyStage.queued);
+    assert.equal(replicas.nextQueued, candidate);
+    candidate.become(CopyStage.asking);
+    assert.equal(replicas.nextQueued, home);
+  });
+
   it('decide the queue and the counts of a shard, which leave out unlisted replicas', () => {
     const replicas = open();
-    const counts = (): number[] => [replicas.queued.size, replicas.filling, replicas.notWhole];
+    const counts = (): number[] => [
+      Number(replicas.nextQueued !== undefined),
+      replicas.filling,
+      replicas.notWhole,
+    ];
     const all = [
       replicaIn(replicas, 'agent:a', 'queued'),
       replicaIn(replicas, 'agent:b', 'queued', 'asking', 'filling'),
