@@ -1,17 +1,12 @@
 /** Chooses the node on which a mailbox or a copy is created, and tracks whether this node can take one. */
 
-import type { ArchiveLoss, NodeRights, NodeStatus } from '../../lib/mesh.js';
+import type { NodeStatus } from '../../lib/mesh.js';
 import type { CopyRequest } from '../control/consume-spec.js';
-import { isRetiringIn, type MailboxCounts } from '../control/messages.js';
 import { nodeOf } from '../control/placement.js';
 import { heaviest } from '../control/rendezvous.js';
 import { farthest, type Site } from '../control/sites.js';
-import type { DamageLog } from '../journal/damage-log.js';
 import type { ForeignMailboxes } from './foreign-mailboxes.js';
-import type { Health } from './health.js';
 import type { RemoteNode } from './remote-node.js';
-import type { Membership } from './voting/membership.js';
-import type { ReplaceFile } from './voting/stamps.js';
 
 export class HomeNodes {
   readonly #node: string;
@@ -92,89 +87,5 @@ export class HomeNodes {
     const all = [...this.#connected.values()];
     const heard = all.filter(({ isSuspect, status }) => !isSuspect || status?.member === undefined);
     return heard.length > 0 ? heard : all;
-  }
-}
-
-export interface StatusSettings {
-  readonly version: string;
-  readonly announce?: string | undefined;
-  readonly site: Site;
-  readonly replicas: number;
-  /** See `NodeStatus.adopts`. */
-  readonly adopts?: boolean;
-  /** Undefined if the node keeps no journal. */
-  readonly dataDir: string | undefined;
-  /** See `HealthParts`. */
-  readonly probe?: (() => Promise<void>) | undefined;
-  readonly replaceFile?: ReplaceFile | undefined;
-  readonly awake: () => number[];
-  /** A function, because the rights file may change. */
-  readonly rights: () => NodeRights;
-}
-
-/** The status that the gateway reports to other nodes, and whether this node takes new mailboxes. */
-export class OwnStatus {
-  /** The retirement round. See the control message `retire`. */
-  round = 0;
-  /** The number of other nodes that can take mailboxes. */
-  otherHosts = 0;
-  archiveLosses: readonly ArchiveLoss[] = [];
-  /** The latest counts of each shard, by slot. */
-  readonly counts = new Map<number, MailboxCounts>();
-  readonly #settings: StatusSettings;
-  readonly #damage: Pick<DamageLog, 'report'> | null;
-  readonly #membership: Pick<Membership, 'status' | 'reach'> | null;
-  readonly #health: Pick<Health, 'status' | 'givesUp'>;
-
-  constructor(
-    settings: StatusSettings,
-    membership: Pick<Membership, 'status' | 'reach'> | null,
-    health: Pick<Health, 'status' | 'givesUp'>,
-    damage: Pick<DamageLog, 'report'> | null,
-  ) {
-    this.#health = health;
-    this.#damage = damage;
-    this.#membership = membership;
-    this.#settings = settings;
-  }
-
-  get status(): NodeStatus {
-    const { version, replicas, dataDir, rights, announce } = this.#settings;
-    const sum = { mailboxes: 0, copies: 0, uncopied: 0, archiveUncopied: 0, cold: 0 };
-    for (const { mailboxes, copies, uncopied, archiveUncopied, cold } of this.counts.values()) {
-      sum.mailboxes += mailboxes;
-      sum.copies += copies;
-      sum.uncopied += uncopied;
-      sum.archiveUncopied += archiveUncopied;
-      sum.cold += cold;
-    }
-    const journal = dataDir !== undefined;
-    const damage = this.#damage?.report;
-    return {
-      version,
-      replicas,
-      ...(this.#settings.adopts && { adopts: true }),
-      journal,
-      retiring: isRetiringIn(this.round),
-      ...sum,
-      rights: rights(),
-      ...this.#settings.site,
-      ...(announce !== undefined && { announce }),
-      ...this.#membership?.status,
-      ...this.#health.status,
-      ...(damage && { damage }),
-      ...(this.archiveLosses.length > 0 && { archiveLosses: this.archiveLosses }),
-    };
-  }
-
-  /**
-   * A node whose retirement is paused takes mailboxes and copies again, since they may have no other place.
-   */
-  get hosts(): boolean {
-    const { replicas, dataDir } = this.#settings;
-    if (dataDir === undefined || this.#membership?.reach.stepsDown || this.#health.givesUp) return false;
-    if (!isRetiringIn(this.round)) return true;
-    const { mailboxes, copies } = this.status;
-    return this.otherHosts < replicas && mailboxes + copies > 0;
   }
 }

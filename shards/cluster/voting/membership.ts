@@ -50,7 +50,7 @@ const MAX_SEEN = 4096;
 /** A review reads all mailboxes, so it gathers their changes for this long (ms). */
 const REVIEW_DELAY = 1000;
 
-interface Parts extends Surroundings {
+export interface MembershipParts extends Surroundings {
   readonly exchange: Exchange;
   readonly table: MailboxTable;
   readonly foreign: ForeignMailboxes;
@@ -78,13 +78,13 @@ export class Membership {
   /** By node: the member that it was on its latest connection. */
   readonly #lastSeen = new Map<string, Member>();
   readonly #self: Member;
-  readonly #parts: Parts;
+  readonly #parts: MembershipParts;
   readonly #lostFile: NameFile;
   #lost: readonly Member[];
   /** When the placements must be reviewed (monotonic ms). Null if nothing has changed. */
   #reviewAt: number | null = null;
 
-  constructor(parts: Parts, dataDir: string) {
+  constructor(parts: MembershipParts, dataDir: string) {
     const { exchange, connected } = parts;
     const { node } = exchange.settings;
     this.#parts = parts;
@@ -185,11 +185,9 @@ export class Membership {
     return times;
   }
 
-  /** Returns true if the `stamps` that another node remembers show that the data directory is older. */
-  isOlderThan(stamps: StampsByDisk): boolean {
-    const behind = this.stamps.compare(stamps[diskIn(this.#self)] ?? 0);
-    if (behind > 0) this.#parts.damage!.found({ kind: 'older', behind });
-    return behind > 0;
+  /** By how many ms the data directory is behind the `stamps` that another node remembers. Each gap counts once. */
+  lagBehind(stamps: StampsByDisk): number {
+    return this.stamps.compare(stamps[diskIn(this.#self)] ?? 0);
   }
 
   joined(): void {
