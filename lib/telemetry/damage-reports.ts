@@ -2,11 +2,18 @@
 import { type ClusterNode, DAMAGE_REPORTED_FOR, type MailboxSample } from '../mesh.js';
 import { counted, showBytes, showDuration } from './format.js';
 
+/** A sample names this many mailboxes. */
+const MAX_NAMED = 20;
+
 export interface DamageReport {
   readonly node: string;
   /** The other nodes have made up for all of it. */
   readonly isHealed: boolean;
   readonly message: string;
+}
+
+export function sampleOf(names: readonly string[], count = names.length) {
+  return { count, names: names.slice(0, MAX_NAMED) };
 }
 
 export function showSample({ count, names }: MailboxSample): string {

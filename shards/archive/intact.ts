@@ -34,11 +34,11 @@ export function areIntactMessages(record: TaskRecord, messages: Uint8Array): boo
   return checked === messages.length;
 }
 
-/** For a row from another node. One of 0.4.0 sends its rows unchecked. */
+/** For a row from another node, because a node of 0.4.0 sends its rows unchecked. */
 export function hasIntactFrames({ record, messages, parts }: Row<Uint8Array>): boolean {
   return (
     areIntactMessages(recordOfBytes(record), messages) &&
-    [...framesIn(parts)].every((frame) => isIntactPart(viewOf(frame)))
+    framesIn(parts).every((frame) => isIntactPart(viewOf(frame)))
   );
 }
 
@@ -47,8 +47,8 @@ export function intactRow(db: Database, seq: number): Row<Uint8Array> | null {
   const [size] = db.get<[number]>('SELECT CAST(size AS INT) FROM tasks WHERE seq = ?', [seq]) ?? [];
   if (size === undefined) return null;
   const content = contentOf(db, seq);
-  // `partsOf` leaves damaged parts out, so the size tells of those too. Release 0.2.0 counted a record in characters.
   const row = content && { ...content, parts: Buffer.concat(partsOf(db, seq)) };
+  // A row with a damaged part is too small, because `partsOf` leaves that out. A row of 0.2.0 may be larger than `size`.
   if (row && storedSizeOf(row) >= size && areIntactMessages(recordOfBytes(row.record), row.messages))
     return row;
   throw damage('a task is damaged');

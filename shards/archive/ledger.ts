@@ -4,8 +4,8 @@
  * Rows that come back narrow the gap. repair.ts decides when the rest is lost.
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { crc32 } from 'node:zlib';
 import type { ArchiveLoss } from '../../lib/mesh.js';
+import { lineOf, valueIn } from '../journal/checked-lines.js';
 import { asBytes, type Database } from './database.js';
 import { ledgerPath } from './files.js';
 import { idOfArchive } from './lookups.js';
@@ -22,11 +22,7 @@ export interface Ledger {
 /** Null if there is none, or if it is damaged. */
 export function readLedger(dataDir: string): Ledger | null {
   try {
-    const bytes = readFileSync(ledgerPath(dataDir));
-    const json = bytes.subarray(bytes.indexOf('\n') + 1);
-    return Number.parseInt(bytes.toString('latin1', 0, 11), 10) === crc32(json)
-      ? JSON.parse(`${json}`)
-      : null;
+    return valueIn(readFileSync(ledgerPath(dataDir), 'utf8')) as Ledger | null;
   } catch {
     return null;
   }
@@ -42,12 +38,13 @@ export function lastOfArchive(db: Database): number {
   return db.number('SELECT last FROM archive');
 }
 
-/** It needs no flush: an older ledger only makes a later gap less exact. Call this within a transaction. */
+/** Call this within a transaction. The file needs no flush: an older ledger only makes a later gap less exact. */
 export function writeLedger(db: Database, dataDir: string): void {
   const mailboxes = db.all<[Buffer, number, number]>(COUNTS).map(([name, ...rest]) => [`${name}`, ...rest]);
-  const json = Buffer.from(JSON.stringify({ id: idOfArchive(db), last: lastOfArchive(db), mailboxes }));
   const path = ledgerPath(dataDir);
-  writeFileSync(`${path}.new`, `${crc32(json)}\n${json}`, { mode: 0o600 });
+  writeFileSync(`${path}.new`, lineOf({ id: idOfArchive(db), last: lastOfArchive(db), mailboxes }), {
+    mode: 0o600,
+  });
   renameSync(`${path}.new`, path);
 }
 

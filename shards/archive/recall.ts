@@ -1,9 +1,9 @@
 /**
- * Keeps a home from trusting an archive that may lack rows. A node cannot tell an older snapshot from its own data, so it
- * doubts its archive after each start. It also does after damage, and when a partial copy has taken over.
+ * Keeps a home from trusting an archive that may lack rows. A node doubts its archive after damage, after a partial copy
+ * has taken over, and after each start, because it cannot tell an older snapshot from its own data.
  *
- * In such a *round*, a shard asks the other nodes to offer their rows again. Until they have, and the file is scrubbed, it
- * asks them about the task of each call. Only calls whose task is really on its way are refused.
+ * Each doubt begins a *round*, in which the shard asks the other nodes to offer their rows again. Until they have, and the
+ * file is scrubbed, the shard asks them about the task of each call. Only calls whose task is really on its way are refused.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
@@ -20,7 +20,7 @@ export interface RecallParts extends CopyingParts {
   /** The members that were declared lost. */
   lostMembers(): readonly Member[];
   /** `node` may be this one. Rejects if it does not answer. */
-  askAgain(node: string, query: Query<'archive-recall'>): Promise<Answer<'archive-recall'>>;
+  askAgain(node: string, query: Query<'archive-recall'>): Promise<RecallAnswer>;
   askFor(node: string, query: Query<'archive-find'>): Promise<Answer<'archive-find'>>;
 }
 
@@ -33,30 +33,30 @@ const AWAY_WAIT = 300_000;
 /** A node that has not answered about some tasks is left alone for this long (ms). */
 const SILENCE = 10_000;
 /** The addresses in one query, whose answer must fit into a frame. */
-const ASKED_AT_ONCE = 64;
+const ADDRESSES_PER_QUERY = 64;
 const QUERIES_AT_ONCE = 8;
 
-interface Held {
+type RecallAnswer = Answer<'archive-recall'>;
+
+interface HeldCall {
   readonly address: string;
   readonly resume: (refusal: FlowbusError | null) => void;
 }
 
-/** The last answer of a node in this round. Undefined if it is away. */
-type Standing = Answer<'archive-recall'> | undefined;
-
-export class Recall {
+export class ArchiveRecall {
   readonly #parts: RecallParts;
   /** In the order of their calls. The limits on open calls bound them. */
-  readonly #held: Held[] = [];
-  /** By node, this one included. Null until they were asked once. */
-  #standings: Map<string, Standing> | null = null;
+  readonly #held: HeldCall[] = [];
+  /** The last answer of each node, this one included, or undefined if it is away. Null until the round's first answers. */
+  #answers: Map<string, RecallAnswer | undefined> | null = null;
   #isOffering = false;
   #isAnyAway = false;
-  /** Those with the copies of this shard's homes. A node that has just started may not list them yet. */
+  /** The members with the copies of this shard's homes. A node that has just started may not list them yet. */
   readonly #keepers = new Set<Member>();
-  /** By node (monotonic ms). */
+  /** When each silent node may be asked about tasks again (monotonic ms). */
   readonly #silentUntil = new Map<string, number>();
   #round = '';
+  /** The `generation` of the archive when the round began. */
   #generation = -1;
   /** Monotonic ms. */
   #beganAt = 0;
@@ -71,10 +71,10 @@ export class Recall {
     const { exchange, archive } = this.#parts;
     this.#round = Math.random().toString(36).slice(2);
     this.#generation = archive.generation;
-    this.#standings = null;
+    this.#answers = null;
     this.#silentUntil.clear();
     this.#keepers.clear();
-    this.#parts.exchange.chores.start('finding the copies of the archive', this.#findKeepers());
+    exchange.chores.start('finding the copies of the archive', this.#findKeepers());
     this.#beganAt = exchange.clock;
     // The nodes must first hear where the mailboxes are.
     this.#askAt = exchange.clock + PAUSE;
@@ -90,9 +90,9 @@ export class Recall {
 
   #lacksKeeper(nodes: readonly ClusterNode[]): boolean {
     const lost = this.#parts.lostMembers();
-    return [...this.#keepers].some(
-      (one) => !isAmong(one, lost) && !nodes.some(({ node }) => node === nodeOf(one)),
-    );
+    return this.#keepers
+      .values()
+      .some((one) => !isAmong(one, lost) && !nodes.some(({ node }) => node === nodeOf(one)));
   }
 
   get #isClustered(): boolean {
@@ -102,29 +102,28 @@ export class Recall {
 
   /** Whether a node that answers may have rows that this one lacks. */
   get #awaitsOffers(): boolean {
-    const isCurrent = this.#standings !== null && this.#generation === this.#parts.archive.generation;
+    const isCurrent = this.#answers !== null && this.#generation === this.#parts.archive.generation;
     return this.#isClustered && (!isCurrent || this.#isOffering);
   }
 
-  get #awaitsReturn(): boolean {
-    return this.#isAnyAway && this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
+  get #waitsForAway(): boolean {
+    return this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
   }
 
   /** Whether calls must go through `hold`. */
   get isInDoubt(): boolean {
-    const { archive } = this.#parts;
-    return !this.isOver || this.#held.length > 0 || archive.isSalvaging;
+    return !this.isOver || this.#held.length > 0 || this.#parts.archive.isSalvaging;
   }
 
   /** Whether no more rows are to be expected. */
   get isOver(): boolean {
-    return !this.#awaitsOffers && !this.#awaitsReturn;
+    return !this.#awaitsOffers && !(this.#isAnyAway && this.#waitsForAway);
   }
 
   /** The last answer of another node, if it has offered all that this one needs. */
-  doneBy(node: string): Standing {
+  doneBy(node: string): RecallAnswer | undefined {
     const { archive, exchange } = this.#parts;
-    const answer = this.#standings?.get(node);
+    const answer = this.#answers?.get(node);
     const isCurrent = this.#generation === archive.generation && node !== exchange.settings.node;
     return isCurrent && answer?.isDone ? answer : undefined;
   }
@@ -154,28 +153,32 @@ export class Recall {
       node: this.#parts.exchange.settings.node,
       round: this.#round,
     } as const;
-    const ask = async (one: ClusterNode): Promise<[string, Standing]> => [
+    const ask = async (one: ClusterNode): Promise<[string, RecallAnswer | undefined]> => [
       one.node,
       canAnswer(one) ? await this.#parts.askAgain(one.node, query).catch(ignoreRefusal) : undefined,
     ];
     const nodes = await this.#nodes();
-    const standings = nodes && new Map(await Promise.all(nodes.map(ask)));
-    if (standings === undefined || query.round !== this.#round) return;
-    this.#standings = standings;
-    this.#isOffering = [...standings.values()].some((answer) => answer?.isDone === false);
-    this.#isAnyAway = [...standings.values()].includes(undefined) || this.#lacksKeeper(nodes!);
+    const answers = nodes && new Map(await Promise.all(nodes.map(ask)));
+    if (answers === undefined || query.round !== this.#round) return;
+    this.#answers = answers;
+    this.#isOffering = answers.values().some((answer) => answer?.isDone === false);
+    this.#isAnyAway = answers.values().some((answer) => !answer) || this.#lacksKeeper(nodes!);
   }
 
   /** Resumes a call about a task that is not in memory, with a refusal if this archive does not know the truth. */
-  hold(address: string, resume: Held['resume']): void {
-    if (this.#held.length === 0 && this.isOver) resume(this.#refusalOf(address, [], false));
-    else if (this.#held.push({ address, resume }) === 1) void this.#resumeAll();
+  hold(address: string, resume: HeldCall['resume']): void {
+    if (this.#held.length === 0 && this.isOver) {
+      resume(this.#refusalOf(address, [], false));
+      return;
+    }
+    this.#held.push({ address, resume });
+    if (this.#held.length === 1) void this.#resumeAll();
   }
 
   async #resumeAll(): Promise<void> {
     while (this.#held.length > 0) {
       const nodes = await this.#nodes();
-      const some = this.#held.slice(0, ASKED_AT_ONCE * QUERIES_AT_ONCE);
+      const some = this.#held.slice(0, ADDRESSES_PER_QUERY * QUERIES_AT_ONCE);
       const addresses = some.map(({ address }) => address);
       // Damage that the scrub has yet to find may hide a row that was offered long ago.
       const others = nodes?.slice(1).filter(({ node }) => this.#awaitsOffers || !this.doneBy(node)) ?? [];
@@ -184,7 +187,7 @@ export class Recall {
       const found = await Promise.all(asked.map(({ node }) => this.#find(node, addresses)));
       const hasAll =
         nodes && !this.#lacksKeeper(nodes) && asked.length === others.length && !found.includes(undefined);
-      const isAnyAway = !hasAll && this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
+      const isAnyAway = !hasAll && this.#waitsForAway;
       const holdings = found.flatMap((one) => one ?? []);
       for (const { address, resume } of some) resume(this.#refusalOf(address, holdings, isAnyAway));
       this.#held.splice(0, some.length);
@@ -197,9 +200,9 @@ export class Recall {
 
   async #find(node: string, all: readonly string[]): Promise<Holdings[] | undefined> {
     const queries: Promise<Holdings>[] = [];
-    for (let at = 0; at < all.length; at += ASKED_AT_ONCE)
+    for (let at = 0; at < all.length; at += ADDRESSES_PER_QUERY)
       queries.push(
-        this.#parts.askFor(node, { op: 'archive-find', addresses: all.slice(at, at + ASKED_AT_ONCE) }),
+        this.#parts.askFor(node, { op: 'archive-find', addresses: all.slice(at, at + ADDRESSES_PER_QUERY) }),
       );
     const found = await Promise.all(queries).catch(ignoreRefusal);
     if (found === undefined) this.#silentUntil.set(node, performance.now() + SILENCE);
@@ -217,7 +220,8 @@ export class Recall {
     }
     const damaged = archive.damagedFile?.read((db) => holdingsOf(db, [address]));
     if (archive.damagedFile !== null && damaged === undefined) return onItsWay();
-    for (const holdings of [...others, ...(damaged ? [damaged] : [])]) {
+    for (const holdings of others.concat(damaged ?? [])) {
+      // An archive that cannot be read lacks any task that another one has.
       const has = holdings.versions.some((version) => version.address === address);
       if (archive.read(contradicts, address, holdings) ?? has) return onItsWay();
     }

@@ -12,7 +12,7 @@ import { ignoreRefusal } from '../control/task-query.js';
 import type { Steps } from '../queues/chores.js';
 import type { CopyingParts } from './copying.js';
 import { gapFrom, lastOfArchive, lossesSince } from './ledger.js';
-import type { Recall } from './recall.js';
+import type { ArchiveRecall } from './recall.js';
 import type { ScrubPlace } from './scrub.js';
 
 const DAY = 86_400_000;
@@ -26,19 +26,22 @@ export class Repair {
   /** On the first shard: the losses of this node within the last day. */
   losses: readonly ArchiveLoss[] = [];
   readonly #parts: CopyingParts;
-  readonly #recall: Recall;
+  readonly #recall: ArchiveRecall;
   /** For each home with a gap: the copy that it had when the gap was noticed. A later copy cannot have had the rows. */
-  readonly #copies = new Map<string, string | undefined>();
-  /** The `generation` of the archive that was last scrubbed, and when that is due again (monotonic ms). */
-  #scrubbed = -1;
-  #scrubAt = 0;
-  /** The `generation` whose gaps are known. */
+  readonly #copyAtGap = new Map<string, string | undefined>();
+  /** The `generation` of the archive that was last salvaged, and the one that was last scrubbed. */
   #salvaged = -1;
-  #workAt = 0;
+  #scrubbed = -1;
+  /** When the next scrub is due, and when a failed one may be repeated (monotonic ms). */
+  #scrubAt = 0;
+  #retryAt = 0;
+  /** The last `seq` of the archive when the ledger was written. */
   #inLedger: number | null = null;
-  #isClosing = false;
+  #isScrubbing = false;
+  #isWritingLedger = false;
+  #isClosingGaps = false;
 
-  constructor(parts: CopyingParts, recall: Recall) {
+  constructor(parts: CopyingParts, recall: ArchiveRecall) {
     this.#parts = parts;
     this.#recall = recall;
   }
@@ -63,16 +66,19 @@ export class Repair {
   check(): void {
     const { exchange, archive } = this.#parts;
     if (archive.hasGaps) exchange.chores.background('the gaps of the archive', this.#closeGaps());
-    else this.#copies.clear();
-    if (!this.#mayWork || exchange.clock < this.#workAt) return;
+    else this.#copyAtGap.clear();
+    if (!this.#mayWork || this.#isScrubbing || exchange.clock < this.#retryAt) return;
     if (this.isScrubbed && exchange.clock < this.#scrubAt) return;
-    this.#workAt = Number.POSITIVE_INFINITY;
+    this.#isScrubbing = true;
     void this.#salvageAndScrub()
       .catch(ignoreRefusal)
-      .then(() => (this.#workAt = exchange.clock + RETRY));
+      .then(() => {
+        this.#isScrubbing = false;
+        this.#retryAt = exchange.clock + RETRY;
+      });
   }
 
-  /** The first call starts a thread, which takes memory. Calls may be waiting for a salvage, though. */
+  /** The first `run` starts a thread. While memory is short, only a salvage is worth that, because calls wait for it. */
   get #mayWork(): boolean {
     const { exchange, archive } = this.#parts;
     if (exchange.settings.slot !== 0 || !(archive.exists || archive.isLost)) return false;
@@ -85,12 +91,15 @@ export class Repair {
     if (!this.#mayWork) return;
     this.losses = archive.read(lossesSince, exchange.wall.ago(DAY), MAX_LOSSES) ?? [];
     const last = archive.read(lastOfArchive);
-    if (last === this.#inLedger || this.#inLedger === Number.POSITIVE_INFINITY) return;
-    this.#inLedger = Number.POSITIVE_INFINITY;
+    if (last === this.#inLedger || this.#isWritingLedger) return;
+    this.#isWritingLedger = true;
     void archive
       .run('writeLedger')
       .catch(ignoreRefusal)
-      .then(() => (this.#inLedger = last));
+      .then(() => {
+        this.#isWritingLedger = false;
+        this.#inLedger = last;
+      });
   }
 
   async #salvageAndScrub(): Promise<void> {
@@ -112,31 +121,34 @@ export class Repair {
   *#closeGaps(): Steps {
     const { archive } = this.#parts;
     const { generation } = archive;
-    const [lost, harmless]: string[][] = [[], []];
+    const lost: string[] = [];
+    const harmless: string[] = [];
+    // A name with a space appended sorts right behind the name itself.
     for (let gap = archive.read(gapFrom, ''); gap; gap = archive.read(gapFrom, `${gap.name} `)) {
       const verdict = this.#verdictOn(gap.name);
       if (verdict !== 'open' && lost.length + harmless.length < GAPS_AT_ONCE)
         (verdict === 'lost' ? lost : harmless).push(gap.name);
       yield;
     }
-    if (this.#isClosing || lost.length + harmless.length === 0 || generation !== archive.generation) return;
-    this.#isClosing = true;
+    if (this.#isClosingGaps || lost.length + harmless.length === 0 || generation !== archive.generation)
+      return;
+    this.#isClosingGaps = true;
     void archive
       .run('closeGaps', lost, harmless)
       .then((losses) => archive.logLosses(losses), ignoreRefusal)
-      .then(() => (this.#isClosing = false));
+      .then(() => (this.#isClosingGaps = false));
   }
 
-  /** A gap is harmless if a whole node has offered all its rows. The others have expired or were deleted. */
+  /** A gap is harmless if a whole node has offered all its rows. The rows that are still missing have then expired or were deleted. */
   #verdictOn(name: string): 'open' | 'lost' | 'harmless' {
     const { exchange, archive, table } = this.#parts;
     const { home, notice } = table.named(name) ?? {};
     const placement = home?.notice.placement;
-    if (!this.#copies.has(name)) this.#copies.set(name, placement?.copyStore);
+    if (!this.#copyAtGap.has(name)) this.#copyAtGap.set(name, placement?.copyStore);
     if (archive.isSalvaging || !table.isComplete || (!home && exchange.settings.slot !== 0)) return 'open';
     if (notice !== undefined && !home)
       return this.#recall.doneBy(notice.node)?.areHomesWhole ? 'harmless' : 'open';
-    const isSameCopy = placement !== undefined && placement.copyStore === this.#copies.get(name);
+    const isSameCopy = placement !== undefined && placement.copyStore === this.#copyAtGap.get(name);
     if (isSameCopy && this.#recall.doneBy(nodeOf(placement.copy))?.areCopiesWhole) return 'harmless';
     return this.#recall.isOver ? 'lost' : 'open';
   }

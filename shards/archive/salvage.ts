@@ -11,6 +11,16 @@ export function salvagedUpTo(db: Database): number | null {
   return (db.hasGapTable ? db.get<[number]>('SELECT seq FROM salvage')?.[0] : null) ?? null;
 }
 
+/** The first `seq` above `after`. It is 0 at the end of the file, and undefined if it looks damaged. */
+function nextSeq(db: Database, after: number): number | undefined {
+  const firstFrom = (seq: number) =>
+    db.number('SELECT seq FROM tasks WHERE seq >= ? ORDER BY seq LIMIT 1', [seq]);
+  const seq = firstFrom(after + 1);
+  if (seq === 0) return 0;
+  // A flipped bit in a `seq` must not skip the rows behind it.
+  return firstFrom(seq) === seq && seq > after ? seq : undefined;
+}
+
 export class DamagedFile {
   readonly path: string;
   #db: Database | undefined;
@@ -19,7 +29,7 @@ export class DamagedFile {
     this.path = path;
   }
 
-  /** Undefined if the damage is in its way. */
+  /** Undefined if `work` meets damage. */
   read<T>(work: (db: Database) => T): T | undefined {
     try {
       if (this.#db === undefined) {
@@ -34,7 +44,7 @@ export class DamagedFile {
     }
   }
 
-  /** Some rows behind the `seq` `after`. `upTo` is null at the end of the file. */
+  /** Some rows with a `seq` above `after`. `upTo` is null at the end of the file. */
   rowsAfter(after: number): { rows: Row<Uint8Array>[]; upTo: number | null } {
     const rows: Row<Uint8Array>[] = [];
     let upTo: number | null = after;
@@ -50,14 +60,7 @@ export class DamagedFile {
 
   /** Leaps ever further over damaged pages, and then searches back for the first row behind them. */
   #seqAfter(after: number): number | null {
-    const next = (from: number): number | undefined =>
-      this.read((db) => {
-        const seq = db.number('SELECT seq FROM tasks WHERE seq >= ? ORDER BY seq LIMIT 1', [from + 1]);
-        if (seq === 0) return 0;
-        // A flipped bit in a `seq` must not skip the rows behind it.
-        const second = db.number('SELECT seq FROM tasks WHERE seq >= ? ORDER BY seq LIMIT 1', [seq]);
-        return seq > from && second === seq ? seq : undefined;
-      });
+    const next = (from: number) => this.read((db) => nextSeq(db, from));
     let [bad, leap] = [after, 0];
     let seq = next(after);
     while (seq === undefined) {

@@ -11,10 +11,12 @@ import { claimsIn, ERROR_TAG, framesIn, recordOfBytes, storedSizeOf, tagsOf } fr
 /** The id of a mailbox, and the `seq` of its last checked row. */
 export type ScrubPlace = readonly [mailbox: number, after: number];
 
-/** A step ends after this many bytes. A small row or a mailbox counts as `LEAST_COST`. */
+/** A step ends after this many bytes. */
 const STEP = 2 * 1024 * 1024;
+/** A mailbox or a small row counts as this many bytes. */
 const LEAST_COST = 8 * 1024;
 
+/** The SQL for "the index has the row `t`". */
 function isIn(index: string, columns: string, condition = '1'): string {
   const same = ['mailbox', ...columns.split(' '), 'seq'].map((column) => `${column} IS t.${column}`);
   return `EXISTS (SELECT 1 FROM tasks INDEXED BY ${index} WHERE ${condition} AND ${same.join(' AND ')})`;
@@ -34,9 +36,9 @@ const ADDS_UP = `SELECT tasks = (SELECT count(*) FROM tasks INDEXED BY by_seq WH
   FROM mailboxes m WHERE id = ?`;
 
 /** Returns where to go on, or null at the end. Throws at any damage. Call this within a transaction. */
-export function scrub(db: Database, from: ScrubPlace): ScrubPlace | null {
+export function scrub(db: Database, place: ScrubPlace): ScrubPlace | null {
   try {
-    return step(db, from);
+    return step(db, place);
   } catch (error) {
     // A flipped bit in the schema renames a column or an index.
     if ((error as NodeJS.ErrnoException).code === 'SQLITE_ERROR') throw damage((error as Error).message);
@@ -44,12 +46,12 @@ export function scrub(db: Database, from: ScrubPlace): ScrubPlace | null {
   }
 }
 
-function step(db: Database, [least, after]: ScrubPlace): ScrubPlace | null {
-  for (let left = STEP; left > 0; least++, after = 0) {
-    const [id, name] = db.get<[number, Buffer]>(NEXT_MAILBOX, [least]) ?? [];
+function step(db: Database, [from, after]: ScrubPlace): ScrubPlace | null {
+  for (let left = STEP; left > 0; from++, after = 0) {
+    const [id, name] = db.get<[number, Buffer]>(NEXT_MAILBOX, [from]) ?? [];
     if (id === undefined) return null;
     const mailbox = mailboxNamed(db, `${name}`);
-    if (id !== least) [least, after] = [id, 0];
+    if (id !== from) [from, after] = [id, 0];
     if (mailbox?.id !== id || (after === 0 && !db.number(ADDS_UP, [id])))
       throw damage('the tasks of a mailbox do not add up');
     for (let seq = db.number(NEXT_ROW, [id, after]); seq > 0; seq = db.number(NEXT_ROW, [id, seq])) {
@@ -60,10 +62,10 @@ function step(db: Database, [least, after]: ScrubPlace): ScrubPlace | null {
     }
     left -= LEAST_COST;
   }
-  return [least, 0];
+  return [from, 0];
 }
 
-/** Returns the size of the row. */
+/** Throws unless the row is intact and each index finds it. Returns its size. */
 function checkRow(
   db: Database,
   mailbox: { id: number; name: string; removedAt: number },
@@ -84,7 +86,7 @@ function checkRow(
     tagsOf(record).every(
       (tag) => tag.startsWith(ERROR_TAG) || db.number(HAS_TAG, [mailbox.id, tag, createdAt, seq]),
     ) &&
-    [...framesIn(row.parts)]
+    framesIn(row.parts)
       .map(placeOfPart)
       .every(({ secret, at }) => db.number(HAS_PART, [secret, at, seq, claims.get(secret) ?? null]));
   if (!isFound) throw damage('an index lacks a task');

@@ -76,7 +76,7 @@ export class UsageWatch {
     const archive = limit > 0 ? { bytes: exchange.counters[C.archiveBytes], limit } : undefined;
     const losses = {
       archiveLosses: tasks.archive.repair.losses,
-      damagedMailboxes: this.#parts.mailboxes.losses?.names,
+      damagedMailboxes: this.#parts.mailboxes.damage?.lostNames,
     };
     const usage = { journal, archive, ...losses, mailboxes, capabilities, quotas, models: tasks.models };
     while (!this.#cell.write(usage) && capabilities.length > 0) capabilities.pop();

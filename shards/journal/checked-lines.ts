@@ -1,6 +1,6 @@
 /**
- * Values as lines of a file that only grows. Each line has the CRC-32 of its JSON in hexadecimal, a tab, and the JSON. It
- * begins with its line break, so a torn write spoils no later one.
+ * Values as lines of a file. Each line has the CRC-32 of its JSON in hexadecimal, a tab, and the JSON. A line begins with
+ * its line break, so a torn append spoils no later one.
  */
 import { crc32 } from 'node:zlib';
 

@@ -9,14 +9,12 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { flushSync } from '../../lib/flush.js';
 import { DAMAGE_REPORTED_FOR, type MailboxSample, type NodeDamage } from '../../lib/mesh.js';
-import { showSample } from '../../lib/telemetry/damage-reports.js';
+import { sampleOf, showSample } from '../../lib/telemetry/damage-reports.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { lineOf, valueIn } from './checked-lines.js';
 import type { LostBytes } from './flushed-sizes.js';
 
 const FILE = 'damage';
-/** A report names this many mailboxes. */
-const MAX_NAMED = 20;
 
 /** `file` is relative to the data directory. Without `slot`, the damage may concern any shard. */
 type OfFile = LostBytes & { readonly file: string; readonly slot?: number | undefined };
@@ -56,7 +54,7 @@ export class DamageLog {
     }
   }
 
-  /** Damage stays in a file until compaction deletes that. It counts only when it is first found. */
+  /** Ignores a known finding, because each start meets the damage again until compaction has deleted its file. */
   found(finding: Finding): void {
     if (finding.kind !== 'older' && this.#knows(finding)) return;
     this.#log.error({ code: 'DATA_DAMAGED', ...finding }, describe(finding));
@@ -67,9 +65,9 @@ export class DamageLog {
     return this.#entries.some((one) => one.kind === kind && one.file === file && one.bytes === bytes);
   }
 
-  /** Call this with no mailboxes too, so that the findings count as reported. */
+  /** These mailboxes go on without a whole copy. Call this even if there are none, so that the findings count as reported. */
   lost(slot: number, mailboxes: readonly string[]): void {
-    const sample = { count: mailboxes.length, names: mailboxes.slice(0, MAX_NAMED) };
+    const sample = sampleOf(mailboxes);
     this.#add({ kind: 'loss', slot, ...sample });
     if (sample.count === 0) return;
     const { bytes, behind } = this.report!;
@@ -80,25 +78,25 @@ export class DamageLog {
   }
 
   /** Whether damage that concerns the slot was found after `time`. */
-  hasHit(slot: number, time: number): boolean {
+  hasFoundSince(slot: number, time: number): boolean {
     return this.#entries.some((one) => one.kind !== 'loss' && one.at > time && (one.slot ?? slot) === slot);
   }
 
   /** When the slot last reported its losses, or 0. */
   reportedAt(slot: number): number {
-    return this.#entries.filter((one) => one.kind === 'loss' && one.slot === slot).at(-1)?.at ?? 0;
+    return this.#entries.findLast((one) => one.kind === 'loss' && one.slot === slot)?.at ?? 0;
   }
 
   get report(): NodeDamage | undefined {
     if (this.foundAt === 0) return undefined;
-    const report = { at: this.foundAt, bytes: 0, behind: 0, lost: { count: 0, names: [] as string[] } };
+    const report = { at: this.foundAt, bytes: 0, behind: 0, lost: sampleOf([]) };
     for (const entry of this.#entries) {
       if (entry.at < this.foundAt - DAMAGE_REPORTED_FOR) continue;
       if (entry.kind === 'older') report.behind += entry.behind;
       else if (entry.kind !== 'loss') report.bytes += entry.bytes;
       else {
-        report.lost.count += entry.count;
-        report.lost.names = [...new Set([...report.lost.names, ...entry.names])].slice(0, MAX_NAMED);
+        const { names, count } = report.lost;
+        report.lost = sampleOf([...new Set([...names, ...entry.names])], count + entry.count);
       }
     }
     return report;

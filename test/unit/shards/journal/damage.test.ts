@@ -90,7 +90,7 @@ describe('the damage of a journal', () => {
     second.found(finding);
     const lost = { count: 1, names: ['capability:review'] };
     assert.deepEqual(second.report, { at: first.foundAt, bytes: BLOCK, behind: 0, lost });
-    assert.equal(second.hasHit(0, second.reportedAt(0)), false);
-    assert.deepEqual([second.hasHit(0, 0), second.hasHit(1, 0)], [true, false]);
+    assert.equal(second.hasFoundSince(0, second.reportedAt(0)), false);
+    assert.deepEqual([second.hasFoundSince(0, 0), second.hasFoundSince(1, 0)], [true, false]);
   });
 });

@@ -7,21 +7,21 @@ import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import { C } from '../telemetry/counters.js';
 
-export class Losses {
+export class ShardDamage {
   /** On the first shard: some of the node's mailboxes that went on without a whole copy. */
-  names: readonly string[] = [];
+  lostNames: readonly string[] = [];
   readonly #exchange: Exchange;
   readonly #dataDir: string;
-  readonly #log: DamageLog;
+  readonly #damage: DamageLog;
   /** The mailboxes for the next report. A vote that is repeated must not count one twice. */
-  readonly #lost = new Set<string>();
-  /** How many entries the log had when the other workers were last told. */
+  readonly #unreported = new Set<string>();
+  /** How many entries `#damage` had when the other workers were last told. */
   #told = 0;
 
-  constructor(exchange: Exchange, dataDir: string, log: DamageLog) {
+  constructor(exchange: Exchange, dataDir: string, damage: DamageLog) {
     this.#exchange = exchange;
     this.#dataDir = dataDir;
-    this.#log = log;
+    this.#damage = damage;
   }
 
   get #slot(): number {
@@ -29,41 +29,45 @@ export class Losses {
   }
 
   found(path: string, lost: LostBytes): void {
-    this.#log.found({ ...lost, file: relative(this.#dataDir, path), slot: this.#slot });
+    this.#damage.found({ ...lost, file: relative(this.#dataDir, path), slot: this.#slot });
   }
 
   /** Call this after recovery, with the mailboxes that have no copy. */
   recovered(uncopied: readonly string[]): void {
     const slot = this.#slot;
-    if (this.#log.hasHit(slot, this.#log.reportedAt(slot))) this.#log.lost(slot, uncopied);
+    if (this.#damage.hasFoundSince(slot, this.#damage.reportedAt(slot))) this.#damage.lost(slot, uncopied);
     this.check();
   }
 
   /** A mailbox goes on with the messages of this shard. They were last known to be whole at the time `wholeAt`. */
   goesOn(mailbox: string, wholeAt: number): void {
-    if (this.#log.hasHit(this.#slot, wholeAt)) this.#lost.add(mailbox);
+    if (this.#damage.hasFoundSince(this.#slot, wholeAt)) this.#unreported.add(mailbox);
   }
 
   heard(message: ControlMessage): void {
-    if (message.t === 'damage') this.#log.learn([message.entry]);
+    if (message.t === 'damage') this.#damage.learn([message.entry]);
   }
 
   sync(peer: Peer): void {
-    for (const entry of this.#log.entries) peer.tell(encodeControlMessage({ t: 'damage', entry }));
+    for (const entry of this.#damage.entries) peer.tell(encodeControlMessage({ t: 'damage', entry }));
   }
 
   /** Called periodically. */
   check(): void {
-    if (this.#lost.size > 0) this.#log.lost(this.#slot, [...this.#lost]);
-    this.#lost.clear();
-    if (this.#told === this.#log.entries.length) return;
-    this.#told = this.#log.entries.length;
+    if (this.#unreported.size > 0) this.#damage.lost(this.#slot, [...this.#unreported]);
+    this.#unreported.clear();
+    if (this.#told === this.#damage.entries.length) return;
+    this.#told = this.#damage.entries.length;
     for (const peer of this.#exchange.peers) if (peer !== null) this.sync(peer);
-    const { report } = this.#log;
+    this.#showMetrics();
+  }
+
+  #showMetrics(): void {
+    const { report } = this.#damage;
     // These figures are the node's, so only one worker shows them. Shard 0 always runs.
     if (this.#slot !== 0 || report === undefined) return;
     const { counters } = this.#exchange;
-    this.names = report.lost.names;
+    this.lostNames = report.lost.names;
     counters[C.damageFoundAt] = report.at / 1000;
     counters[C.damagedBytes] = report.bytes;
     counters[C.damagedMailboxes] = report.lost.count;
