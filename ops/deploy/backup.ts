@@ -10,6 +10,7 @@ import { showBytes } from '../../lib/telemetry/format.js';
 import type { Manifest } from '../backup/backup.js';
 import { CommandError, Exit } from '../cli/exit.js';
 import { beginBackup, finishBackup, unpack } from './cluster-backup.js';
+import { namesOf } from './cluster-file.js';
 import { type Deployment, endAfter, forAll } from './deployment.js';
 import { clusterIdOf } from './plan.js';
 import { Release } from './release.js';
@@ -22,7 +23,7 @@ export async function backUpCluster(deployment: Deployment, target: string): Pro
   beginBackup(dir);
   const release = await prepareHosts(deployment);
   const begunAt = new Date().toISOString();
-  say(`backing up ${hosts.map(({ name }) => name).join(', ')}`);
+  say(`backing up ${namesOf(hosts)}`);
   const remotes = hosts.map((host) => startHostBackup(host, release.name, 'send'));
   const nodes = hosts.map(({ node }) => node);
   let manifests: Manifest[];
@@ -32,7 +33,7 @@ export async function backUpCluster(deployment: Deployment, target: string): Pro
     for (const { input } of remotes) input.write('true\n');
     await forAll(remotes, (remote, i) => endAfter(unpack(remote.output, join(dir, nodes[i])), remote));
     const { bytes } = await finishBackup(dir, begunAt, nodes);
-    const total = [...bytes.values()].reduce((sum, size) => sum + size);
+    const total = bytes.values().reduce((sum, size) => sum + size);
     say(`backed up ${showBytes(total)} to ${dir}, as of ${begunAt}`);
   } catch (error) {
     // A host lets its node go on as soon as its input ends.
@@ -40,22 +41,19 @@ export async function backUpCluster(deployment: Deployment, target: string): Pro
     for (const node of nodes) rmSync(join(dir, node), { recursive: true, force: true });
     throw error;
   }
-  const hostsWith = (field: keyof Manifest): string =>
-    hosts.flatMap(({ name }, i) => (manifests[i][field] ? name : [])).join(', ');
-  if (hostsWith('hasDeletedTasks'))
+  const unerased = namesOf(hosts.filter((_, i) => manifests[i].hasDeletedTasks));
+  if (unerased)
     say(
-      `warning: the backup may hold the payloads of deleted tasks. Let ${hostsWith('hasDeletedTasks')} run for a minute with free disk space, and back up again`,
+      `warning: the backup may hold the payloads of deleted tasks. Let ${unerased} run for a minute with free disk space, and back up again`,
     );
-  if (hostsWith('archiveDamage'))
-    throw new FlowbusError(
-      'BACKUP_LACKS_ARCHIVE',
-      `the backup lacks the archive of ${hostsWith('archiveDamage')}`,
-    );
+  const damaged = namesOf(hosts.filter((_, i) => manifests[i].archiveDamage));
+  if (damaged) throw new FlowbusError('BACKUP_LACKS_ARCHIVE', `the backup lacks the archive of ${damaged}`);
 }
 
 async function prepareHosts(deployment: Deployment): Promise<Release> {
   const { hosts } = deployment.folder.file;
   const facts = await deployment.survey();
+  // This throws if the hosts come from different restores.
   clusterIdOf(hosts, facts);
   const empty = hosts.find((_, i) => !facts[i].hasData);
   if (empty)
@@ -70,7 +68,7 @@ async function prepareHosts(deployment: Deployment): Promise<Release> {
   return release;
 }
 
-/** Is the other side of `meet` in host-backup.ts, until each host has its backup. */
+/** Answers each `meet` of host-backup.ts once all hosts have reached it. Ends when each host has its backup. */
 async function keepInStep(remotes: readonly Remote[]): Promise<Manifest[]> {
   for (;;) {
     const answers = await Promise.all(remotes.map((remote) => remote.answer<boolean | Manifest>()));

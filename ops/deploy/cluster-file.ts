@@ -191,3 +191,7 @@ export function dropHost(path: string, { name }: Host): void {
   document.deleteIn(['hosts', name]);
   writeFileSync(path, document.toString({ lineWidth: 0 }));
 }
+
+export function namesOf(hosts: readonly Pick<Host, 'name'>[]): string {
+  return hosts.map(({ name }) => name).join(', ');
+}

@@ -5,9 +5,10 @@
  *   host-backup.js receive CLUSTER_ID BYTES   reads such a tar, and restores it into RESTORED
  */
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, readdirSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { freeBytesIn } from '../../lib/config/disk.js';
 import { sleep } from '../../lib/repeating.js';
 import { showBytes } from '../../lib/telemetry/format.js';
 import { backUp, type Manifest } from '../backup/backup.js';
@@ -15,19 +16,20 @@ import { LONGEST_PAUSE, Pause } from '../backup/pause.js';
 import { restore } from '../backup/restore.js';
 import { ANSWER, DATA_DIR, RESTORED } from './on-host.js';
 
-/** A backup passes through such a folder, whose name ends with the id of its process. */
+/** A backup passes through a folder of DATA_DIR with this name, followed by the id of the process. */
 const TRANSIT = 'deploy-transit-';
 const ATTEMPTS = 10;
 /** The running node keeps this much of its disk (bytes). */
 const RESERVE = 64 * 1024 * 1024;
 
+/** Some node was not halted while the others took their cuts. */
 class MissedMoment extends Error {}
 
 function checkRoom(bytes: number): void {
-  const { bavail, bsize } = statfsSync(DATA_DIR);
-  if (bavail * bsize < bytes + RESERVE)
+  const free = freeBytesIn(DATA_DIR);
+  if (free < bytes + RESERVE)
     throw new Error(
-      `${DATA_DIR} needs ${showBytes(bytes + RESERVE)} of free space, and has ${showBytes(bavail * bsize)}`,
+      `${DATA_DIR} needs ${showBytes(bytes + RESERVE)} of free space, and has ${showBytes(free)}`,
     );
 }
 

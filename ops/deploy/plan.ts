@@ -11,7 +11,7 @@ import { certificatesIn } from '../../lib/security/pem.js';
 import { parsePublicKeys } from '../../lib/security/public-keys.js';
 import { CommandError, Exit } from '../cli/exit.js';
 import { escapeControl } from '../cli/text.js';
-import type { Host } from './cluster-file.js';
+import { type Host, namesOf } from './cluster-file.js';
 import { certificateFileOf, type Folder, SECRETS } from './folder.js';
 import { CONFIG_DIR, CURRENT, type Deployed, digestOf, type Facts } from './on-host.js';
 import type { Release } from './release.js';
@@ -174,12 +174,12 @@ function lastingPathOf({ nodeProgram, nodeLink }: Facts): string {
 /** The id that the cluster has had since its last restore. Throws if its hosts differ, because their nodes would not link. */
 export function clusterIdOf(hosts: readonly Host[], facts: readonly Facts[]): string | undefined {
   const used = hosts.flatMap(({ name }, i) => (facts[i].hasData ? { name, id: facts[i].clusterId } : []));
-  const ids = [...new Set(used.map(({ id }) => id))];
-  if (ids.length <= 1) return ids[0];
-  const groups = ids.map((id) => {
-    const names = used.flatMap((one) => (one.id === id ? one.name : [])).join(', ');
-    return `${id === undefined ? 'no restore' : `the restore ${escapeControl(id)}`} on ${names}`;
-  });
+  const byId = Map.groupBy(used, ({ id }) => id);
+  if (byId.size <= 1) return used[0]?.id;
+  const groups = [...byId].map(
+    ([id, some]) =>
+      `${id === undefined ? 'no restore' : `the restore ${escapeControl(id)}`} on ${namesOf(some)}`,
+  );
   throw new CommandError(
     Exit.failed,
     'RESTORES_DIFFER',

@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path';
 import { CommandError, Exit } from '../cli/exit.js';
 import { apply } from './apply.js';
 import { type ClusterBackup, pack, readBackup } from './cluster-backup.js';
-import type { Host } from './cluster-file.js';
+import { type Host, namesOf } from './cluster-file.js';
 import { type Deployment, endAfter, forAll } from './deployment.js';
 import { DATA_DIR, SET_ASIDE } from './on-host.js';
 import { Release } from './release.js';
@@ -21,7 +21,7 @@ export async function restoreCluster(
   const backup = readBackup(dir);
   checkHosts(backup, hosts);
   const facts = await deployment.survey();
-  const used = hosts.flatMap(({ name }, i) => (facts[i].hasData ? name : [])).join(', ');
+  const used = namesOf(hosts.filter((_, i) => facts[i].hasData));
   if (used && !isConfirmed)
     throw new CommandError(
       Exit.failed,
@@ -46,7 +46,7 @@ export async function restoreCluster(
   const aside = SET_ASIDE + new Date().toISOString().replace(/[-:]|\.\d+/g, '');
   if (used) say(`the former data of ${used} stays in ${DATA_DIR}/${aside}, until you delete it`);
   await forAll(hosts, (host) => {
-    // The machine may have been another node, or of another cluster. No plan has this digest.
+    // The host may have been another node, even of another cluster. No plan has this digest, so `apply` starts the node.
     const deployed = {
       cluster: folder.file.id,
       ports: deployment.ports,

@@ -68,12 +68,14 @@ export function checkAlive(name: string, view: readonly ClusterNode[], size: num
 
 /** Throws Lack beside a node that cannot store. After a stop, the last node would have nowhere to keep its copies. */
 export function checkWell(view: readonly ClusterNode[]): void {
-  for (const { message } of sickNodes(view)) throw new Lack(message);
+  const [sick] = sickNodes(view);
+  if (sick) throw new Lack(sick.message);
 }
 
 /** Throws Lack beside a wrong clock. A stop would move agents and schedules to that node. */
 export function checkClocks(view: readonly ClusterNode[]): void {
-  for (const { message } of wrongClocks(view)) throw new Lack(message);
+  const [wrong] = wrongClocks(view);
+  if (wrong) throw new Lack(wrong.message);
 }
 
 /** Throws Lack unless a takeover would find all work of the node with this name. */
