@@ -177,7 +177,7 @@ export class Dialer {
   }
 
   get #isAlone(): boolean {
-    return ![...this.#candidates.values()].some(({ peer }) => this.#isConnected(peer));
+    return !this.#candidates.values().some(({ peer }) => this.#isConnected(peer));
   }
 
   #isConnected(peer: string | null): boolean {

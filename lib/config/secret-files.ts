@@ -51,7 +51,7 @@ export class SecretFiles {
       const path = this.#paths[name];
       if (path !== undefined) secrets[name] = await this.#read(name, path, now);
     }
-    this.onOutcome([...this.#missingSince.keys()].some((name) => !isOld(name)));
+    this.onOutcome(this.#missingSince.keys().some((name) => !isOld(name)));
     const changed = SECRET_NAMES.filter((name) => secrets[name] !== this.#secrets[name]);
     if (changed.length === 0) return;
     this.#secrets = secrets;

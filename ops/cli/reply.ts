@@ -97,10 +97,7 @@ async function serve(answer: Answer, options: ReplyOptions, output: Output): Pro
       let taken = 0;
       let done = 0;
       let failed = 0;
-      let finish = (): void => {};
-      const complete = new Promise<void>((resolve) => {
-        finish = resolve;
-      });
+      const { promise: complete, resolve: finish } = Promise.withResolvers<void>();
       agent.on('error', (error) => {
         failed++;
         noteError(output, json, error.code === 'HANDLER_FAILED' ? (error.cause ?? error) : error);

@@ -197,10 +197,7 @@ async function sub(
       let seen = 0;
       let done = 0;
       const known = new WeakSet<Message>();
-      let finish = (): void => {};
-      const complete = new Promise<void>((resolve) => {
-        finish = resolve;
-      });
+      const { promise: complete, resolve: finish } = Promise.withResolvers<void>();
       const countDone = (): void => {
         if (++done === count) finish();
       };

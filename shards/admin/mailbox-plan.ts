@@ -47,7 +47,7 @@ function addEvenly(mailboxes: readonly PlacedMailbox[], counts: Map<string, numb
 
 /** How many mailboxes each node should have. The remainder stays on nodes that are above the average already. */
 function sharesOf(counts: ReadonlyMap<string, number>): Map<string, number> {
-  const total = [...counts.values()].reduce((sum, count) => sum + count, 0);
+  const total = counts.values().reduce((sum, count) => sum + count, 0);
   const least = Math.floor(total / counts.size);
   const fullFirst = [...counts].sort(([, a], [, b]) => Number(b > least) - Number(a > least));
   return new Map(fullFirst.map(([node], i) => [node, least + Number(i < total % counts.size)]));

@@ -4,7 +4,7 @@ export class RemoteCalls {
   readonly #byMailbox = new Map<string, Set<number>>();
 
   add(mailbox: string, ref: number): void {
-    this.#byMailbox.set(mailbox, (this.#byMailbox.get(mailbox) ?? new Set<number>()).add(ref));
+    this.#byMailbox.getOrInsert(mailbox, new Set()).add(ref);
     this.size++;
   }
 

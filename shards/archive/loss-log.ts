@@ -19,8 +19,7 @@ export class LossLog {
 
   add(mailbox: string, loss: Loss, count = 1): void {
     const name = this.#lost.size < MAX_NAMED || this.#lost.has(mailbox) ? mailbox : 'others';
-    const counts = this.#lost.get(name) ?? {};
-    this.#lost.set(name, counts);
+    const counts = this.#lost.getOrInsert(name, {});
     counts[loss] = (counts[loss] ?? 0) + count;
   }
 

@@ -30,7 +30,7 @@ export class LocalConsumers {
   }
 
   asked(session: number, mailbox: string): void {
-    this.#asked.set(session, (this.#asked.get(session) ?? new Set<string>()).add(mailbox));
+    this.#asked.getOrInsert(session, new Set()).add(mailbox);
   }
 
   left(session: number, handle: number): void {

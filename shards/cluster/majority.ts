@@ -74,7 +74,7 @@ export class Majority {
       this.#voters.set(node, this.#exchange.clock);
       this.#save();
       // A new voter replaces a lost one.
-      const lost = [...this.#voters.keys()].find((voter) => !this.#present.has(voter));
+      const lost = this.#voters.keys().find((voter) => !this.#present.has(voter));
       if (lost !== undefined && this.#hearsMajority()) this.forget(lost);
     }
     this.#update();
@@ -100,7 +100,7 @@ export class Majority {
 
   /** Whether every voter has listed its mailboxes on its present connection. */
   get hearsAll(): boolean {
-    return [...this.#voters.keys()].every((node) => this.#knownSince(node) !== undefined);
+    return this.#voters.keys().every((node) => this.#knownSince(node) !== undefined);
   }
 
   sync(peer: Peer): void {

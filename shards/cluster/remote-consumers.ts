@@ -91,8 +91,7 @@ export class RemoteConsumers {
 
   /** Finds or registers a consumer. Returns null if all sender numbers are in use. */
   welcome(node: RemoteNode, session: number, name: string): RemoteConsumer | null {
-    const known = this.#byNode.get(node) ?? new Map<number, RemoteConsumer>();
-    this.#byNode.set(node, known);
+    const known = this.#byNode.getOrInsert(node, new Map());
     const before = known.get(session);
     if (before?.id.text === name) return before;
     // The other node has given this number to another agent.

@@ -64,8 +64,7 @@ export function ageOf(context: ConnectionContext, agentId: string): number | nul
   if (record === null || record.state === 'offline') return null;
   let startedAt = record.startedAt ?? null;
   if (record.node !== context.node) {
-    const far = farStarts.get(context) ?? new FarStarts();
-    farStarts.set(context, far);
+    const far = farStarts.getOrInsertComputed(context, () => new FarStarts());
     startedAt = far.of(context, record);
   }
   return startedAt === null ? null : monotonic() - startedAt;

@@ -24,8 +24,7 @@ const paces = new WeakMap<Session, Pace>();
  */
 export function renew(context: ConnectionContext, session: Session, token: string): Promise<void> {
   const { clock } = context.exchange;
-  const pace = paces.get(session) ?? { since: clock, count: 0, isBusy: false };
-  paces.set(session, pace);
+  const pace = paces.getOrInsert(session, { since: clock, count: 0, isBusy: false });
   if (clock - pace.since >= PERIOD) Object.assign(pace, { since: clock, count: 0 });
   if (pace.isBusy || pace.count === MAX_RENEWALS)
     throw new FlowbusError(

@@ -31,8 +31,7 @@ export async function routeOf(
     throw new FlowbusError('FORBIDDEN_TOPIC', 'Topics that begin with "_" are reserved.');
   const viewer = rights && viewerOf(context, rights, topic);
 
-  const askers = open.get(context) ?? [];
-  open.set(context, askers);
+  const askers = open.getOrInsert(context, []);
   if (askers.length === MAX_OPEN || askers.filter((name) => name === asker).length === MAX_OPEN_EACH)
     throw new FlowbusError(
       'LIMIT_REACHED',

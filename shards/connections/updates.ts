@@ -29,8 +29,7 @@ const paces = new WeakMap<Session, Pace>();
  * caller must keep the session on this shard until then. Throws or rejects with FORBIDDEN or BAD_CONTROL.
  */
 export function update(context: ConnectionContext, session: Session, wanted: Update): Promise<void> {
-  const pace = paces.get(session) ?? { due: Number.NEGATIVE_INFINITY, waiting: null };
-  paces.set(session, pace);
+  const pace = paces.getOrInsert(session, { due: Number.NEGATIVE_INFINITY, waiting: null });
   const changes = withWholeOffers({ ...session.agent, ...pace.waiting?.changes }, wanted);
   check(context, session, { ...pace.waiting?.changes, ...changes });
   if (pace.waiting !== null) {

@@ -39,7 +39,7 @@ export function readOlderLetters(slotDir: string, onDamage: SegmentSettings['onD
     onMessage: (record) => {
       const { mailbox: position, offset, bytes, start, end } = record;
       if (position > 0) {
-        parts.set(offset, (parts.get(offset) ?? new Map()).set(position, record));
+        parts.getOrInsert(offset, new Map()).set(position, record);
         return;
       }
       const frameStart = start + 4 + readU32(bytes, start);

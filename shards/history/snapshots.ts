@@ -79,8 +79,7 @@ export class Snapshots {
 
   /** Gives the values with serial numbers up to `serial`. Other chores go on after these steps. */
   *begin(request: SnapshotRequest, serial: number): Steps {
-    const receiver = this.#receivers.get(request.session) ?? { ready: new Set(), waiting: 0, given: 0 };
-    this.#receivers.set(request.session, receiver);
+    const receiver = this.#receivers.getOrInsert(request.session, { ready: new Set(), waiting: 0, given: 0 });
     const snapshot: Snapshot = {
       request,
       receiver,

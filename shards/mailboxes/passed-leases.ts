@@ -44,8 +44,7 @@ export class PassedLeases {
   add(leases: readonly Lease[]): void {
     if (++this.#requests > MAX_LEASE_REQUESTS) return;
     for (const { offset, consumer: name } of leases) {
-      const consumer = this.#byName.get(name) ?? new Consumer(0, name, 0);
-      this.#byName.set(name, consumer);
+      const consumer = this.#byName.getOrInsertComputed(name, () => new Consumer(0, name, 0));
       this.#byOffset.set(offset, consumer);
     }
   }

@@ -30,8 +30,7 @@ export class RecordSync {
   async exchangeWith(nodes: readonly string[]): Promise<void> {
     for (const node of this.#positions.keys()) if (!nodes.includes(node)) this.#positions.delete(node);
     const exchanges = nodes.map((node) => {
-      const position = this.#positions.get(node) ?? { run: '', given: 0, taken: 0, running: null };
-      this.#positions.set(node, position);
+      const position = this.#positions.getOrInsert(node, { run: '', given: 0, taken: 0, running: null });
       position.running ??= this.#exchange(node, position);
       return position.running;
     });

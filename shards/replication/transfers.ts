@@ -101,13 +101,12 @@ export class Transfers {
 
   #transferOf(home: Home): Transfer {
     const { clock } = this.#exchange;
-    const transfer = this.#transfers.get(home) ?? {
+    const transfer = this.#transfers.getOrInsert(home, {
       suspendedSince: null,
       retryAt: clock,
       to: null,
       requestedAt: clock,
-    };
-    this.#transfers.set(home, transfer);
+    });
     return transfer;
   }
 

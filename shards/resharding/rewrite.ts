@@ -103,8 +103,7 @@ function copyOlderLetters(sources: readonly string[], targets: readonly string[]
   const bySlot: OlderLetter[][] = targets.map(() => []);
   for (const letter of sources.flatMap((dir) => readOlderLetters(dir, onDamage))) {
     const { mailbox } = letter.note;
-    const slot = slotByName.get(mailbox) ?? slots.ofName(mailbox);
-    slotByName.set(mailbox, slot);
+    const slot = slotByName.getOrInsertComputed(mailbox, () => slots.ofName(mailbox));
     bySlot[slot].push(letter);
   }
   const record = Buffer.allocUnsafeSlow(MAX_BLOCK);

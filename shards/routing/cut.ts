@@ -21,7 +21,7 @@ export class Cut {
   readonly #unmarked: Set<number>;
   /** The topics on which the new shard has taken a last value. */
   readonly #valueTopics = new Set<string>();
-  #resolve: () => void = () => {};
+  readonly #complete = Promise.withResolvers<void>();
 
   /** `peers` are the slots of the other workers that run. */
   constructor(peers: readonly number[], isOldShard: boolean) {
@@ -30,9 +30,7 @@ export class Cut {
       FROM_HERE,
       ...peers.flatMap((slot) => [pathOf(slot, true), pathOf(slot, false)]),
     ]);
-    this.complete = new Promise((resolve) => {
-      this.#resolve = resolve;
-    });
+    this.complete = this.#complete.promise;
   }
 
   get hasCut(): boolean {
@@ -55,7 +53,7 @@ export class Cut {
   /** The mark of `source` has come. For FROM_HERE, this shard has cut. */
   pass(source: number): void {
     if (this.#unmarked.delete(source) && source === FROM_HERE) this.onCut();
-    if (this.#unmarked.size === 0) this.#resolve();
+    if (this.#unmarked.size === 0) this.#complete.resolve();
   }
 
   /** A dead worker sends no more messages, and its successor starts behind the cut. */

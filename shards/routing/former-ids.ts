@@ -48,7 +48,7 @@ export class FormerIds {
 
   /** The number of ids. */
   get size(): number {
-    return [...this.#ranges.values()].reduce((sum, { topics }) => sum + topics.length, 0);
+    return this.#ranges.values().reduce((sum, { topics }) => sum + topics.length, 0);
   }
 
   textOf(range: number, index: number): string | undefined {

@@ -54,7 +54,7 @@ export class Sleepers {
 
   /** The shards that sleep on for want of shared memory. */
   get withoutRoom(): number[] {
-    return [...this.#refused].filter((slot) => this.#asleep.has(slot)).sort((a, b) => a - b);
+    return [...this.#refused.intersection(this.#asleep)].sort((a, b) => a - b);
   }
 
   /** The shard that gets the requests for `slot`. */

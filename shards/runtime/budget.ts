@@ -46,8 +46,7 @@ export function budgetInFiles(dir: string, slot: number, shards: number): Budget
  */
 export function budgetInMemory(tables = new Map<string, Float64Array>(), slot = 0, shards = 1): Budget {
   return (limit, width) => {
-    const rows = tables.get(limit) ?? new Float64Array(shards * width);
-    tables.set(limit, rows);
+    const rows = tables.getOrInsertComputed(limit, () => new Float64Array(shards * width));
     return { slot, shards, write: (row) => rows.set(row, slot * width), read: () => rows };
   };
 }

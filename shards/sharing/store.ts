@@ -143,7 +143,7 @@ export class ShareStore implements KeptHooks {
     };
     this.#byHome.set(home, index);
     index.byHash.set(hash, link);
-    index.byTask.set(address, (index.byTask.get(address) ?? new Set<Link>()).add(link));
+    index.byTask.getOrInsert(address, new Set()).add(link);
     return link;
   }
 

@@ -123,7 +123,7 @@ class View {
       const code = refused[part as Part]?.code;
       if (code === undefined || code === 'NO_JOURNAL') continue;
       const reason = REFUSALS[code] ?? `The broker answers ${code} for`;
-      byReason.set(reason, [...(byReason.get(reason) ?? []), name]);
+      byReason.getOrInsert(reason, []).push(name);
     }
     const texts = [...byReason].map(([reason, names]) => `${reason}: ${names.join(', ')}`);
     const missing = new Set(

@@ -57,11 +57,8 @@ export class Turn implements Listener {
   #hasFailed = false;
   /** A tool call has followed the text, so further text replaces it. */
   #isOutdated = false;
-  #end = (): void => {};
   /** Resolves at the end of the turn, and at a cancel. */
-  readonly #ended = new Promise<void>((resolve) => {
-    this.#end = resolve;
-  });
+  readonly #ended = Promise.withResolvers<void>();
 
   constructor(work: Work, permissions: Permissions, worker: Worker) {
     this.#work = work;
@@ -84,7 +81,7 @@ export class Turn implements Listener {
     let answer = prompt(text);
     const cancel = async (): Promise<void> => {
       program.agent.notify('session/cancel', { sessionId }).catch(() => {});
-      this.#end();
+      this.#ended.resolve();
       if (!(await endsWithin(Promise.allSettled([answer]), CANCEL_LIMIT)))
         program.end('dismissed', 'has ignored a cancel');
     };
@@ -103,7 +100,7 @@ export class Turn implements Listener {
       task.signal.removeEventListener('abort', cancel);
       program.listeners.delete(sessionId);
       tools.asking = undefined;
-      this.#end();
+      this.#ended.resolve();
     }
   }
 
@@ -139,7 +136,9 @@ export class Turn implements Listener {
       options.find((one) => one.kind === kind),
     );
     const isAllowed =
-      allow !== undefined && !signal.aborted && (await this.#permissions.allows(call, from, this.#ended));
+      allow !== undefined &&
+      !signal.aborted &&
+      (await this.#permissions.allows(call, from, this.#ended.promise));
     if (signal.aborted) return { outcome: { outcome: 'cancelled' } };
     if (isAllowed) return { outcome: { outcome: 'selected', optionId: allow.optionId } };
     const refusal = { kind: call.kind ?? 'other', title: (call.title ?? '').slice(0, MAX_TITLE) };

@@ -4,7 +4,7 @@ import { createMcpHandler } from '@modelcontextprotocol/server';
 import { FlowbusError } from '../../../lib/errors.js';
 import { mailboxOfTask, type TaskRecord } from '../../../lib/wire/task.js';
 import type { HttpCall } from '../../../shards/connections/http/answer.js';
-import { type Asking, type Listed, newTaskId, onlyMatch, openAndLatest, recentOrOlder } from '../asking.js';
+import { type Asking, newTaskId, onlyMatch, openAndLatest, recentOrOlder } from '../asking.js';
 import { askingServer } from '../asking-tools.js';
 import type { Caller } from './caller.js';
 
@@ -27,11 +27,7 @@ function httpAsking(caller: Caller): Asking {
   };
   const find = async (name: string): Promise<TaskRecord> => (await caller.read(await addressOf(name))).task;
   return {
-    agents: async () => {
-      const agents: Listed[] = [];
-      for await (const agent of caller.agents({ online: true })) agents.push(agent);
-      return agents;
-    },
+    agents: () => Array.fromAsync(caller.agents({ online: true })),
     tasks: () => openAndLatest((state) => caller.list({ state: state?.join() })),
     give: (to, payload, { id = newTaskId(), ...options }) =>
       caller.give({ ...(typeof to === 'string' ? { agent: to } : to), id, ...options }, payload),

@@ -94,7 +94,7 @@ export class Stamps {
     this.#known.delete(disk);
     this.#known.set(disk, stamp);
     if (this.#known.size > MAX_MEMBERS)
-      this.#known.delete([...this.#known.keys()].find((one) => one !== this.#self)!);
+      this.#known.delete(this.#known.keys().find((one) => one !== this.#self)!);
     this.#isOutdated = true;
   }
 }
