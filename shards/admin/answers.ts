@@ -3,6 +3,7 @@
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
+import { sampleOf } from '../../lib/telemetry/damage-reports.js';
 import type { ClusterReply } from '../control/cluster-call.js';
 import { type LetterLocation, letterId, parseLetterId } from '../control/queries/letters.js';
 import { subscribersReply, UNKNOWN_READER } from '../control/queries/payloads.js';
@@ -19,8 +20,6 @@ import { mergeWork } from './work-answers.js';
 
 /** An answer names at most this many letters that could not be replayed. */
 export const MAX_REFUSED = 10;
-
-const MAX_SAMPLED = 20;
 
 /** The name of a shard or node, and its answer. Null means that it did not answer. */
 export type Answered = readonly [source: string, answer: Answer | null];
@@ -169,11 +168,12 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
 }
 
 export function mergePartialCopies(samples: readonly Answer<'archive-partial'>[]): Answer<'archive-partial'> {
+  const names = samples.flatMap((one) => one.names);
+  const count = samples.reduce((sum, one) => sum + one.count, 0);
   return {
     op: 'archive-partial',
     members: [...new Set(samples.flatMap(({ members }) => members))],
-    count: samples.reduce((sum, { count }) => sum + count, 0),
-    names: samples.flatMap(({ names }) => names).slice(0, MAX_SAMPLED),
+    ...sampleOf(names, count),
   };
 }
 

@@ -20,8 +20,8 @@ export interface RecallParts extends CopyingParts {
   /** The members that were declared lost. */
   lostMembers(): readonly Member[];
   /** `node` may be this one. Rejects if it does not answer. */
-  askAgain(node: string, query: Query<'archive-recall'>): Promise<RecallAnswer>;
-  askFor(node: string, query: Query<'archive-find'>): Promise<Answer<'archive-find'>>;
+  askToOffer(node: string, query: Query<'archive-recall'>): Promise<RecallAnswer>;
+  askAboutTasks(node: string, query: Query<'archive-find'>): Promise<Answer<'archive-find'>>;
 }
 
 /** The first protocol with these queries. */
@@ -155,7 +155,7 @@ export class ArchiveRecall {
     } as const;
     const ask = async (one: ClusterNode): Promise<[string, RecallAnswer | undefined]> => [
       one.node,
-      canAnswer(one) ? await this.#parts.askAgain(one.node, query).catch(ignoreRefusal) : undefined,
+      canAnswer(one) ? await this.#parts.askToOffer(one.node, query).catch(ignoreRefusal) : undefined,
     ];
     const nodes = await this.#nodes();
     const answers = nodes && new Map(await Promise.all(nodes.map(ask)));
@@ -202,7 +202,10 @@ export class ArchiveRecall {
     const queries: Promise<Holdings>[] = [];
     for (let at = 0; at < all.length; at += ADDRESSES_PER_QUERY)
       queries.push(
-        this.#parts.askFor(node, { op: 'archive-find', addresses: all.slice(at, at + ADDRESSES_PER_QUERY) }),
+        this.#parts.askAboutTasks(node, {
+          op: 'archive-find',
+          addresses: all.slice(at, at + ADDRESSES_PER_QUERY),
+        }),
       );
     const found = await Promise.all(queries).catch(ignoreRefusal);
     if (found === undefined) this.#silentUntil.set(node, performance.now() + SILENCE);

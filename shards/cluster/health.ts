@@ -15,7 +15,7 @@ const PROBE_PAUSE = 1000;
 const GIVE_UP_AFTER = 2000;
 /** A node that has given up stays sick until it has had no fault for this long (ms). */
 const WELL_AFTER = 5000;
-/** A home and a copy. */
+/** Giving up needs this many other nodes: one for the new home, and one for its copy. */
 const HEIRS = 2;
 
 const SYMPTOMS: Readonly<Record<DiskFault, string>> = {
@@ -66,7 +66,7 @@ export class Health {
     };
   }
 
-  /** The disk may hang, and would then stop a process that writes to it. */
+  /** Whether a probe is waiting for the disk, which may turn out to hang. */
   get isProbing(): boolean {
     return this.#probeSince !== null;
   }

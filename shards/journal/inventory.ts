@@ -66,8 +66,7 @@ export function missingFiles(dataDir: string, isCurrent = true): string[] {
 /** A running shard may be deleting a file, so each shard looks only at its own `slot`. */
 export function noteMissingFiles(dataDir: string, damage: DamageLog, slot?: number): void {
   for (const gap of gapsIn(dataDir, true)) {
-    const ofSlot = Number(/\d+/.exec(gap.journal));
-    if (ofSlot !== (slot ?? ofSlot)) continue;
+    if (slot !== undefined && slot !== Number(/\d+/.exec(gap.journal))) continue;
     const sizes = new FlushedSizes(join(dataDir, gap.journal));
     damage.found({ kind: 'missing', file: nameOf(gap), bytes: sizes.sum(gap.first, gap.last), slot });
   }

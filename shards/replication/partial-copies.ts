@@ -24,14 +24,14 @@ export interface PartialCopiesHost {
 }
 
 export class PartialCopies {
-  readonly #relocation: PartialCopiesHost;
+  readonly #host: PartialCopiesHost;
   /** Each with the end of its wait (monotonic ms), or null while its home is there. */
   readonly #waits = new Map<Copy, number | null>();
   /** The mailboxes that a partial copy has just taken over. */
   readonly catchingUp = new Set<string>();
 
-  constructor(relocation: PartialCopiesHost) {
-    this.#relocation = relocation;
+  constructor(host: PartialCopiesHost) {
+    this.#host = host;
   }
 
   get size(): number {
@@ -51,7 +51,7 @@ export class PartialCopies {
 
   /** For a copy whose home is lost. One that was declared lost, or has a new disk, brings nothing back. */
   mustWait(copy: Copy, now: number): boolean {
-    const { archive, placements } = this.#relocation;
+    const { archive, placements } = this.#host;
     const { name, copyOf, disk } = copy.record;
     const { present, lost, sick } = placements.reach;
     if (
@@ -71,7 +71,7 @@ export class PartialCopies {
   takesOver(copy: Copy): void {
     if (this.#isComplete(copy)) return;
     const { name } = copy.record;
-    this.#relocation.archive.takesOverPartly(name);
+    this.#host.archive.takesOverPartly(name);
     this.catchingUp.add(name);
     setTimeout(() => this.catchingUp.delete(name), CATCH_UP).unref();
   }
@@ -90,7 +90,7 @@ export class PartialCopies {
   }
 
   #isComplete({ record: { name, archived } }: Copy): boolean {
-    const { archive } = this.#relocation;
+    const { archive } = this.#host;
     return (archived === undefined || archive.hasReached(name, archived)) && !archive.lacks(name);
   }
 }

@@ -24,7 +24,7 @@ export class Yielding {
     this.#table = table;
   }
 
-  /** Call this periodically while it is true. */
+  /** Whether the home yields. Call this periodically while it does, so that it notices each sign of the other keeper. */
   applies(home: Home, reach: Reach, now: number): boolean {
     const { placement } = home.notice;
     if (placement === undefined) return false;

@@ -28,7 +28,7 @@ export class Stamps {
   readonly #replace: ReplaceFile;
   readonly #self: string;
   readonly #known: Map<string, number>;
-  /** The stamp with which this process started, and the first one that it has made. It knows none in between. */
+  /** The stamp with which this process started, and the first one that it has made. A stamp between them was lost. */
   #startedWith: number;
   #first = Number.POSITIVE_INFINITY;
   #isOutdated = false;
