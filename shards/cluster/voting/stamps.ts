@@ -28,7 +28,7 @@ export class Stamps {
   readonly #replace: ReplaceFile;
   readonly #self: string;
   readonly #known: Map<string, number>;
-  /** The stamp with which this process started, and the first one that it has made. It knows none in between. */
+  /** The stamp with which this process started, and the first one that it has made. A stamp between them was lost. */
   #startedWith: number;
   #first = Number.POSITIVE_INFINITY;
   #isOutdated = false;
@@ -94,7 +94,7 @@ export class Stamps {
     this.#known.delete(disk);
     this.#known.set(disk, stamp);
     if (this.#known.size > MAX_MEMBERS)
-      this.#known.delete([...this.#known.keys()].find((one) => one !== this.#self)!);
+      this.#known.delete(this.#known.keys().find((one) => one !== this.#self)!);
     this.#isOutdated = true;
   }
 }
