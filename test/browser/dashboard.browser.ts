@@ -727,16 +727,23 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.picture('cluster-problems');
   });
 
-  it('names a sick node and a wrong clock on the first page', async () => {
-    const tab = await visit('agents');
+  it('names faults of nodes on the first page, and healed damage on the page of nodes', async () => {
+    const tab = await visit('');
+    const row = { state: 'alive', since: Date.now(), agents: 0, roundTrip: null, replicas: 2 };
+    const damage = { at: Date.now(), bytes: 512, behind: 0, lost: { count: 0, names: [] } };
     const rows = [
-      { node: 'a' },
-      { node: 'b', clockAhead: 0, sick: 'its disk is full', givesUp: true },
-      { node: 'c', clockAhead: 600_000 },
+      { ...row, node: 'a', damage, archiveLosses: [{ mailbox: 'capability:ocr', tasks: 7 }] },
+      { ...row, node: 'b', clockAhead: 0, sick: 'its disk is full', givesUp: true },
+      { ...row, node: 'c', clockAhead: 600_000 },
+      { ...row, node: 'd', state: 'dead' },
     ];
     await tab.page.route('**/v1/cluster*', (route) => route.fulfill({ json: { nodes: rows } }));
+    await tab.sees(/7 of capability:ocr/);
     await tab.sees(/b cannot store, because its disk is full/);
     await tab.sees(/The clock of c is .* ahead/);
+    await tab.sees(/d is dead/);
+    await tab.go('Nodes');
+    await tab.sees(/a found damage/);
   });
 
   // This comes last, because it ends the nodes.

@@ -1,7 +1,5 @@
 /** The figures on top of the view Agents. They say at one glance whether the cluster is well. */
-import type { ClusterNode } from '../../../lib/mesh.js';
 import type { ActivityPage } from '../../../lib/telemetry/activity.js';
-import { sickNodes, wrongClocks } from '../../../lib/telemetry/cluster-problems.js';
 import type { Stats } from '../../../lib/telemetry/figures.js';
 import {
   showAnswering,
@@ -12,26 +10,12 @@ import {
   showTotal,
 } from '../../../lib/telemetry/format.js';
 import { ask } from './api.js';
+import { ClusterFaults } from './cluster-faults.js';
 import { linkTo, usePoll } from './hooks.js';
 import { usePageState } from './page-state.js';
 import { Facts, type Tone } from './parts.js';
 
 const INTERVAL = 2000;
-
-/** These nodes still answer, so the figures do not show them. */
-function UnwellNodes() {
-  const { data } = usePoll((signal) => ask<{ nodes: ClusterNode[] }>('cluster', {}, { signal }), INTERVAL);
-  const nodes = data?.nodes ?? [];
-  return (
-    <>
-      {[...sickNodes(nodes), ...wrongClocks(nodes)].map(({ message }) => (
-        <p key={message} class="problem" role="alert">
-          {message}
-        </p>
-      ))}
-    </>
-  );
-}
 
 export function Overview({ activity }: { activity?: ActivityPage }) {
   const { clustered } = usePageState();
@@ -64,7 +48,7 @@ export function Overview({ activity }: { activity?: ActivityPage }) {
   };
   return (
     <>
-      {clustered && <UnwellNodes />}
+      {clustered && <ClusterFaults />}
       {missing.length > 0 && (
         <p class="problem" role="alert">
           No answer from {showMissing(missing)}. The agents, mailboxes and dead letters there are missing on

@@ -1,6 +1,7 @@
 /** The nodes of the cluster, and the shards of each. */
 import type { ClusterNode } from '../../../../lib/mesh.js';
 import { findingsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
+import { damageReports } from '../../../../lib/telemetry/damage-reports.js';
 import type { Figures, NodeStats, ShardState, Stats } from '../../../../lib/telemetry/figures.js';
 import {
   exactly,
@@ -89,11 +90,17 @@ function Cluster() {
     MESH_INTERVAL,
   );
   if (data === undefined) return <Problem error={error} />;
+  const healed = damageReports(data.nodes, Date.now()).filter(({ isHealed }) => isHealed);
   const columns = data.nodes.some(({ zone }) => zone) ? [...NODE_COLUMNS, ZONE_COLUMN] : NODE_COLUMNS;
   return (
     <Panel title="Cluster">
       {findingsOfCluster(data.nodes).map(({ message }) => (
         <p key={message} class="problem">
+          {message}
+        </p>
+      ))}
+      {healed.map(({ message }) => (
+        <p key={message} class="problem mild">
           {message}
         </p>
       ))}

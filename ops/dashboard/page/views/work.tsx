@@ -6,6 +6,7 @@ import { type ErrorGroup, isInTrouble, type WorkPage, type WorkRow } from '../..
 import { isEncryptedError } from '../../../../lib/wire/error-pattern.js';
 import { splitTarget, type TaskState, type Waiting } from '../../../../lib/wire/task.js';
 import { ApiError, ask } from '../api.js';
+import { ClusterFaults } from '../cluster-faults.js';
 import { OpenEntries, useOpenEntries } from '../entries.js';
 import { linkTo, usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
@@ -207,9 +208,10 @@ function OpenRecovery() {
 }
 
 export function Work() {
-  const { may } = usePageState();
+  const { may, clustered } = usePageState();
   return (
     <>
+      {may.readBus && clustered && <ClusterFaults />}
       {may.readBus && <OpenRecovery />}
       <TaskSummary />
     </>
