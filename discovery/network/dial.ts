@@ -115,7 +115,9 @@ function secretProblem(
 ): string | null {
   if (isSecretThere === null) return null;
   if (isSecretHere !== isSecretThere)
-    return isSecretHere ? 'has no mesh secret' : 'asks for a mesh secret, and this node has none';
+    return isSecretHere
+      ? 'has no mesh secret'
+      : 'asks for a mesh secret or a clusterId, and this node has neither';
   // A node with another secret hangs up at once. A timeout means that one of the two nodes stalled.
   // The id of a restored cluster is part of the secret, so the two causes look alike.
   return isSecretHere && !hasTimedOut ? 'has another mesh secret or another clusterId' : null;

@@ -187,7 +187,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
       add(
         'archive-uncopied',
         [node],
-        `${node} has not yet copied ${tasks}. A takeover now may lose some of them.`,
+        `${node} has not yet copied ${tasks}. A takeover now may lose some of them, so stop no node yet.`,
       );
     }
     if (!waiting) continue;

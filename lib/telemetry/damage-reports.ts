@@ -28,14 +28,20 @@ function archiveReports(rows: readonly ClusterNode[]): DamageReport[] {
   return rows.flatMap(({ node, archiveLosses }) => {
     if (archiveLosses === undefined) return [];
     const amounts = archiveLosses.map(({ mailbox, tasks }) => `${tasks} of ${mailbox}`).join(', ');
-    const message = `The archive of ${node} has lost finished tasks that no other node had: ${amounts}. Their ids can run again. Check its disk.`;
+    const message = `The archive of ${node} has lost finished tasks that no other node had: ${amounts}. Their ids can run again. Check its disk. This report ends a day after the loss.`;
     return { node, isHealed: false, message };
   });
 }
 
 function journalReports(rows: readonly ClusterNode[], now: number): DamageReport[] {
-  return rows.flatMap(({ node, replicas, damage }) => {
-    if (damage === undefined || now - damage.at > DAMAGE_REPORTED_FOR) return [];
+  const damaged = rows.flatMap(({ node, replicas, damage }) =>
+    damage === undefined || now - damage.at > DAMAGE_REPORTED_FOR ? [] : { node, replicas, damage },
+  );
+  // Only the node that goes on with a mailbox knows that no copy was whole.
+  const healing = damaged.some(({ damage }) => damage.lost.count > 0)
+    ? 'Other nodes have taken over, and report what they lack.'
+    : 'The other nodes had whole copies.';
+  return damaged.map(({ node, replicas, damage }) => {
     const { at, bytes, behind, lost } = damage;
     const amounts = [
       ...(bytes > 0 || behind === 0 ? [`${showBytes(bytes)} of its journals`] : []),
@@ -43,8 +49,8 @@ function journalReports(rows: readonly ClusterNode[], now: number): DamageReport
     ];
     const isHealed = lost.count === 0 && replicas === 2;
     const outcome = isHealed
-      ? 'The other nodes had whole copies. Check its disk.'
-      : `No node had a whole copy${lost.count > 0 ? ` of ${showSample(lost)}` : ''}, so messages may be missing or come again. Submit missing work again, and check its disk.`;
+      ? `${healing} Check its disk.`
+      : `No node had a whole copy${lost.count > 0 ? ` of ${showSample(lost)}` : ''}, so messages may be missing or come again. Submit missing work again, and check its disk. This report ends a week after the damage.`;
     const message = `${node} found damage at ${new Date(at).toISOString()}, and has lost ${amounts.join(' and ')}. ${outcome}`;
     return { node, isHealed, message };
   });

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import type { ClusterNode } from '../../../../lib/mesh.js';
 import { findingsOfCluster, problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
+import { damageReports } from '../../../../lib/telemetry/damage-reports.js';
 
 const problems = (...rows: Partial<ClusterNode>[]) => problemsOfCluster(rows as ClusterNode[]);
 
@@ -153,5 +154,19 @@ describe('the findings of a check', () => {
       assert.deepEqual(found({}, {}, third), ['too-few-nodes a,b']);
     assert.deepEqual(found({}, {}, gone('alive')), []);
     assert.deepEqual(found({ replicas: 1 }, { replicas: 1 }), []);
+  });
+});
+
+describe('the reports of damage', () => {
+  const damaged = (node: string, ...names: string[]) => {
+    const damage = { at: 0, bytes: 512, behind: 0, lost: { count: names.length, names } };
+    return { node, replicas: 2, damage } as Partial<ClusterNode> as ClusterNode;
+  };
+
+  it('speak of whole copies only while no node reports a loss', () => {
+    assert.match(damageReports([damaged('a'), damaged('b')], 0)[0].message, /had whole copies/);
+    const [a, b] = damageReports([damaged('a'), damaged('b', 'capability:ocr')], 0);
+    assert.doesNotMatch(a.message, /had whole copies/);
+    assert.match(b.message, /No node had a whole copy of 1 mailbox/);
   });
 });
