@@ -8,7 +8,8 @@ import type { Run } from '../integration/cli/run.js';
 import { until } from '../support/until.js';
 import { ROOT, UserProject } from './project.js';
 
-const TSC_FLAGS = '--noEmit --strict --skipLibCheck --module nodenext --types node';
+const TSC_FLAGS =
+  '--noEmit --allowImportingTsExtensions --strict --skipLibCheck --module nodenext --types node';
 
 describe('the support desk', function () {
   this.timeout(90_000);
@@ -27,7 +28,7 @@ describe('the support desk', function () {
 
   const urlOf = ({ out }: Run): string => /http:[^\s#]+/.exec(out)![0];
   const startWorker = async () =>
-    workers.push(await start('worker.js', { OPENAI_BASE_URL: urlOf(model), OPENAI_API_KEY: 'mock' }));
+    workers.push(await start('worker.ts', { OPENAI_BASE_URL: urlOf(model), OPENAI_API_KEY: 'mock' }));
   const printed = (text: string): string[] =>
     workers.flatMap(({ lines }) => lines.filter((line) => line.includes(text)));
   const post = (server: number, id: string, text: unknown) =>
@@ -56,15 +57,14 @@ describe('the support desk', function () {
   before(async () => {
     project = new UserProject();
     cpSync(join(ROOT, 'docs/examples/desk'), project.dir, { recursive: true });
-    for (const path of ['ai', '@ai-sdk', 'zod', '@types', '.bin/esbuild', '.bin/tsc'])
+    for (const path of ['ai', '@ai-sdk', 'zod', '@types', '.bin/tsc'])
       symlinkSync(join(ROOT, 'node_modules', path), join(project.dir, 'node_modules', path));
     writeFileSync(join(project.dir, 'package.json'), '{"type":"module"}');
-    assert.equal(await project.type('esbuild *.ts --log-level=error --outdir=.').exit(), 0);
     broker = await startBroker({ shards: 4, minShards: 4, resumeWindow: '500ms' });
     project.url = broker.url;
     owner = await connect(broker.url, { owner: 'web' });
     model = await start('model.js');
-    servers = (await Promise.all([start('server.js'), start('server.js')])).map(urlOf);
+    servers = (await Promise.all([start('server.ts'), start('server.ts')])).map(urlOf);
     await startWorker();
   });
   after(async () => {

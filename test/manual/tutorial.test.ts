@@ -5,8 +5,6 @@ import { join } from 'node:path';
 import { ROOT, UserProject } from './project.js';
 import { command, Reader } from './tutorial.js';
 
-/** Stands in for tsx, which is no dependency of the checkout. */
-const TSX = '#!/bin/sh\nesbuild "$1" --log-level=error --outfile=worker.mjs && exec node worker.mjs\n';
 const TSC_FLAGS = '--noEmit --strict --skipLibCheck --module nodenext --types node';
 
 describe('the tutorial', function () {
@@ -17,10 +15,9 @@ describe('the tutorial', function () {
   before(async () => {
     project = new UserProject();
     reader = new Reader(project.dir);
-    for (const path of ['openai', '@types', '.bin/esbuild', '.bin/tsc']) {
+    for (const path of ['openai', '@types', '.bin/tsc']) {
       symlinkSync(join(ROOT, 'node_modules', path), join(project.dir, 'node_modules', path));
     }
-    writeFileSync(join(project.dir, 'node_modules/.bin/tsx'), TSX, { mode: 0o755 });
     writeFileSync(join(project.dir, 'package.json'), '{"type":"module"}');
     assert.equal(await project.type(command('cp ')).exit(), 0);
   });

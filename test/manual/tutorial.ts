@@ -109,7 +109,7 @@ export class Reader {
   }
 
   async #startWorker(): Promise<Run> {
-    const worker = this.#type('npx tsx');
+    const worker = this.#type('node worker.ts');
     await worker.until('process id', () => worker.lines.length > 0);
     assertShown(worker.out, 'ready');
     this.#pids.set(worker, Number(/\d+/.exec(worker.out)));

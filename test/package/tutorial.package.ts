@@ -1,4 +1,4 @@
-/** The tutorial as its reader runs it: from the packed archive, with the real npx and tsx. */
+/** The tutorial as its reader runs it: from the packed archive, with the real npx. */
 import { command, Reader } from '../manual/tutorial.js';
 import { Project, ROOT } from './project.js';
 

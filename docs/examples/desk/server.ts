@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { json } from 'node:stream/consumers';
 import { connect } from 'flowbus';
-import { chat, digest } from './capabilities.js';
+import { chat, digest } from './capabilities.ts';
 
 // Start as many as you like: all share their tasks, and the schedule exists once.
 const agent = await connect(process.env.FLOWBUS_URL ?? 'ws://127.0.0.1:8081', { owner: 'web' });

@@ -1,7 +1,7 @@
 import { createOpenAI } from '@ai-sdk/openai';
 import { type ModelMessage, stepCountIs, streamText, tool } from 'ai';
 import { connect, FlowbusError, type TaskHandler } from 'flowbus';
-import { chat, digest, Order, refund } from './capabilities.js';
+import { chat, digest, Order, refund } from './capabilities.ts';
 
 const DAY = 86_400_000;
 // These two stand in for your mail server and your payment provider.
