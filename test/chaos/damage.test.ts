@@ -1,6 +1,6 @@
 /** Data directories that have lost something: a bit, a sector, the end of a file, a file, or their latest writes. */
 import assert from 'node:assert/strict';
-import { cpSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import type { Task } from '../../lib/client/index.js';
 import { journalDir, segmentPath, segmentsIn } from '../../shards/journal/directory.js';
 import { closeAgents, join } from '../integration/broker/node.js';
@@ -96,14 +96,15 @@ describe('A damaged node of three', function () {
     const { home, copy, witness } = await roles();
     const dir = cluster.dataDirOf(home.name);
     await ask(witness);
+    const stampsOf = (path: string) =>
+      new Map<string, number>(JSON.parse(readFileSync(`${path}/stamps`, 'utf8')));
+    const disk = readFileSync(`${dir}/disk`, 'utf8').slice(0, 8);
+    await until('the first stamp', () => existsSync(`${dir}/stamps`) && stampsOf(dir).has(disk));
     await kill(home);
     cpSync(dir, `${dir}.snapshot`, { recursive: true });
     await home.start();
     await cluster.untilWhole(1);
     await ask(witness);
-    const stampsOf = (path: string) =>
-      new Map<string, number>(JSON.parse(readFileSync(`${path}/stamps`, 'utf8')));
-    const disk = readFileSync(`${dir}/disk`, 'utf8').slice(0, 8);
     const hasLaterStamp = ({ name }: Member) =>
       stampsOf(cluster.dataDirOf(name)).get(disk)! > stampsOf(`${dir}.snapshot`).get(disk)!;
     await until('a later stamp on both other nodes', () => [copy, witness].every(hasLaterStamp));
@@ -114,9 +115,12 @@ describe('A damaged node of three', function () {
     await expectAllResults(witness);
     assert.match(home.run!.err, /the data directory is older than other nodes remember/);
     await cluster.untilWhole(1);
-    const { err, out } = await check(witness);
+    // The finished tasks are copied in the background.
+    await until('a check without problems', async () =>
+      /^No problems found/.test((await check(witness)).out),
+    );
+    const { err } = await check(witness);
     assert.match(err, new RegExp(`${home.name} found damage .* The other nodes had whole copies`));
-    assert.match(out, /^No problems found/);
   });
 
   it('fills a damaged copy again, which can then take over', async () => {
