@@ -44,7 +44,7 @@ interface HomeSide {
 interface CopySide {
   readonly isRetired: boolean;
   open(journal: Journal, disk: string): void;
-  takeBack(recovered: RecoveredMailbox, now: number): void;
+  takeBack(recovered: RecoveredMailbox, now: number, isIntact: (entry: MailboxEntry) => boolean): void;
   serve(request: CopyRequest, home: number): number | null;
   refusalOf(handle: number): Promise<ErrorCode | null>;
   find(number: number): Copy | undefined;

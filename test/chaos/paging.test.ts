@@ -1,7 +1,16 @@
 /** Waiting tasks lie on the disk, not in memory. The promises of the disk must hold for them too. */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { closeSync, openSync, readdirSync, readFileSync, statfsSync, truncateSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  statfsSync,
+  truncateSync,
+  writeSync,
+} from 'node:fs';
 import { join as joinPath } from 'node:path';
 import type { Agent, Task } from '../../lib/client/index.js';
 import { pagingDiskOf } from '../../lib/config/disk.js';
@@ -179,24 +188,26 @@ describe('Tasks that wait on the disk', function () {
 
 describe('Tasks that wait on the disks of three nodes', function () {
   this.timeout(300_000);
-  const cluster = new ProxiedCluster(['a', 'b', 'c']);
+  let cluster: ProxiedCluster;
 
-  before(function () {
-    needsPaging.call(this);
+  before(needsPaging);
+  beforeEach(() => {
+    cluster = new ProxiedCluster(['a', 'b', 'c']);
     return cluster.start(['--shards=1']);
   });
-  after(async () => {
+  afterEach(async () => {
     await closeAgents();
     await cluster.stop();
   });
 
-  it('leave the memory of home, copy and standby, and outlast a kill of the home', async () => {
+  async function suspend() {
     const urls = cluster.members.map(({ url }) => url);
     const [asker, worker] = [await join(urls), await join(urls)].map((agent) => agent.on('error', () => {}));
     const runs = { count: 0 };
     const tasks = await submit(asker, 400);
     await worker.work('draft', drafting(STEPS, SIZE, runs), DURABLE);
-    const [home] = await cluster.byHomes();
+    await cluster.untilWhole(1);
+    const [home, copy] = await cluster.byHomes();
     await until(
       'all tasks to wait',
       async () => (await cluster.member(home).metric('flowbus_tasks_suspended')) === 400,
@@ -207,8 +218,32 @@ describe('Tasks that wait on the disks of three nodes', function () {
       const workers = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim().split(' ').map(Number);
       await until('three mapped files', () => workers.flatMap(mappedBy).length >= 3, PATIENT);
     }
-    cluster.member(home).run!.child.kill('SIGKILL');
+    return { tasks, runs, home: cluster.member(home), copy: cluster.member(copy) };
+  }
+
+  it('leave the memory of home, copy and standby, and outlast a kill of the home', async () => {
+    const { tasks, runs, home } = await suspend();
+    home.run!.child.kill('SIGKILL');
     assert.deepEqual(await approve(tasks), Array(400).fill('yes'));
+    assert.equal(runs.count, 400 * STEPS);
+  });
+
+  it('lose no step when compaction meets damage on the copy, which then takes over', async () => {
+    const { tasks, runs, home, copy } = await suspend();
+    const path = segmentPath(journalDir(cluster.dataDirOf(copy.name), 0), 1);
+    const fd = openSync(path, 'r+');
+    writeSync(fd, 'damage', readFileSync(path).indexOf('<draft-3 1>') + 100);
+    closeSync(fd);
+    // A deletion makes all nodes compact their journals.
+    const deleted = tasks.pop()!;
+    await deleted.cancel();
+    await fetch(`${home.url.replace('ws', 'http')}/v1/tasks/${encodeURIComponent(deleted.address)}`, {
+      method: 'DELETE',
+    });
+    await until('the compaction', () => !existsSync(path), PATIENT);
+    assert.match(copy.run!.err, /DATA_DAMAGED/);
+    home.run!.child.kill('SIGTERM');
+    assert.deepEqual(await approve(tasks), Array(399).fill('yes'));
     assert.equal(runs.count, 400 * STEPS);
   });
 });
