@@ -109,7 +109,8 @@ export class Health {
     const limit = hungAfter(this.#parts.failoverAfter);
     if (now - (this.#probeSince ?? now) >= limit) return SYMPTOMS.hung;
     for (const [slot, { disk, at }] of this.#shards) {
-      if (now - at >= limit) return `its shard ${slot} does not start, or hangs: see its log`;
+      if (now - at >= limit)
+        return `its shard ${slot} does not start, hangs, or still reads its journal: see its log`;
       if (disk?.fault) return SYMPTOMS[disk.fault];
     }
     return this.#hasProbeFailed ? SYMPTOMS.unwritable : null;
