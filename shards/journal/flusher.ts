@@ -8,6 +8,7 @@
  * and writes the whole journal file again.
  */
 import { closeSync, existsSync, fdatasyncSync, openSync, readSync, rmSync, type writeSync } from 'node:fs';
+import { RunningTime } from '../runtime/running-time.js';
 
 /** Flushes a file, as `fs.fdatasync`. */
 export type Sync = (fd: number, done: (error: Error | null) => void) => void;
@@ -111,7 +112,9 @@ export class Flusher {
   readonly #onFlushed: (path: string, size: number) => void;
   /** Oldest first. Only the last file is written to. The others are closed once they are flushed. */
   #files: OpenFile[] = [];
-  /** When the running flush began (monotonic ms). Null if none runs. */
+  /** A flush that spans a pause of the machine has not hung. */
+  readonly #time = new RunningTime();
+  /** When the running flush began, by `#time`. Null if none runs. */
   #begunAt: number | null = null;
   #isHeld = false;
   /** Callbacks for the running flush, and for the next flush. */
@@ -205,11 +208,12 @@ export class Flusher {
 
   /** How long the running flush has taken so far (ms). */
   get waited(): number {
-    return this.#begunAt === null ? 0 : performance.now() - this.#begunAt;
+    return this.#begunAt === null ? 0 : this.#time.now - this.#begunAt;
   }
 
   /** Called periodically. Flushes if a removal is waiting or the last flush failed. */
   retry(): void {
+    this.#time.advance(performance.now());
     if (this.#removals.length > 0 || this.hasFailed) this.flush();
   }
 
@@ -219,7 +223,7 @@ export class Flusher {
     const removals = this.#removals.length;
     this.#covered = this.#waiting;
     this.#waiting = [];
-    this.#begunAt = performance.now();
+    this.#begunAt = this.#time.now;
     this.#flushAll((safe) => {
       this.#begunAt = null;
       if (safe) this.#remove(removals);

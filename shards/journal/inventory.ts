@@ -63,12 +63,15 @@ export function missingFiles(dataDir: string, isCurrent = true): string[] {
   return gapsIn(dataDir, isCurrent).map(nameOf);
 }
 
-/** A running shard may be deleting a file, so each shard looks only at its own `slot`. */
-export function noteMissingFiles(dataDir: string, damage: DamageLog, slot?: number): void {
+/** A running shard may be deleting a file, so each shard looks `only` at its own slot. */
+export function noteMissingFiles(dataDir: string, damage: DamageLog, shards: number, only?: number): void {
+  // With another number of shards, the damaged mailboxes are about to move to any slot.
+  const keepsSlots = slotsIn(dataDir).at(-1) === shards - 1;
   for (const gap of gapsIn(dataDir, true)) {
-    if (slot !== undefined && slot !== Number(/\d+/.exec(gap.journal))) continue;
-    const sizes = new FlushedSizes(join(dataDir, gap.journal));
-    damage.found({ kind: 'missing', file: nameOf(gap), bytes: sizes.sum(gap.first, gap.last), slot });
+    const slot = Number(/\d+/.exec(gap.journal));
+    if (slot !== (only ?? slot)) continue;
+    const bytes = new FlushedSizes(join(dataDir, gap.journal)).sum(gap.first, gap.last);
+    damage.found({ kind: 'missing', file: nameOf(gap), bytes, slot: keepsSlots ? slot : undefined });
   }
 }
 

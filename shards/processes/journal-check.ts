@@ -12,7 +12,7 @@ import {
 import { finishResharding } from '../resharding/resharding.js';
 
 /** The caller holds the lock of `dataDir`. Throws JOURNAL_MISSING, unless it `acceptsMissing`. */
-export function checkJournals(dataDir: string, acceptsMissing: boolean, log: NodeLog): void {
+export function checkJournals(dataDir: string, shards: number, acceptsMissing: boolean, log: NodeLog): void {
   finishResharding(dataDir);
   for (const path of doubtfulSlots(dataDir))
     log.warn({ path }, `${path} has no journal files: if it ever stored messages, restore a backup`);
@@ -20,7 +20,7 @@ export function checkJournals(dataDir: string, acceptsMissing: boolean, log: Nod
   if (missing.length === 0) return;
   const problem = `${dataDir} lacks ${missing.join(', ')}`;
   if (!acceptsMissing) throw new FlowbusError('JOURNAL_MISSING', problem);
-  noteMissingFiles(dataDir, new DamageLog(dataDir, log));
+  noteMissingFiles(dataDir, new DamageLog(dataDir, log), shards);
 }
 
 /** A node must be able to start on a full disk, so a failure is only logged. */

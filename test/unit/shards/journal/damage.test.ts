@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { mock } from 'node:test';
 import { DamageLog } from '../../../../shards/journal/damage-log.js';
 import { hasRecords, journalDir, segmentPath } from '../../../../shards/journal/directory.js';
 import type { LostBytes } from '../../../../shards/journal/flushed-sizes.js';
@@ -76,9 +77,20 @@ describe('the damage of a journal', () => {
   it('has the size of a missing file, and is not found again in a new file of that name', async () => {
     await writeInventory(dataDir, 1);
     rmSync(path);
-    noteMissingFiles(dataDir, new DamageLog(dataDir, QUIET));
+    noteMissingFiles(dataDir, new DamageLog(dataDir, QUIET), 1);
     assert.equal(new DamageLog(dataDir, QUIET).report?.bytes, 10 * BLOCK);
     assert.deepEqual([lossesAtStart(), lossesAtStart()], [[], []]);
+  });
+
+  it('concerns only the shard of a missing file, unless the number of shards changes', async () => {
+    await writeInventory(dataDir, 2);
+    rmSync(path);
+    const concerned = (shards: number): number[] => {
+      const damage = new DamageLog(tempDir('findings'), QUIET);
+      noteMissingFiles(dataDir, damage, shards);
+      return [0, 1].filter((slot) => damage.hasFoundSince(slot, 0));
+    };
+    assert.deepEqual([concerned(2), concerned(3)], [[0], [0, 1]]);
   });
 
   it('counts once, however often the node starts', () => {
@@ -92,5 +104,27 @@ describe('the damage of a journal', () => {
     assert.deepEqual(second.report, { at: first.foundAt, bytes: BLOCK, behind: 0, lost });
     assert.equal(second.hasFoundSince(0, second.reportedAt(0)), false);
     assert.deepEqual([second.hasFoundSince(0, 0), second.hasFoundSince(1, 0)], [true, false]);
+  });
+});
+
+describe('a flush that does not end', () => {
+  afterEach(() => mock.restoreAll());
+
+  it('hangs by the time that the process runs, which leaves out a pause of the machine', () => {
+    let now = 0;
+    mock.method(performance, 'now', () => now);
+    const journal = new Journal({ dir: tempDir('hung'), fsync: 'always', maxBytes: 1e6, sync() {} });
+    journal.open(new Recovery(), () => {});
+    journal.check();
+    journal.mailbox(1, 'x');
+    journal.flush();
+    journal.settled(() => {});
+    const faultAfter = (ms: number) => {
+      now += ms;
+      journal.check();
+      return journal.fault(1000);
+    };
+    assert.deepEqual([60_000, 250, 250].map(faultAfter), [null, null, 'hung']);
+    journal.close();
   });
 });
