@@ -6,7 +6,8 @@ interface OfMailbox {
   readonly keeps: readonly number[];
 }
 
-export type Update = OfMailbox & Pick<CopyRequest, 'avoid' | 'prefer' | 'whole' | 'asksForStandby' | 'seal'>;
+export type Update = OfMailbox &
+  Pick<CopyRequest, 'avoid' | 'prefer' | 'whole' | 'isRestarted' | 'asksForStandby' | 'seal'>;
 
 export type Request =
   /** Creates the copy, or trims it to the home's messages. The home then sends those that are missing. */

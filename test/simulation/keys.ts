@@ -19,7 +19,7 @@ export class Keys {
     if (order.key !== undefined) this.#orders.set(nameOf(order), [...this.#beside(order), order]);
   }
 
-  onBegun(order: Order, begun: Begun): void {
+  onBegun(order: Order, begun: Begun, mayBeLate: boolean): void {
     if (order.key === undefined || this.#isLost(begun)) return;
     const starts = `${begun.by.name} starts order ${order.id} of key ${order.key}`;
     for (const other of this.#beside(order)) {
@@ -27,7 +27,7 @@ export class Keys {
       if (running !== undefined)
         this.#judge.found('key-shared', `${starts}, while ${running.by.name} works on order ${other.id}`);
       // A job that is done may come again if its ack was lost. `Work` judges such repeats.
-      if (order.done === 0 && other.begun.length > 0 && isAhead(order, other))
+      if (order.done === 0 && !mayBeLate && other.begun.length > 0 && isAhead(order, other))
         this.#judge.found('key-out-of-order', `${starts} after order ${other.id}, which was published later`);
     }
   }

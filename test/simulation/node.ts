@@ -2,8 +2,9 @@
  * A simulated node. It runs the real shards, connections and gateway on simulated links, sockets, disk and
  * mesh. No other file of the simulator knows the broker's internals.
  */
-import { writeSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync, writeSync } from 'node:fs';
 import type { Socket } from 'node:net';
+import { join } from 'node:path';
 import { deserialize, serialize } from 'node:v8';
 import { type BrokerConfig, makeConfig } from '../../lib/config/index.js';
 import { MAX_SHARDS } from '../../lib/config/keys.js';
@@ -16,6 +17,7 @@ import { History, historyName } from '../../shards/history/history.js';
 import { Retained } from '../../shards/history/retained.js';
 import { DamageLog } from '../../shards/journal/damage-log.js';
 import { hasRecords, journalDir } from '../../shards/journal/directory.js';
+import { FLUSHED_FILE } from '../../shards/journal/flushed-sizes.js';
 import { PADDING } from '../../shards/journal/padding.js';
 import { segmentBytes } from '../../shards/memory/layout.js';
 import { AttachedSegment } from '../../shards/memory/segment.js';
@@ -90,7 +92,10 @@ export class SimulatedNode {
   readonly #log = {
     info: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
     warn: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
-    error: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
+    error: (...line: unknown[]) => {
+      this.#world.trace(JSON.stringify(line));
+      if (!this.isDamaged) throw new Error(`A node without damage reports ${JSON.stringify(line)}`);
+    },
   };
   #placement: Placement;
   /** The shards that have not been needed since the node started. */
@@ -107,6 +112,8 @@ export class SimulatedNode {
   #segment: AttachedSegment;
   readonly #disk: SimulatedDisk;
   hasFailedFlush = false;
+  /** Only such a node may report damage. */
+  isDamaged = false;
   /** See sick.ts. */
   sickness: { readonly kind: Sickness; readonly until: number } | null = null;
   /** Each is called when a flush begins. */
@@ -499,7 +506,7 @@ export class SimulatedNode {
       },
       rebalance: (active) => shard.departures.rebalance(active),
       peerDown: (peer, incarnation) => shard.peerDown(peer, incarnation),
-      close: () => shard.mailboxes.close(),
+      close: () => this.#keepingFlushedSizes(slot, () => shard.mailboxes.close()),
     };
     this.#serve(slot, worker);
     const slow = new SlowWatch(shard.exchange, block, this.#log);
@@ -545,6 +552,14 @@ export class SimulatedNode {
     gateway.joined();
     await gateway.settled();
     worker.isReady = true;
+  }
+
+  /** A killed process flushes nothing when it closes its files, so it must not note that it has. */
+  #keepingFlushedSizes(slot: number, close: () => void): void {
+    const path = join(journalDir(this.dataDir, slot), FLUSHED_FILE);
+    const sizes = existsSync(path) ? readFileSync(path) : '';
+    close();
+    if (existsSync(path)) writeFileSync(path, sizes);
   }
 
   /** Recovers the slot's journal, and connects the shard's writes to the simulated disk. */

@@ -237,6 +237,7 @@ class Run {
     const { world, model, nodes } = this.#stage;
     this.#damaged ??= { node: named, random: new Random(world.seed, 'damage') };
     const { node, random } = this.#damaged;
+    node.isDamaged = true;
     const others = nodes.filter((other) => other !== node).map(({ dataDir }) => dataDir);
     const snapshot =
       kind === 'snapshot' ? new Snapshot(node.dataDir, `snapshot-${random.below(2 ** 30)}`) : null;

@@ -247,7 +247,7 @@ class Program {
     const cancel = async (delay: number): Promise<void> => {
       await sleep(delay);
       model.onCancel(id);
-      await task.cancel();
+      await repeat(() => task.cancel());
       model.onEnd(id, task);
     };
     const notes = (): Promise<void> => sendNotes(task, script, followAfter);

@@ -156,7 +156,8 @@ export class Work {
     if (topic !== order.topic)
       this.#judge.found('wrong-topic', `${name} got order ${id} on ${topic}, not ${order.topic}`);
     const waited = now - order.sentAt;
-    if (waited < (order.delay ?? 0))
+    // The journal has whole milliseconds.
+    if (waited + 1 < (order.delay ?? 0))
       this.#judge.found(
         'delivered-early',
         `${name} got order ${id} after ${waited.toFixed(1)} ms, but its delay is ${order.delay} ms`,
@@ -191,7 +192,11 @@ export class Work {
       hasFailed: false,
       hasOutlived: false,
     };
-    this.#keys.onBegun(order, begun);
+    // A power cut may undo the removal of a job that had just become a dead letter.
+    const isUndone =
+      before?.hasFailed &&
+      this.#powerCuts.some((time) => time > before.at && time < before.doneAt + SETTLING);
+    this.#keys.onBegun(order, begun, isUndone === true);
     order.begun.push(begun);
     return begun;
   }
