@@ -37,6 +37,8 @@ class File {
   /** A second name, which keeps the file after its removal. */
   readonly link: string;
   flushedSize = 0;
+  /** The disk has the journal's blocks up to here. Writing the same bytes again cannot undo that. */
+  safeEnd = 0;
   /** The journal's writes that no flush has covered. */
   writes: Range[] = [];
   /** The writes that a failed flush has dropped. */
@@ -66,7 +68,7 @@ export class SimulatedDisk {
   wrote(fd: number, from: number, length: number): void {
     const file = this.#fileOf(fstatSync(fd).ino, pathOf(fd));
     const to = from + length;
-    file.writes.push({ from, to });
+    if (to > file.safeEnd) file.writes.push({ from: Math.max(from, file.safeEnd), to });
     for (const range of file.forgotten) if (from <= range.from) range.from = Math.max(range.from, to);
     file.forgotten = file.forgotten.filter((range) => range.from < range.to);
   }
@@ -83,8 +85,13 @@ export class SimulatedDisk {
     const covered = new Set(file.writes);
     return (isBroken) => {
       file.writes = file.writes.filter((write) => !covered.has(write));
-      if (!isBroken) file.flushedSize = stats.size;
-      else file.forgotten.push(...covered);
+      if (isBroken) {
+        file.forgotten.push(...covered);
+        return;
+      }
+      file.flushedSize = stats.size;
+      const end = [...covered].reduce((most, { to }) => Math.max(most, to), file.safeEnd);
+      file.safeEnd = file.forgotten.reduce((least, { from }) => Math.min(least, from), end);
     };
   }
 
@@ -99,7 +106,7 @@ export class SimulatedDisk {
     const names = this.#filesIn(dir);
     this.#names.set(dir, names);
     for (const file of names.values())
-      Object.assign(file, { flushedSize: statSync(file.link).size, writes: [], forgotten: [] });
+      Object.assign(file, { flushedSize: statSync(file.link).size, safeEnd: 0, writes: [], forgotten: [] });
     for (const entry of readdirSync(dir, { withFileTypes: true }))
       if (entry.isDirectory() && entry.name !== 'archive') this.keepAll(join(dir, entry.name));
   }

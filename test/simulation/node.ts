@@ -94,7 +94,9 @@ export class SimulatedNode {
     warn: (...line: unknown[]) => this.#world.trace(JSON.stringify(line)),
     error: (...line: unknown[]) => {
       this.#world.trace(JSON.stringify(line));
-      if (!this.isDamaged) throw new Error(`A node without damage reports ${JSON.stringify(line)}`);
+      // A failed flush can leave a hole that no sector's padding explains.
+      if (!this.isDamaged && !this.hasFailedFlush)
+        throw new Error(`A node without damage reports ${JSON.stringify(line)}`);
     },
   };
   #placement: Placement;
@@ -119,8 +121,8 @@ export class SimulatedNode {
   /** Each is called when a flush begins. */
   readonly #flushListeners: (() => void)[] = [];
   #diskFault: DiskFault | null;
-  /** When the disk became full (ms). Infinity while it has room. */
-  fullSince: number;
+  /** When the disk began to refuse writes or flushes (ms). Infinity while it works. */
+  failingSince: number;
 
   constructor(
     world: World,
@@ -151,7 +153,7 @@ export class SimulatedNode {
       () => (this.sickness && FREE_WHEN[this.sickness.kind]) ?? FREE_BYTES,
     );
     this.#diskFault = null;
-    this.fullSince = Number.POSITIVE_INFINITY;
+    this.failingSince = Number.POSITIVE_INFINITY;
   }
 
   get dataDir(): string {
@@ -323,10 +325,10 @@ export class SimulatedNode {
   async spoilDisk(fault: DiskFault, time: number): Promise<void> {
     if (this.#diskFault !== null) return;
     this.#diskFault = fault;
-    if (fault === 'full') this.fullSince = this.#world.now;
+    this.failingSince = this.#world.now;
     await this.#world.sleep(time);
     this.#diskFault = null;
-    this.fullSince = Number.POSITIVE_INFINITY;
+    this.failingSince = Number.POSITIVE_INFINITY;
   }
 
   /** Accepts a connection as the primary does: the request line decides which shard gets it. */

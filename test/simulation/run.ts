@@ -183,7 +183,7 @@ class Run {
         return this.#plan.nodes > 1 ? this.#operator.retire(node.port, action.patience) : undefined;
       case 'crash':
         this.#endSessions(node);
-        this.#stage.model.work.onKill(node.fullSince);
+        this.#stage.model.work.onKill(node.failingSince);
         return node.crash(action.slot % node.size);
       case 'pause':
         return node.pause(action.slot % node.size, action.time);
@@ -198,7 +198,7 @@ class Run {
       case 'wipe':
       case 'fall':
         this.#endSessions(node);
-        this.#stage.model.work.onKill(node.fullSince);
+        this.#stage.model.work.onKill(node.failingSince);
         this.#stage.model.work.onPowerLost();
         if (action.do === 'wipe' && [...this.#hadFullDisk].some((other) => other !== node))
           this.#team?.onArchiveInDoubt();
@@ -244,7 +244,7 @@ class Run {
     if (snapshot !== null) await world.sleep(age);
     model.work.onBreak();
     model.priorities.onFault(time);
-    model.work.onKill(node.fullSince);
+    model.work.onKill(node.failingSince);
     this.#endSessions(node);
     await node.restartAfter(time, () => {
       if (kind === 'archive') damageArchive(node.dataDir, random);

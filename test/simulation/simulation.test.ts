@@ -65,6 +65,16 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 10 runs with failed flushes and power cuts (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'disks', '--from', '11', '--runs', '10');
+    assert.equal(status, 0, text);
+  });
+
+  it('fails no read on a home that restarts with a full disk (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'sick', '--seed', '340142');
+    assert.equal(status, 0, text);
+  });
+
   it('finds nothing in 10 runs with a damaged node (long)', async () => {
     const { status, text } = await simulate('--scenario', 'damage', '--from', '1', '--runs', '10');
     assert.equal(status, 0, text);

@@ -247,7 +247,7 @@ class Program {
     const cancel = async (delay: number): Promise<void> => {
       await sleep(delay);
       model.onCancel(id);
-      await repeat(() => task.cancel());
+      await task.cancel();
       model.onEnd(id, task);
     };
     const notes = (): Promise<void> => sendNotes(task, script, followAfter);

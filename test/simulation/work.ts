@@ -66,7 +66,7 @@ export class Work {
   /** When a process of a node was killed, or a connection broke (ms). */
   readonly #breaks: number[];
   /** When a process of a node was killed, and since when its disk had been full (ms). */
-  readonly #kills: { time: number; fullSince: number }[];
+  readonly #kills: { time: number; failingSince: number }[];
   /** When a node lost power (ms). */
   readonly #powerCuts: number[] = [];
 
@@ -138,9 +138,9 @@ export class Work {
     this.#breaks.push(this.#world.now);
   }
 
-  /** A mailbox may have forgotten which consumers hold its messages, and the acks since `fullSince`. */
-  onKill(fullSince: number): void {
-    this.#kills.push({ time: this.#world.now, fullSince });
+  /** A mailbox may have forgotten which consumers hold its messages, and the acks since `failingSince`. */
+  onKill(failingSince: number): void {
+    this.#kills.push({ time: this.#world.now, failingSince });
   }
 
   /**
@@ -232,7 +232,7 @@ export class Work {
     const { now } = this.#world;
     if (hasFailed || hasOutlived || by.hasLeft || now - heardAt > this.#lease - TOLERANCE) return true;
     if (this.#breaks.some((time) => time > doneAt - TOLERANCE && time < doneAt + SETTLING)) return true;
-    if (this.#kills.some(({ time, fullSince }) => doneAt > fullSince && doneAt < time)) return true;
+    if (this.#kills.some(({ time, failingSince }) => doneAt > failingSince && doneAt < time)) return true;
     if (!hasSdk && this.#kills.some(({ time }) => this.#wasUnacked(at, doneAt, time))) return true;
     // The record of a lease is flushed a little later, and a copy does not get it.
     const knownAt = (this.#mesh.isReplicated ? doneAt : at) + SETTLING;
