@@ -82,7 +82,12 @@ export class Placements {
 
   /** See yielding.ts. */
   yields(home: Home): boolean {
-    return this.#yielding.applies(home, this.reach, this.#exchange.clock);
+    return this.#yielding.applies(home, this.reach);
+  }
+
+  /** An older snapshot has mailboxes that were removed since. See yielding.ts. */
+  wasRemoved(home: Home): boolean {
+    return this.#yielding.wasRemoved(home, this.reach, this.#exchange.clock);
   }
 
   /** A home on a sick node acts as if it were cut off. Otherwise it would compete with its copy, which takes over. */

@@ -8,7 +8,7 @@ import { isAmong, type Keeper, nodeOf, type Placement, type Reach, yields } from
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 
-/** A keeper that is present, and shows no sign of the mailbox for this long (ms), does not have it. */
+/** If a whole keeper is present, and shows no sign of the mailbox for this long (ms), the mailbox was removed. */
 const SIGN_WAIT = 60_000;
 
 export function keeperOf(notice: MailboxNotice): Keeper {
@@ -24,19 +24,25 @@ export class Yielding {
     this.#table = table;
   }
 
-  /** Whether the home yields. Call this periodically while it does, so that it notices each sign of the other keeper. */
-  applies(home: Home, reach: Reach, now: number): boolean {
-    const { placement } = home.notice;
-    if (placement === undefined) return false;
-    const keeper = keeperOf(home.notice);
-    if (!yields(placement, keeper, reach)) return false;
-    if (!this.#unseenSince.has(home) || this.#otherMayHaveIt(placement, keeper, reach))
-      this.#unseenSince.set(home, now);
-    return now - this.#unseenSince.get(home)! < SIGN_WAIT;
+  applies({ notice }: Home, reach: Reach): boolean {
+    return notice.placement !== undefined && yields(notice.placement, keeperOf(notice), reach);
+  }
+
+  /** Whether the home yields to a keeper without the mailbox. Call this periodically, so that it notices each sign. */
+  wasRemoved(home: Home, reach: Reach, now: number): boolean {
+    const { notice } = home;
+    if (
+      home.role.hasSuccessor ||
+      !this.applies(home, reach) ||
+      this.#otherMayHaveIt(notice.placement!, keeperOf(notice), reach)
+    )
+      this.#unseenSince.delete(home);
+    else if (!this.#unseenSince.has(home)) this.#unseenSince.set(home, now);
+    return now - (this.#unseenSince.get(home) ?? now) >= SIGN_WAIT;
   }
 
   #otherMayHaveIt(
-    { name, home, copy, homeStore, copyStore }: Placement,
+    { name, id, home, copy, homeStore, copyStore }: Placement,
     keeper: Keeper,
     reach: Reach,
   ): boolean {
@@ -46,11 +52,16 @@ export class Yielding {
       !isAmong(keeper === 'home' ? copy : home, reach.present)
     )
       return true;
+    if (keeper === 'copy') {
+      for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
+        if (ref.notice.placement?.id === id) return true;
+      return false;
+    }
     // No table lists a candidate, but it lists the copy that the candidate fills.
     const copies = [
       nameOfCopy({ name, copyOf: nodeOf(home), store: homeStore || undefined }),
       nameOfCopy({ name, copyOf: nodeOf(copy), store: copyStore }),
     ];
-    return (keeper === 'home' ? copies : [name]).some((sign) => this.#table.named(sign) !== undefined);
+    return copies.some((sign) => this.#table.named(sign) !== undefined);
   }
 }

@@ -92,7 +92,8 @@ describe('A damaged node of three', function () {
       assert.equal(await home.metric('flowbus_damaged_mailboxes'), 0);
     });
 
-  it('loses no task when the home returns from an older snapshot', async () => {
+  /** Returns the home to a snapshot from before `change`. */
+  async function goBack(change: (witness: Member) => Promise<void>) {
     const { home, copy, witness } = await roles();
     const dir = cluster.dataDirOf(home.name);
     await ask(witness);
@@ -104,7 +105,7 @@ describe('A damaged node of three', function () {
     cpSync(dir, `${dir}.snapshot`, { recursive: true });
     await home.start();
     await cluster.untilWhole(1);
-    await ask(witness);
+    await change(witness);
     const hasLaterStamp = ({ name }: Member) =>
       stampsOf(cluster.dataDirOf(name)).get(disk)! > stampsOf(`${dir}.snapshot`).get(disk)!;
     await until('a later stamp on both other nodes', () => [copy, witness].every(hasLaterStamp));
@@ -112,6 +113,11 @@ describe('A damaged node of three', function () {
     rmSync(dir, { recursive: true });
     renameSync(`${dir}.snapshot`, dir);
     await home.start();
+    return { home, witness };
+  }
+
+  it('loses no task when the home returns from an older snapshot', async () => {
+    const { home, witness } = await goBack(ask);
     await expectAllResults(witness);
     assert.match(home.run!.err, /the data directory is older than other nodes remember/);
     await cluster.untilWhole(1);
@@ -121,6 +127,23 @@ describe('A damaged node of three', function () {
     );
     const { err } = await check(witness);
     assert.match(err, new RegExp(`${home.name} found damage .* The other nodes had whole copies`));
+  });
+
+  it('deletes a mailbox that was removed after the snapshot, so that its successor goes on', async () => {
+    const { home, witness } = await goBack(async (via) => {
+      await closeAgents();
+      const removal = new Command(['mailbox', 'rm', `capability:${TO.capability}`, '--force'], via.url);
+      assert.equal(await removal.exit(), 0);
+      await cluster.untilWhole(0);
+      await (await join(via.url)).work(TO.capability, () => '');
+      await closeAgents();
+      await cluster.untilWhole(1);
+      tasks = [];
+      await ask(via);
+    });
+    await cluster.untilWhole(1);
+    await expectAllResults(witness);
+    assert.equal(await home.metric('flowbus_damaged_mailboxes'), 0);
   });
 
   it('fills a damaged copy again, which can then take over', async () => {
