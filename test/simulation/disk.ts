@@ -57,6 +57,9 @@ export class SimulatedDisk {
   readonly #files = new Map<number, File>();
   /** By directory: its files at its last flush. */
   readonly #names = new Map<string, Map<string, File>>();
+  /** By directory: the number of that flush. */
+  readonly #latestFlush = new Map<string, number>();
+  #directoryFlushes = 0;
 
   constructor(dir: string, chance: Random) {
     this.#dir = dir;
@@ -79,7 +82,13 @@ export class SimulatedDisk {
     const stats = fstatSync(fd);
     if (stats.isDirectory()) {
       const names = this.#filesIn(path);
-      return (isBroken) => void (isBroken || this.#names.set(path, names));
+      const number = ++this.#directoryFlushes;
+      return (isBroken) => {
+        // A flush that ends late does not bring older names back.
+        if (isBroken || number < (this.#latestFlush.get(path) ?? 0)) return;
+        this.#latestFlush.set(path, number);
+        this.#names.set(path, names);
+      };
     }
     const file = this.#fileOf(stats.ino, path);
     const covered = new Set(file.writes);
@@ -128,9 +137,12 @@ export class SimulatedDisk {
     const { link, flushedSize } = file;
     const fd = openSync(link, 'r+');
     const { size } = fstatSync(fd);
+    let most = size;
     const pad = (from: number, to: number): void => {
       const end = Math.min(to, size, flushedSize);
       if (from < end) writeSync(fd, Buffer.alloc(end - from, PADDING[0]), 0, end - from, from);
+      // The file cannot have grown without the sector that holds its old end.
+      if (from < end && to > flushedSize) most = flushedSize;
     };
     for (const { from, to } of file.forgotten) pad(from, to);
     // A sector holds the writes up to some moment, so it loses its end.
@@ -141,7 +153,7 @@ export class SimulatedDisk {
         if (this.#chance.chance(share)) pad(at, next);
       }
     closeSync(fd);
-    if (size > flushedSize) truncateSync(link, this.#chance.integer(flushedSize, size));
+    if (size > flushedSize) truncateSync(link, Math.min(most, this.#chance.integer(flushedSize, size)));
     Object.assign(file, { flushedSize: statSync(link).size, writes: [], forgotten: [] });
   }
 

@@ -237,6 +237,9 @@ export class Work {
     // The record of a lease is flushed a little later, and a copy does not get it.
     const knownAt = (this.#mesh.isReplicated ? doneAt : at) + SETTLING;
     if (this.#powerCuts.some((time) => time > at - SETTLING && time < knownAt)) return true;
+    // The ack of a job that has ended during an outage may arrive just before the next power cut.
+    const cuts = this.#powerCuts.filter((time) => time > at);
+    if (cuts.length > 1 && cuts[0] < doneAt) return true;
     // The mailbox may be on another node, which may have declared this node dead.
     if (this.#mesh.hasLostSince(at - TOLERANCE)) return true;
     return by.wasAwayFor(this.#resumeWindow - TOLERANCE, at, now);
