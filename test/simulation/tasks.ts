@@ -272,6 +272,8 @@ export class Tasks {
     this.#attempts.push(attempt);
     attempts.push(attempt);
     if (before === undefined || this.isExcused(before) || this.#rootOf(name).runsAgain) return attempt;
+    // A blocked worker cannot keep its prefetched tasks through a failover, and hears of that only after it has begun them.
+    if (world.now - life.process.stillUntil < 1) return attempt;
     const { end, began } = before;
     // A running task begins anew when its home merges into another.
     if (
