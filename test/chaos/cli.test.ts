@@ -511,7 +511,9 @@ describe('flowbus, the command', function () {
     });
 
     it('refuses a server that is not a broker', async () => {
-      const server: Server = createServer((socket) => socket.end('HTTP/1.1 404 Not Found\r\n\r\n'));
+      const server: Server = createServer((socket) =>
+        socket.on('error', () => {}).end('HTTP/1.1 404 Not Found\r\n\r\n'),
+      );
       server.listen(0, '127.0.0.1');
       await once(server, 'listening');
       try {
