@@ -83,7 +83,9 @@ export class ArchiveRecall {
   *#findKeepers(): Steps {
     const { exchange, table } = this.#parts;
     for (const { home } of table.inSlot(exchange.settings.slot)) {
-      if (home?.notice.placement) this.#keepers.add(home.notice.placement.copy);
+      const { copy, witness } = home?.notice.placement ?? {};
+      // A copy that is away becomes the witness, and still has its rows.
+      for (const member of [copy, witness]) if (member) this.#keepers.add(member);
       yield;
     }
   }
