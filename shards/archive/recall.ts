@@ -51,7 +51,7 @@ export class ArchiveRecall {
   #answers: Map<string, RecallAnswer | undefined> | null = null;
   #isOffering = false;
   #isAnyAway = false;
-  /** The members with the copies of this shard's homes. A node that has just started may not list them yet. */
+  /** The copies and witnesses of this shard's homes. A node that has just started may not list them yet. */
   readonly #keepers = new Set<Member>();
   /** When each silent node may be asked about tasks again (monotonic ms). */
   readonly #silentUntil = new Map<string, number>();
