@@ -48,6 +48,7 @@ export interface OpenTelemetryApi {
 export type CallWatcher = (
   model: string,
   format?: string,
+  url?: string,
 ) => (usage: CallUsage | undefined, error?: unknown, answeredBy?: string) => void;
 
 /** Throws BAD_OPTION unless `api` looks like the module `@opentelemetry/api`. */

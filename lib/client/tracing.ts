@@ -12,6 +12,7 @@ import { AssuredMessage } from './mailboxes/assured-message.js';
 import { type Handler, isPromise, type Message } from './message.js';
 import type { SendOptions } from './message-options.js';
 import type { CallWatcher, OpenTelemetryApi, Span, SpanContext, Tracer } from './open-telemetry.js';
+import { providerOf } from './providers.js';
 import type { RunningTask } from './tasks/running-task.js';
 import type { TaskHandler } from './tasks/typed-handler.js';
 
@@ -162,10 +163,14 @@ class Spans {
     return this.during(span, () => context.with(trace.setSpan(context.active(), span), work));
   }
 
-  readonly modelCall: CallWatcher = (model, format = '') => {
+  readonly modelCall: CallWatcher = (model, format = '', url) => {
     const operation = OPERATIONS.find(([form]) => form.test(format))?.[1] ?? 'chat';
     const { context, SpanKind } = this.api;
-    const attributes = { 'gen_ai.operation.name': operation, 'gen_ai.request.model': model };
+    const attributes = {
+      'gen_ai.operation.name': operation,
+      'gen_ai.request.model': model,
+      ...(url && { 'gen_ai.provider.name': providerOf(url) }),
+    };
     const span = this.tracer.startSpan(
       `${operation} ${model}`,
       { kind: SpanKind.CLIENT, attributes },

@@ -346,6 +346,7 @@ describe('OpenTelemetry spans', () => {
         [tool, paid, embedding].map(({ attributes }) => attributes['gen_ai.operation.name']),
         ['execute_tool', 'chat', 'embeddings'],
       );
+      assert.equal(paid.attributes['gen_ai.provider.name'], 'openai');
       assert.equal(embedding.attributes['gen_ai.response.model'], 'gpt-x-0125');
       assert.deepEqual(failureOf(refused), ['_OTHER', 'exception']);
       const { 'gen_ai.usage.input_tokens': input, 'gen_ai.usage.output_tokens': output } = paid.attributes;

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { providerOf } from '../../lib/client/providers.js';
 import { AnswerParser } from '../../lib/client/tasks/models/answer-parser.js';
 import { pauseAfter } from '../../lib/client/tasks/models/refusals.js';
 import { FORMATS } from '../support/model-answers.js';
@@ -6,7 +7,7 @@ import { FORMATS } from '../support/model-answers.js';
 /** Feeds the events byte by byte. */
 function parse(events: readonly unknown[]): AnswerParser {
   const parser = new AnswerParser(
-    { model: 'm', json: {}, format: '', input: 7, maxOutput: 0 },
+    { model: 'm', json: {}, url: '', format: '', input: 7, maxOutput: 0 },
     'events',
     true,
   );
@@ -29,6 +30,34 @@ describe("A model's answer", () => {
     assert.ok(parse([]).isBroken);
     assert.ok(
       parse([{ choices: [{ index: 1 }] }, { choices: [{ index: 0, finish_reason: 'stop' }] }]).isBroken,
+    );
+  });
+
+  for (const type of [
+    'custom_tool_call',
+    'shell_call',
+    'local_shell_call',
+    'apply_patch_call',
+    'computer_call',
+    'mcp_approval_request',
+  ])
+    it(`is held back from a ${type} on`, () => {
+      const created = { type: 'response.created', response: {} };
+      const parser = parse([created, { type: 'response.output_item.added', item: { type } }]);
+      assert.equal(parser.deliverable, parse([created]).deliverable);
+      assert.match(parser.heartbeat, /"keepalive"/);
+    });
+
+  it('has a provider, which is that of the host or else that of the API', () => {
+    const urls = [
+      'a.openai.azure.com/openai/v1/responses',
+      'api.groq.com/openai/v1/chat/completions',
+      'gateway/v1/messages',
+      'gateway/v1/responses',
+    ];
+    assert.deepEqual(
+      urls.map((url) => providerOf(`https://${url}`)),
+      ['azure.ai.openai', 'groq', 'anthropic', 'openai'],
     );
   });
 

@@ -32,6 +32,7 @@ from ._quotas import Quota, QuotaTicket
 from ._repeating import backoff
 from ._spending import Spending
 from ._stored_answer import BROKEN
+from ._stream_errors import Refusal
 from ._threads import log
 from ._trace import EndCall
 
@@ -43,6 +44,12 @@ _TRIES = 6
 _USUAL_OUTPUT = 2000
 # After a longer wait (s) for a quota, others may have spent the budget.
 _RECHECK_BUDGET_AFTER = 0.1
+# A stream that begins with an error becomes a refusal, which the quota and the vendor's client can handle.
+# So the head waits for the model's first output, but only this long (s), because clients have timeouts.
+_HEAD_PATIENCE = 2
+# While a tool call is held back, the caller hears this often (s) that bytes arrive. Else its idle timeout
+# would end the stream.
+_HEARTBEAT = 0.5
 _EXTERNAL_FAILURES = (401, 402, 403, 408, 429)
 _STATUS = {"BUDGET_SPENT": 402, "REPLAY_DIVERGED": 422}
 
@@ -74,6 +81,7 @@ class ModelCall:
         self._is_answered = False
         self._head: tuple[int, Any] | None = None
         self._unread = bytearray()
+        self._heard_at = 0.0
         self._error: Exception | None = None
         self._parser: AnswerParser | None = None
         self._usage: Event | None = None
@@ -123,7 +131,8 @@ class ModelCall:
         return False
 
     def _begin(self, status: int, headers: Any, body: bytes = b"") -> None:
-        self._head, self._unread = (status, headers), bytearray(body)
+        self._head = status, headers
+        self._unread += body
         self._news.set()
         if status in _EXTERNAL_FAILURES or status >= 500:
             self._outage = status
@@ -139,6 +148,8 @@ class ModelCall:
             self._was_read.clear()
             await self._was_read.wait()
         self._unread += part
+        if part:
+            self._heard_at = time.monotonic()
         self._news.set()
 
     async def _run(self) -> None:
@@ -236,35 +247,27 @@ class ModelCall:
                 if ticket:
                     ticket.used(tokens)
                 if model and self._end_span is None:
-                    self._end_span = self._attempt.calls.line.tracing.model_call(model.model, model.format)
+                    url, tracing = self._request.url, self._attempt.calls.line.tracing
+                    self._end_span = tracing.model_call(model.model, model.format, url.host + url.path)
                 began = time.monotonic()
                 response = await route.network.send(self._request, stream=True)
                 held.push_async_callback(response.aclose)
-                if ticket and not response.is_success:
+                if response.is_error and (model or (ticket and response.status_code == 429)):
+                    refusal: Refusal | None = await _read_refusal(response)
+                else:
+                    refusal = await self._receive(response, ticket, began)
+                if ticket and (refusal or not response.is_success):
                     ticket.used(0)
-                if not ticket or response.status_code != 429:
-                    return await self._receive(response, ticket, began)
-                if not await self._pause(response, ticket, tries):
-                    return
+                if refusal is None:
+                    return None
+                if not _pause(ticket, refusal, tries) or tries == _TRIES:
+                    return self._begin(*refusal)
                 settling = held.pop_all()
             with route.spending.working():  # The task must not be suspended between two tries.
                 await settling.aclose()
 
-    async def _pause(self, response: Any, ticket: QuotaTicket, tries: int) -> bool:
-        """Takes a 429, and returns whether to repeat the call."""
-        body = b""
-        async for part in response.aiter_bytes():
-            if len(body := body + part) > _MOST_REFUSAL:
-                break
-        if not is_hopeless(response.headers, body):
-            seconds = retry_after(response.headers, body)
-            ticket.pause(backoff(tries - 1, 1, math.inf) if seconds is None else seconds)
-            if tries < _TRIES:
-                return True
-        self._begin(429, _decoded(response.headers), body)
-        return False
-
-    async def _receive(self, response: Any, ticket: QuotaTicket | None, began: float) -> None:
+    async def _receive(self, response: Any, ticket: QuotaTicket | None, began: float) -> Refusal | None:
+        """Passes the response on, unless it is a stream that begins with a refusal."""
         kind = response.headers.get("content-type", "")
         framing = framing_of(kind)
         if not self._model or not response.is_success or framing is None:
@@ -273,30 +276,51 @@ class ModelCall:
             self._begin(response.status_code, response.headers)
             async for part in response.stream:
                 await self._give(part)
-            return
-        if self._answers:
-            self._answers.began()
-        self._begin(response.status_code, _decoded(response.headers))
+            return None
+
+        def begin() -> None:
+            if self._head is None:
+                if self._answers:
+                    self._answers.began()
+                self._begin(response.status_code, _decoded(response.headers))
+
         self._parser = answer = AnswerParser(self._model, framing, holds_tools=bool(self._answers))
+        timer = asyncio.get_running_loop().call_later(_HEAD_PATIENCE if answer.is_stream else 0, begin)
         body, given, has_ended, fits = bytearray(), 0, False, True
+        self._heard_at = time.monotonic()
         try:
             async for part in response.aiter_bytes():
                 answer.feed(part, _MOST_ANSWER)
+                if answer.is_refused and self._head is None:
+                    self._unread.clear()
+                    return answer.refusal
+                if answer.has_begun:
+                    begin()
                 body += part
                 fits = fits and len(body) <= _MOST_ANSWER
                 await self._give(body[given : answer.deliverable if fits else None])
                 body, given = (body, answer.deliverable) if fits else (bytearray(), 0)
+                if fits and time.monotonic() - self._heard_at > _HEARTBEAT:
+                    await self._give(answer.heartbeat)
             answer.end()
             has_ended = True
         finally:
-            if answer.is_known or not has_ended or not fits:
-                self._usage = usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
-                if ticket:
-                    ticket.used(usage["input"] + usage["output"] - answer.counts.cache_reads)
+            timer.cancel()
+            if self._head is not None or not answer.is_refused or has_ended:
+                begin()
                 self._is_answered = has_ended and fits and answer.is_whole
-                await self._route.spending.report(self._record(kind, body, usage))
-            elif answer.error is None:
-                self._warn_uncounted()
+                if answer.refusal:
+                    _pause(ticket, answer.refusal, 1)
+                if answer.is_refused:
+                    if ticket:
+                        ticket.used(0)
+                elif answer.is_known or not has_ended or not fits:
+                    self._usage = usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
+                    if ticket:
+                        ticket.used(usage["input"] + usage["output"] - answer.counts.cache_reads)
+                    await self._route.spending.report(self._record(kind, body, usage))
+                elif answer.error is None:
+                    self._warn_uncounted()
         if self._answers and not fits:
             log.warning("An answer for %s is too large to store, so a replay pays again.", self._attempt)
         if answer.error is not None:
@@ -307,6 +331,7 @@ class ModelCall:
         if self._stored_in and self._attempt.durable:
             await self._attempt.durable.stored(self._stored_in, is_slow=True)
         await self._give(body[given:])
+        return None
 
     async def _record(self, kind: str, body: bytearray, usage: Event) -> None:
         if self._answers and self._is_answered:
@@ -321,6 +346,23 @@ class ModelCall:
                     "An answer for %s is not stored, so a replay pays again. %s", self._attempt, error
                 )
         await self._route.spending.send_usage(usage)
+
+
+async def _read_refusal(response: Any) -> Refusal:
+    body = b""
+    async for part in response.aiter_bytes():
+        if len(body := body + part) > _MOST_REFUSAL:
+            break
+    return Refusal(response.status_code, _decoded(response.headers), body)
+
+
+def _pause(ticket: QuotaTicket | None, refusal: Refusal, tries: int) -> bool:
+    """Pauses the quota if a wait can cure the refusal, and returns whether it has."""
+    if ticket is None or refusal.status != 429 or is_hopeless(refusal.headers, refusal.body):
+        return False
+    seconds = retry_after(refusal.headers, refusal.body)
+    ticket.pause(backoff(tries - 1, 1, math.inf) if seconds is None else seconds)
+    return True
 
 
 def _decoded(headers: Any) -> Any:

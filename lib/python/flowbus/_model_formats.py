@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._line import Event
+from ._stream_errors import Refusal, refusal_of
 from ._token_counts import TokenCounts, sum_of
 
 # Vertex and Bedrock name the model in the path.
@@ -30,7 +31,6 @@ _HOPELESS = re.compile(rb"insufficient_quota|Request too large|limit: 0\b")
 _BASE64 = re.compile(rb'[",][\w+/-]{1000,}')
 _LINE_END = re.compile(rb"\n")
 _EVENT_END = re.compile(rb"\r?\n\r?\n")
-_TOOL_CALL = re.compile(rb'"tool_calls":\s*\[\s*\{|"function_?[cC]all":\s*\{|"type":\s*"tool_use"')
 # Items of OpenAI's responses that the client need not act on.
 _PASSIVE_ITEM = re.compile(
     r"message|reasoning|mcp_list_tools|(web_search|file_search|code_interpreter|image_generation|mcp)_call"
@@ -113,12 +113,19 @@ class AnswerParser:
         self._has_data = self._has_skipped = self.is_known = self.is_finished = False
         self.error: bytes | None = None
         """The event that reports an error."""
+        self.refusal: Refusal | None = None
+        """The refusal that the error stands for."""
+        self.has_begun = False
+        """The model has begun to work, so the call costs tokens."""
         self.model: str | None = None
         """The model that has answered, which may be a version of the requested model."""
         self.deliverable = 0
         """The bytes before the first tool call or last event. The rest must wait until it is stored."""
         self._request, self._holds_tools = request, holds_tools
         self._open_choices: set[int] = set()
+        # The first event with choices, unless it has been held back.
+        self._opening: Event | None = None
+        self._is_response = self._has_tool_call = False
         self._characters = 0
         self._rest = bytearray()
         self._holds = not self.is_stream
@@ -133,6 +140,30 @@ class AnswerParser:
         if not self.is_stream or self.is_whole or self._has_skipped:
             return False
         return self.is_known or not self._has_data
+
+    @property
+    def is_refused(self) -> bool:
+        return self.refusal is not None and not self.has_begun
+
+    @property
+    def heartbeat(self) -> bytes:
+        """While a tool call is held back, bytes without content that may follow the deliverable ones.
+
+        They are an event where the format has one, because some clients time the events and not the bytes.
+        """
+        if not self.is_stream or not self._holds or self.is_finished or self.error:
+            return b""
+        if not self._has_events:
+            return b" "
+        if self._is_response:
+            return b'event: keepalive\ndata: {"type":"keepalive"}\n\n'
+        if self._request.format.startswith("streamGenerateContent"):
+            return b'data: {"candidates":[{"index":0,"content":{"role":"model","parts":[{"text":""}]}}]}\n\n'
+        if self._opening is None:
+            return b":\n\n"
+        index = _object(self._opening["choices"][0]).get("index")
+        empty: Event = {"choices": [{"index": index, "delta": {}, "finish_reason": None}], "usage": None}
+        return f"data: {json.dumps(self._opening | empty)}\n\n".encode()
 
     def feed(self, part: bytes, most: int) -> None:
         """Skips an event of more than `most` bytes."""
@@ -157,12 +188,15 @@ class AnswerParser:
         for event in map(_object, data if isinstance(data, list) else [data]):
             self._read(event)
             if event.get("error") or event.get("type") in ("error", "response.failed"):
-                self.error = raw
+                error = event.get("error") or _object(event.get("response")).get("error") or event
+                self.error, self.refusal = raw, self.refusal or refusal_of(error)
+                self.has_begun |= self._characters > 0 or self.counts.output > 1
+            elif event and self.error is None:
+                has_part = self._characters > 0 or "item" in event or "content_block" in event
+                self.has_begun |= has_part or self._has_tool_call or self.is_finished or not self.is_known
         if self.is_known:
             self.is_finished |= any(line.strip() == b"[DONE]" for line in lines)
-            item = str(_object(_object(data).get("item")).get("type", "message"))
-            is_held_tool = self._holds_tools and (_TOOL_CALL.search(raw) or not _PASSIVE_ITEM.fullmatch(item))
-            self._holds |= bool(self.is_finished or self.error or is_held_tool)
+        self._holds |= bool(self.is_finished or self.error or (self._holds_tools and self._has_tool_call))
         if not self._holds:
             self.deliverable += size
 
@@ -189,6 +223,15 @@ class AnswerParser:
         )
         self.is_finished |= kind in _LAST_EVENTS or is_blocked or not self.is_stream
         self.is_finished |= is_ollama and event.get("done") is True
+        self._is_response |= kind.startswith("response.")
+        self._has_tool_call |= self.is_known and (
+            _object(event.get("content_block")).get("type") == "tool_use"
+            or bool(_object(event.get("message")).get("tool_calls"))
+            or not _PASSIVE_ITEM.fullmatch(str(_object(event.get("item")).get("type", "message")))
+            or any(map(self._calls_tool, map(_object, _list(choices))))
+        )
+        if _list(event.get("choices")) and not self._has_tool_call:
+            self._opening = self._opening or event
         for choice in map(_object, _list(choices)):
             self._open_choices.add(index := sum_of(choice, "index") % 128)  # No vendor gives more.
             if choice.get("finish_reason") or choice.get("finishReason"):
@@ -196,6 +239,14 @@ class AnswerParser:
                 self.is_finished |= not self._open_choices
         if not kind.startswith("response.") or kind.endswith(".delta"):  # The other events repeat the text.
             self._characters += _text_size(event)
+
+    def _calls_tool(self, choice: Event) -> bool:
+        delta, parts = _object(choice.get("delta")), _list(_object(choice.get("content")).get("parts"))
+        calls = [_object(_object(call).get("function")) for call in _list(delta.get("tool_calls"))]
+        # Clients need the role in this event before any heartbeat, and cannot run a tool without arguments.
+        if self._opening is None and len(calls) == 1 and not calls[0].get("arguments"):
+            return False
+        return bool(calls or delta.get("function_call")) or any("functionCall" in _object(p) for p in parts)
 
     def usage(self) -> Event:
         input, output = self.counts.input, self.counts.output

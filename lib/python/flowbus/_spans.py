@@ -39,6 +39,24 @@ _GENERATED_NAME = re.compile(
 )
 # The operations besides `chat`, by `ModelRequest.format`.
 _OPERATIONS = {"^embed": "embeddings", "(?i)generateContent": "generate_content"}
+# By the host, or else by the API, which is all that the URL of a gateway tells.
+_PROVIDERS = {
+    r"^[^/]*\.openai\.azure\.com/": "azure.ai.openai",
+    r"^[^/]*\.azure\.com/": "azure.ai.inference",
+    r"^generativelanguage\.googleapis\.com/": "gcp.gemini",
+    r"^[^/]*aiplatform\.googleapis\.com/": "gcp.vertex_ai",
+    r"^bedrock[^/]*\.(amazonaws\.com|api\.aws)/": "aws.bedrock",
+    r"^api\.groq\.com/": "groq",
+    r"^api\.mistral\.ai/": "mistral_ai",
+    r"^api\.deepseek\.com/": "deepseek",
+    r"^api\.x\.ai/": "x_ai",
+    r"^api\.perplexity\.ai/": "perplexity",
+    r"^api\.cohere\.(ai|com)/": "cohere",
+    r"/messages$": "anthropic",
+    r":\w+$": "gcp.gen_ai",
+    r"/(invoke|converse)$": "aws.bedrock",
+    r"/api/(chat|generate|embed)$": "ollama",
+}
 _MOST_UNFINISHED = 1024
 # An export that blocks for longer (s) gets a warning.
 _SLOW_EXPORT = 1.0
@@ -71,9 +89,12 @@ class Spans(Tracing):
         attributes = {"gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": name}
         return self._inner(f"execute_tool {name}", attributes)
 
-    def model_call(self, model: str, format: str = "") -> EndCall:
+    def model_call(self, model: str, format: str = "", place: str = "") -> EndCall:
         operation = next((name for form, name in _OPERATIONS.items() if re.search(form, format)), "chat")
         attributes = {"gen_ai.operation.name": operation, "gen_ai.request.model": model}
+        if place:
+            providers = (name for form, name in _PROVIDERS.items() if re.search(form, place))
+            attributes["gen_ai.provider.name"] = next(providers, "openai")
         span = self._start(f"{operation} {model}", None, SpanKind.CLIENT, attributes)
 
         def end(usage: Event | None, error: BaseException | str | None, answered_by: str | None) -> None:

@@ -61,7 +61,8 @@ class Tracing:
     def tool(self, name: str) -> During:
         return NO_SPAN
 
-    def model_call(self, model: str, format: str = "") -> EndCall | None:
+    def model_call(self, model: str, format: str = "", place: str = "") -> EndCall | None:
+        """`place` is the host and the path of the request."""
         return None
 
 

@@ -7,9 +7,12 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support import CHECKOUT, Broker, Child, Model, Proxy, until_sync
+
+import flowbus
 
 TIME_LIMIT = 60.0
 _numbers = itertools.count(1)
@@ -59,6 +62,20 @@ def model_server() -> Iterator[str]:
 def model(model_server: str, name: str, monkeypatch: pytest.MonkeyPatch) -> Model:
     monkeypatch.setenv("no_proxy", "*")
     return Model(model_server, name)
+
+
+@pytest.fixture
+def run(url: str, name: str) -> Callable[..., Any]:
+    """Runs one task to its end, and returns its record and its steps."""
+
+    async def run(handler, **options):
+        async with flowbus.connect(url) as bus:
+            bus.work(name, **options)(handler)
+            handle = await bus.task(flowbus.capability(name))
+            await handle.result()
+            return handle.record, [step async for step in handle]
+
+    return run
 
 
 @pytest.fixture

@@ -39,20 +39,6 @@ async def cause_of(handle):
     return handle.record.error["cause"]
 
 
-@pytest.fixture
-def run(url, name):
-    """Runs one task to its end, and returns its record and its steps."""
-
-    async def run(handler, **options):
-        async with flowbus.connect(url) as bus:
-            bus.work(name, **options)(handler)
-            handle = await bus.task(capability(name))
-            await handle.result()
-            return handle.record, [step async for step in handle]
-
-    return run
-
-
 @pytest.mark.parametrize(
     "verb", ["generateContent", "streamGenerateContent", "streamGenerateContent?alt=sse"]
 )

@@ -2,9 +2,12 @@
 import assert from 'node:assert/strict';
 import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import Anthropic from '@anthropic-ai/sdk';
+import OpenAI from 'openai';
 import type { Agent, RunningTask, TaskHandler, TaskOptions, WorkOptions } from '../../../lib/client/index.js';
 import routes from '../../support/model-routes.json' with { type: 'json' };
+import streamErrors from '../../support/stream-errors.json' with { type: 'json' };
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';
@@ -63,6 +66,61 @@ describe('The spending of a task', () => {
     [name, paid, warnings, asker] = [`skill-${++serial}`, 0, [], await join(node.url)];
   });
   afterEach(closeAgents);
+
+  const stream = (res: ServerResponse) => res.writeHead(200, { 'content-type': 'text/event-stream' });
+  const framed = (...events: object[]) =>
+    events.map((event) => `data: ${JSON.stringify(event)}\n\n`).join('');
+
+  for (const { title, status, wait, events } of streamErrors)
+    it(`takes ${title} at the start of a stream as a ${status}, which is free`, async () => {
+      answer = (res) => stream(res).end(framed(...events));
+      const task = await run(async (task) => {
+        const response = await post(task.fetchWith({ quota: { name } }));
+        assert.deepEqual(
+          [response.status, response.headers.get('retry-after-ms')],
+          [status, wait ? `${wait}` : null],
+        );
+        assert.ok((await response.json()).error.message);
+      });
+      assert.deepEqual([paid, task.usage?.tokens ?? 0], [status === 429 ? 6 : 1, 0]);
+    });
+
+  it('pauses the quota for a rate limit in the middle of a stream, and counts the text before it', async () => {
+    const error = { code: 429, message: 'Please try again in 0.5s.' };
+    const arrivals: number[] = [];
+    answer = (res) => {
+      arrivals.push(performance.now());
+      stream(res).end(framed({ choices: [{ delta: { content: 'Some words' } }] }, { error }));
+    };
+    const task = await run(async (task) => {
+      for (const _ of [1, 2])
+        await assert.rejects((await post(task.fetchWith({ quota: { name } }))).text(), /broke off/);
+    });
+    assert.ok(arrivals[1] - arrivals[0] >= 490);
+    assert.equal(task.usage!.output, 6);
+  });
+
+  it("sends heartbeats that OpenAI's client accepts while it holds back a tool call", async () => {
+    const chunk = (delta: object, finish_reason: string | null = null) =>
+      framed({ id: 'c', object: 'chat.completion.chunk', choices: [{ index: 0, delta, finish_reason }] });
+    const part = (text: string) => chunk({ tool_calls: [{ index: 0, function: { arguments: text } }] });
+    const opening = { index: 0, id: 'a', type: 'function', function: { name: 'write', arguments: '' } };
+    const deltas: object[] = [];
+    answer = async (res) => {
+      stream(res).write(chunk({ role: 'assistant', tool_calls: [opening] }) + part('{"a":'));
+      for (; deltas.length < 3 && !res.destroyed; await sleep(50)) res.write(part(' '));
+      res.end(part('1}') + chunk({}, 'tool_calls'));
+    };
+    await run(async (task) => {
+      const openai = new OpenAI({ apiKey: 'unused', baseURL: modelUrl(), fetch: task.fetch });
+      const events = openai.chat.completions.stream({ model: 'm', messages: [] });
+      const { tool_calls } = await events
+        .on('chunk', ({ choices }) => deltas.push(choices[0].delta))
+        .finalMessage();
+      assert.deepEqual(deltas.slice(1, 3), [{}, {}]);
+      assert.match(JSON.stringify(tool_calls), /"write","arguments":"{\\"a\\": +1}"/);
+    });
+  });
 
   for (const { title, path, request, type, answer: events, usage } of routes)
     it(`${typeof usage === 'string' ? `gives ${usage} for` : 'stores and counts'} ${title}`, async () => {

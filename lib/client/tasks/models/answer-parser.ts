@@ -1,6 +1,7 @@
 /** Follows a model's answer as it arrives: whether it is whole, and what it has used. */
 import type { CallUsage } from '../../../wire/usage.js';
 import { CHARS_PER_TOKEN, countOf, type Json, type ModelRequest, parseJson } from './request.js';
+import { refusalOf } from './stream-errors.js';
 import { TokenCounts } from './token-counts.js';
 
 /** No more of an answer is kept in memory (bytes). */
@@ -28,11 +29,15 @@ export class AnswerParser {
   /** It has a vendor's format. */
   isKnown = false;
   hasToolCall = false;
+  /** The model has begun to work, so the call costs tokens. */
+  hasBegun = false;
   hasEnded = false;
   /** The model that the answer names. */
   model: string | undefined;
   /** The message of an error inside the answer. */
   error: string | undefined;
+  /** The refusal that `error` stands for. */
+  refusal: Response | null = null;
   /** The event of a stream that has reported `error`, ready to follow the deliverable bytes. */
   errorEvent = '';
   /** The bytes before the first tool call, error or last event. The rest must wait until the answer is stored. */
@@ -47,6 +52,9 @@ export class AnswerParser {
   #rest = '';
   /** The line that has named the event whose data comes next. */
   #nameLine = '';
+  /** The first event with choices, unless it has been held back. */
+  #opening: Json;
+  #isResponse = false;
   #size = 0;
   #hasEvents = false;
   #hasSkipped = false;
@@ -66,6 +74,21 @@ export class AnswerParser {
   /** After `end`. A line that was too long to parse may have been the last event. */
   get isBroken(): boolean {
     return this.isStream && !this.isWhole && !this.#hasSkipped && (this.isKnown || !this.#hasEvents);
+  }
+
+  /**
+   * While a tool call is held back, a text without content that may follow the deliverable bytes. It is an event where
+   * the format has one, because some clients time the events and not the bytes.
+   */
+  get heartbeat(): string {
+    if (!this.#holdsTools || !this.hasToolCall || this.hasEnded || this.error !== undefined) return '';
+    if (this.#prefix === '') return ' ';
+    if (this.#isResponse) return 'event: keepalive\ndata: {"type":"keepalive"}\n\n';
+    if (this.#request.format.startsWith('streamGenerateContent'))
+      return 'data: {"candidates":[{"index":0,"content":{"role":"model","parts":[{"text":""}]}}]}\n\n';
+    if (!this.#opening) return ':\n\n';
+    const choices = [{ index: this.#opening.choices[0]?.index, delta: {}, finish_reason: null }];
+    return `data: ${JSON.stringify({ ...this.#opening, choices, usage: undefined })}\n\n`;
   }
 
   push(chunk: Uint8Array): void {
@@ -94,9 +117,9 @@ export class AnswerParser {
     this.#rest = '';
   }
 
-  /** The usage so far. Null if the format has turned out to be unknown. */
+  /** The usage so far. Null if the call was refused, or the format has turned out to be unknown. */
   get usage(): CallUsage | null {
-    if (this.#hasEvents && !this.isKnown) return null;
+    if ((this.#hasEvents && !this.isKnown) || (this.refusal !== null && !this.hasBegun)) return null;
     const { model } = this.#request;
     const { input, output } = this.counts;
     if (this.isWhole && input + output > 0) return { model, input, output };
@@ -122,8 +145,12 @@ export class AnswerParser {
     const inner = event.response ?? event.message ?? event;
     const model = event.model || inner.model || event.modelVersion;
     if (typeof model === 'string') this.model = model;
-    if (event.error || type === 'error' || type === 'response.failed')
-      this.error = JSON.stringify(event.error ?? inner.error ?? event).slice(0, 500);
+    const isError = Boolean(event.error) || type === 'error' || type === 'response.failed';
+    if (isError) {
+      const error = event.error ?? inner.error ?? event;
+      this.error = JSON.stringify(error).slice(0, 500);
+      this.refusal ??= refusalOf(error);
+    }
     const choices = event.choices ?? event.candidates;
     const isBlocked = Boolean(event.promptFeedback?.blockReason);
     const isOllama =
@@ -133,7 +160,11 @@ export class AnswerParser {
       isBlocked ||
       isOllama ||
       (this.isStream ? type === 'message_start' || type.startsWith('response.') : isResult(event));
-    if (!this.isKnown) return;
+    if (!this.isKnown) {
+      this.hasBegun ||= !isError;
+      return;
+    }
+    this.#isResponse ||= type.startsWith('response.');
     if (Array.isArray(choices)) for (const choice of choices) this.#readChoice(choice ?? {});
     this.hasEnded ||= isBlocked || LAST_EVENT.test(type) || (isOllama && event.done === true);
     this.hasToolCall ||=
@@ -143,11 +174,20 @@ export class AnswerParser {
     // The other events of OpenAI's responses repeat the text.
     if (!type.startsWith('response.') || type.endsWith('.delta')) this.#textLength += textLengthOf(event);
     this.counts.read(isOllama ? event : (inner.usage ?? event.usageMetadata ?? event.x_groq?.usage));
+    if (event.choices?.length > 0 && !this.hasToolCall) this.#opening ??= event;
+    this.hasBegun ||=
+      this.#textLength > 0 ||
+      this.hasToolCall ||
+      Boolean(event.item ?? event.content_block) ||
+      (isError ? this.counts.output > 1 : this.hasEnded);
   }
 
   #readChoice({ index, delta, content, finish_reason, finishReason }: Json): void {
     const parts: Json[] = [content?.parts].flat();
-    if (delta?.tool_calls?.length || delta?.function_call || parts.some((part) => part?.functionCall))
+    const calls: Json[] = [delta?.tool_calls ?? []].flat();
+    // Clients need the role in this event before any heartbeat, and cannot run a tool without its arguments.
+    const isOpening = !this.#opening && calls.length === 1 && !calls[0]?.function?.arguments;
+    if ((calls.length > 0 && !isOpening) || delta?.function_call || parts.some((part) => part?.functionCall))
       this.hasToolCall = true;
     // No vendor gives more than 128 choices.
     const choice = countOf(index) % 128;
