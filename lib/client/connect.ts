@@ -1,4 +1,5 @@
 /** `connect()` for any transport and codec. The entry points and tests each pass their own. */
+import { FlowbusError } from '../errors.js';
 import type { ControlCodec } from '../wire/control.js';
 import { Agent } from './agent.js';
 import { type LoadCiphers, openEncryption } from './encryption/keys.js';
@@ -8,6 +9,16 @@ import { ClientSession } from './session.js';
 import { type LoadEd25519, NO_KEYS, openKeyring } from './signing/keyring.js';
 import { trace } from './tracing.js';
 import type { OpenTransport } from './transport/transport.js';
+
+/** A variable that is not set must not turn encryption or signatures off. Throws BAD_OPTION. */
+function checkKeysGiven(options: ConnectOptions): void {
+  for (const name of ['encryptionKey', 'signingKey', 'trustedKeys'] as const)
+    if (name in options && options[name] === undefined)
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `${name} is undefined. Check the variable that it comes from, or leave the option out.`,
+      );
+}
 
 export function connectOver(
   open: OpenTransport,
@@ -19,6 +30,7 @@ export function connectOver(
 ): Promise<Agent> {
   return connectNamed(options, async (named) => {
     const settings = checkOptions(named);
+    checkKeysGiven(named);
     const { signingKey, trustedKeys, encryptionKey } = named;
     const hasKeys = signingKey !== undefined || trustedKeys !== undefined;
     let keyring = hasKeys ? await openKeyring(signingKey, trustedKeys, loadEd25519) : NO_KEYS;

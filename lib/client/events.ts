@@ -2,7 +2,9 @@
  * The events of an agent, and a small emitter for them. Node's emitter is not available in browsers. Also, an
  * `error` event here must never throw and never go unnoticed.
  */
+
 import { describe, type ErrorCode, FlowbusError } from '../errors.js';
+import { masked } from './masking.js';
 import { isPromise, type Message } from './message.js';
 
 /** Reports live messages that this agent subscribed to but did not receive. */
@@ -305,7 +307,7 @@ export class Emitter {
 
   private guard<T>(event: string, listener: (value: T) => unknown, value: T): void {
     const failed = (cause: unknown): void => {
-      const text = `listener for '${event}' threw: ${describe(cause)}`;
+      const text = `listener for '${event}' threw: ${masked(describe(cause))}`;
       // Emitting 'error' for a failed 'error' listener would call that listener again.
       if (event === 'error') console.warn(`flowbus: a ${text}`);
       else this.error(new FlowbusError('HANDLER_FAILED', `A ${text}`, { cause }));

@@ -63,13 +63,14 @@ export async function connectAgent(options: ClientOptions, own: ConnectOptions):
   // A broker serves HTTP and WebSocket on one port, so every command accepts both kinds of URL.
   const socketUrls = urls.map((url) => url.replace(/^http(s?):/, 'ws$1:'));
   const { tokenFile } = options;
+  const encryptionKey = encryptionKeysOf(options);
   const settings: ConnectOptions = {
     // The SDK finds the name that belongs to the token's subject.
     agentId: agentIdOf(options) === undefined ? `cli-${randomBytes(4).toString('hex')}` : options.agentId,
     agentType: 'cli',
     token: tokenFile === undefined ? options.token : () => readToken(tokenFile),
     ca: caOf(options),
-    encryptionKey: encryptionKeysOf(options),
+    ...(encryptionKey && { encryptionKey }),
     waitForBroker: options.wait,
     learnAddresses: options.learnAddresses,
     warnAfter: WARN_AFTER,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { inspect } from 'node:util';
-import type { Agent, FlowbusError, Message } from '../../lib/client/index.js';
+import type { Agent, FlowbusError, Message, RunningTask, Task } from '../../lib/client/index.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
@@ -174,6 +174,42 @@ describe('encryption through a broker', () => {
     assert.deepEqual(texts, { progress: SECRET, text: LARGE, question: SECRET, answer, note: SECRET, done });
     const plain = await outsider.task({ capability: 'echo' }, 'plain');
     await assert.rejects(plain.result(), CANNOT_DECRYPT);
+  });
+
+  it('refuses a key that is undefined', async () => {
+    await assert.rejects(join(url, { encryptionKey: undefined }), {
+      code: 'BAD_OPTION',
+      message: /^encryptionKey is undefined/,
+    });
+  });
+
+  const post = (id: string, what: string, body: BodyInit): Promise<Response> =>
+    fetch(`${url.replace('ws', 'http')}/v1/tasks/${id}/${what}`, { method: 'POST', body });
+
+  async function asking(id: string, input: string, options = {}): Promise<Task> {
+    const handler = (task: RunningTask) => task.ask('Pay?', options).catch(() => 'caught');
+    await lab.work(id, handler, { durable: true, suspendAfter: 0 });
+    const task = await clinic.task({ capability: id }, input, { id });
+    await until('the suspension', () => task.refresh().then(() => Boolean(task.suspended)));
+    return task;
+  }
+
+  it('takes a plain answer to a plain question', async () => {
+    const task = await asking('pay-plain', SECRET, { plain: true });
+    const shown = new Command(['task', 'show', task.id], url);
+    assert.equal(await shown.exit(), 0);
+    assert.match(shown.out, /Pay\?/);
+    assert.equal((await post(task.id, 'answer', 'yes')).ok, true);
+    assert.equal((await task.result()).data, 'yes');
+  });
+
+  it('fails an encrypted task at its worker if the broker has let a plain answer pass', async () => {
+    const task = await asking('pay-bytes', SECRET);
+    // The broker cannot tell whether large bytes are encrypted.
+    assert.equal((await post(task.id, 'answer', new Uint8Array(100_000))).ok, true);
+    await assert.rejects(task.result(), { code: 'TASK_FAILED', message: /the answer from http is not/ });
+    await task.retry();
+    await assert.rejects(task.result(), { code: 'TASK_FAILED', message: /the answer from http is not/ });
   });
 
   it('fails a task with a clear error at a worker without the key', async () => {

@@ -25,7 +25,7 @@ const ROOMS: Record<string, string> = {
   'lib/client': `index browser supervised types connect naming tracing agent draining flushing last-value session
     tasks quotas mailboxes requests receiving payloads sending connection transport
     deferred options open-telemetry mailbox-options message-options events message payload signing encryption
-    aborting checks clock disposing`,
+    masking providers aborting checks clock disposing`,
   discovery: 'mesh node admission options network link directory schemas',
 };
 

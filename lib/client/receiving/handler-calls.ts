@@ -2,6 +2,7 @@
 import { describe, FlowbusError } from '../../errors.js';
 import type { TaskFailure } from '../../wire/task.js';
 import type { Emitter } from '../events.js';
+import { masked } from '../masking.js';
 import { type Handler, isPromise, type Message } from '../message.js';
 import type { Settings } from '../options.js';
 import { FailureLog } from './failure-log.js';
@@ -81,7 +82,7 @@ export class HandlerCalls implements HandlerSlot {
   }
 
   failed({ topic, from }: Message, cause: unknown): void {
-    const text = `A message handler threw on a message on ${topic} from ${from}: ${describe(cause)}`;
+    const text = `A message handler threw on a message on ${topic} from ${from}: ${masked(describe(cause))}`;
     this.events.error(new FlowbusError('HANDLER_FAILED', text, { cause }));
   }
 }

@@ -7,6 +7,7 @@ import { utf8 } from '../../wire/text.js';
 import { checkCallOptions, laneOf } from '../checks.js';
 import { hideText } from '../encryption/error-texts.js';
 import type { Emitter } from '../events.js';
+import { masked } from '../masking.js';
 import type { Message, ReplyOptions } from '../message.js';
 import type { WriteOptions } from '../message-options.js';
 import type { Payload } from '../payload.js';
@@ -146,7 +147,7 @@ export class Replies {
    */
   refuse(message: Message, reason: string, note?: string): void {
     // Round trip through UTF-8, because a header cannot carry lone surrogates.
-    const text = decoder.decode(utf8(reason.slice(0, MAX_REASON)));
+    const text = decoder.decode(utf8(masked(reason).slice(0, MAX_REASON)));
     try {
       this.reply(message, '', {
         headers: { [ERROR_HEADER]: text, ...(note !== undefined && { [NOTE_HEADER]: note }) },

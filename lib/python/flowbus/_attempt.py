@@ -29,6 +29,7 @@ from ._idleness import Wait
 from ._large import receive
 from ._line import Event
 from ._pieces import PieceWindow
+from ._secrets import masked
 from ._slots import Slots
 from ._steps import StepWriter
 from ._stops import STOP_PREFIX, is_stopped, stop_above
@@ -66,6 +67,8 @@ class Attempt(Scope):
         run = job.event.get("run") or secrets.token_hex(12)
         self.parent = {"task": self.record["address"], "run": run} if self.record else None
         self.priority = job.event.get("priority")
+        self.is_encrypted = False
+        """Whether the payload came encrypted."""
         self.open_children: dict[str, str] = {}
         """The mailbox of each child that may be open, by its address."""
         self.writer = StepWriter(
@@ -134,6 +137,7 @@ class Attempt(Scope):
         event = self.job.event
         content = await receive(self._line, event, timeout=None)
         content = self._line.keys.decrypt(content, topic_context(event["from"], event["topic"]))
+        self.is_encrypted = content.encrypted
         self.stage = "queued"
         await self._place.slots.take(self)
         self.stage = "beginning"
@@ -455,13 +459,13 @@ def failed_step(error: Exception, keys: Keyring) -> Event:
     report = traceback.TracebackException.from_exception(error)
     while report.stack and os.path.dirname(report.stack[0].filename) == _PACKAGE:
         del report.stack[0]
-    message = describe(error)
+    message = masked(describe(error))
     # The broker keeps the start of a stack, but Python has the innermost call at the end.
-    stack = "".join(part if len(part) < 500 else f"{part[:500]}…\n" for part in report.format())
+    stack = "".join(part if len(part) < 500 else f"{part[:500]}…\n" for part in map(masked, report.format()))
     stack = clipped(stack[-1900:], 8000)
     if isinstance(error, FlowbusError) and error.code == "REPLAY_DIVERGED":
         # The broker must recognize a stop, so its code stays readable.
-        message = STOP_PREFIX + keys.encrypt_message(error.message.removeprefix(STOP_PREFIX))
+        message = STOP_PREFIX + keys.encrypt_message(masked(error.message.removeprefix(STOP_PREFIX)))
     elif keys.hides(error):
         message = keys.encrypt_message(message)
     stack = keys.encrypt_stack(stack)

@@ -31,6 +31,9 @@ from ._threads import Handler, caller_loop, log, on_line, wait
 from ._trace import installed_tracing
 from ._working import Workers
 
+# None would also come from a variable that is not set, and must not turn encryption off.
+_NO_KEY: Any = object()
+
 _open: set[Line] = set()
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_open.clear)
@@ -224,7 +227,7 @@ def connect(
     token: str | Callable[[], str | Awaitable[str]] | None = None,
     ca_file: str | os.PathLike[str] | None = None,
     ssl: SSLContext | None = None,
-    encryption_key: Key | Sequence[Key] | None = None,
+    encryption_key: Key | Sequence[Key] = _NO_KEY,
     replace: bool = True,
     reconnect: bool = True,
     learn_addresses: bool = True,
@@ -251,6 +254,7 @@ def connect(
         ssl: An `ssl.SSLContext`, in place of `ca_file`.
         encryption_key: Encrypts payloads and the contents of tasks. It is 32 bytes, or their base64.
             Of a list, the first key encrypts and all decrypt. With "plain" first, the bus only decrypts.
+            None is refused.
         replace: With False, a name that has a connection gives AGENT_ID_TAKEN.
         reconnect: With False, the bus ends with its first connection.
         learn_addresses: Whether to use the addresses of other nodes, which the broker announces.
@@ -290,7 +294,10 @@ def connect(
         os.environ.get("FLOWBUS_URL") or "ws://127.0.0.1:8081" if url is None else url, bool(learn_addresses)
     )
     tls = tls_context(ca_file, ssl)
-    keys = Keyring(encryption_key)
+    if encryption_key is None:
+        advice = "Check the variable that it comes from, or leave the argument out."
+        raise FlowbusError("BAD_OPTION", f"encryption_key is None. {advice}")
+    keys = Keyring(None if encryption_key is _NO_KEY else encryption_key)
     tracing = installed_tracing() if open_telemetry else None
     if owner is not None:
         check.name("owner", owner)

@@ -31,6 +31,10 @@ _MOST_MESSAGE = 600
 _MOST_STACK = 1400
 
 
+class Unencrypted(Content):
+    """A payload that is sent plain, even by a bus that encrypts."""
+
+
 class Keyring:
     """The keys of a bus. Without any, it sends plain payloads and still recognises encrypted ones."""
 
@@ -49,7 +53,7 @@ class Keyring:
 
     def encrypt(self, content: Content, context: str) -> Content:
         """Only the line's loop may call this."""
-        if self._id is None:
+        if self._id is None or isinstance(content, Unencrypted):
             return content
         if self._count % _PAYLOADS_PER_SALT == 0:
             self._salt = os.urandom(8)

@@ -14,6 +14,7 @@ from ._encryption import topic_context
 from ._errors import FlowbusError, describe
 from ._large import call_with
 from ._line import Event, Line
+from ._secrets import masked
 from ._threads import Blocking, blocking, on_line
 
 
@@ -81,9 +82,9 @@ class Message(_Fields):
         wait: int | Literal[False] | None = False
         if retry is not False:
             wait = None if retry is True else check.millis("retry", retry)
-        text, stack = str(reason), None
+        text, stack = masked(str(reason)), None
         if isinstance(reason, BaseException):
-            text, stack = describe(reason), "".join(traceback.format_exception(reason))
+            text, stack = masked(describe(reason)), masked("".join(traceback.format_exception(reason)))
         if self._line.keys.hides(reason):
             text = self._line.keys.encrypt_message(text)
         self._held("nack").nack(text, None if self._line.keys.encrypts else stack, wait)

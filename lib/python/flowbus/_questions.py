@@ -9,6 +9,7 @@ from typing import Any
 
 from ._attempt import Attempt
 from ._content import Content
+from ._encryption import Unencrypted
 from ._errors import FlowbusError
 from ._history import BUS, StoredQuestion, name_of_question
 from ._idleness import Wait
@@ -40,6 +41,8 @@ class Questions:
         for scope in durable.around if durable else ():
             scope.answers.append(n)
         content = None if answer["from"] == BUS else await self._attempt.content_of(answer)
+        if content is not None and not content.encrypted and not isinstance(question, Unencrypted):
+            self._check_plain_answer(answer)
         if durable is not None:
             await durable.ended(Wait("answer", n=n), str(n), answer["at"], n)
         if content is None:
@@ -47,6 +50,22 @@ class Questions:
         if durable is not None:
             durable.history.recoveries.succeeded(name, durable.step_names, n)
         return content.data
+
+    def _check_plain_answer(self, answer: Event) -> None:
+        """The broker refuses a plain answer to an encrypted task, but encryption must not rely on the broker.
+
+        An answer on which an earlier run has acted still counts. The task fails for good, because a handler
+        that caught the error would act too.
+        """
+        attempt = self._attempt
+        if not attempt.calls.line.keys.encrypts or not attempt.is_encrypted:
+            return
+        if attempt.durable is not None and answer["n"] < attempt.durable.guard.last_action:
+            return
+        problem = f"The task is encrypted, but the answer from {answer['from']} is not."
+        error = FlowbusError("FORBIDDEN", f"{problem} Retry the task with fresh, and answer with the key.")
+        attempt.fail(error, error)
+        raise error.copy()
 
     async def _pose(
         self, question: Content, stored: StoredQuestion | None, timeout: float

@@ -21,6 +21,7 @@ from ._line import Event, Line
 from ._messages import BlockingMessage, Message, refuse_request
 from ._repeating import is_outage
 from ._replay import Seen
+from ._secrets import masked
 from ._threads import Blocking, Handler, blocking, blocking_as, is_interactive, log, on_line, wait
 from ._trace import address_of, traceparent
 
@@ -238,7 +239,7 @@ class Subscription:
             if self._line.ended is None:
                 log.exception("The handler of %s failed with a message from %s.", self._name, message.sender)
                 if not message._has_replied:
-                    text, keys = describe(error), self._line.keys
+                    text, keys = masked(describe(error)), self._line.keys
                     refuse_request(
                         self._line, message._event, keys.encrypt_message(text) if keys.hides(error) else text
                     )

@@ -17,6 +17,7 @@ from ._attempt import Attempt
 from ._checkpoints import encode_value
 from ._content import Content, encode
 from ._durable import Durable
+from ._encryption import Unencrypted
 from ._errors import FlowbusError
 from ._generics import Data
 from ._handles import BlockingTaskHandle, Step
@@ -118,12 +119,19 @@ class Task(Content[Data]):
         await self._scope.change(self._scope.writer.write(""))
 
     @on_line
-    async def ask(self, question: object, *, timeout: float | datetime.timedelta | None = None) -> Any:
+    async def ask(
+        self, question: object, *, timeout: float | datetime.timedelta | None = None, plain: bool = False
+    ) -> Any:
         """Asks the asker, and returns the answer's `data`. Raises TIMEOUT after `timeout` seconds.
 
         In a durable handler, a question that an earlier run has asked gets its stored answer.
+        With `plain`, the question is not encrypted, and its answer need not be.
         """
         content = encode(question)
+        if not isinstance(plain, bool):
+            check.refuse("plain", "True or False", plain)
+        if plain:
+            content = Unencrypted(content.encoding, content.payload)
         if self.address is None:
             raise _no_task("asker to answer")
         if isinstance(timeout, datetime.timedelta):

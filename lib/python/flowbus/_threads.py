@@ -23,6 +23,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from ._checks import refuse
 from ._errors import FlowbusError, Suspended
+from ._secrets import mask_traceback
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -30,6 +31,7 @@ W = TypeVar("W")
 Loop = asyncio.AbstractEventLoop
 
 log = logging.getLogger("flowbus")
+log.addFilter(mask_traceback)
 
 _IDLE_THREAD_LIFE = 10.0
 # A result needs some turns of a loop to pass through futures and `gather` to the code that awaits it.

@@ -31,7 +31,8 @@ def test_the_vector_of_the_manual_decrypts_only_unchanged_and_in_its_context():
 
 
 @pytest.mark.parametrize(
-    "key", ["", [], "plain", ["plain"], [OLD, "plain"], OLD[4:], f"é{OLD}", bytes(31), 7, [OLD] * 17, [None]]
+    "key",
+    [None, "", [], "plain", ["plain"], [OLD, "plain"], OLD[4:], f"é{OLD}", bytes(31), 7, [OLD] * 17, [None]],
 )
 def test_a_wrong_key_is_refused_and_not_quoted(key):
     with pytest.raises(flowbus.BadValue, match="encryption_key") as caught:
@@ -129,6 +130,30 @@ async def test_a_payload_that_cannot_be_read_leaves_no_plain_stack(url, name):
         # The asker lacks the worker's key, so it reads only what the broker reads.
         assert "hush-hush" not in str(caught.value.__cause__)
         assert "hush-hush" not in await until(letters)
+
+
+async def test_a_plain_answer_counts_only_for_a_plain_question(url, name):
+    async def pay(task):
+        return [await task.ask("Pay?", plain=True), await task.ask("Really?")]
+
+    async with (
+        flowbus.connect(url, encryption_key=OLD, owner=name) as bus,
+        flowbus.connect(url, owner=name) as keyless,
+    ):
+        bus.work(name, durable=True)(pay)
+        task = await bus.task(flowbus.capability(name), "secret", wait_for_worker=True)
+        seen = await keyless.find_task(flowbus.capability(name), task.id)
+        asked = []
+        async for step in task:
+            asked += [step.data] if step.kind == "question" else []
+            if step.kind == "question" and not step.encrypted:
+                await seen.answer("yes", question=step.n)
+            elif step.kind == "question":
+                # The broker cannot tell whether large bytes are encrypted, so the worker must.
+                await seen.answer(bytes(100_000), question=step.n)
+        with pytest.raises(flowbus.FlowbusError, match=r"TASK_FAILED.*the answer from \S+ is not"):
+            await task.result()
+        assert asked == ["Pay?", "Really?"]
 
 
 def test_the_broker_stores_nothing_readable_of_a_blocking_bus(cleanup, tmp_path):

@@ -55,7 +55,7 @@ async def test_an_archived_task_is_found(start_broker):
 
 @pytest.mark.parametrize(("size", "key"), [(40_000, None), (200_000, os.urandom(32))], ids=["pages", "large"])
 async def test_a_stale_handle_gets_the_open_question_and_answers_no_later_one(url, name, size, key):
-    async with flowbus.connect(url, encryption_key=key) as bus:
+    async with flowbus.connect(url, **({"encryption_key": key} if key else {})) as bus:
         bus.work(name)(lambda task: [task.ask([number, "x" * size]) for number in range(10)])
         stale = await bus.task(capability(name), id="one")
         fresh = await bus.find_task(capability(name), "one")

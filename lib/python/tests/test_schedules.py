@@ -75,7 +75,7 @@ async def test_a_list_has_all_pages_and_only_the_agents_own(url, name):
 
 @pytest.mark.parametrize("key", [None, OLD])
 async def test_a_run_gets_each_kind_of_payload_and_a_large_one_is_refused(url, name, key):
-    async with flowbus.connect(url, agent_id=name, encryption_key=key) as bus:
+    async with flowbus.connect(url, agent_id=name, **({"encryption_key": key} if key else {})) as bus:
         bus.work(name)(lambda task: [repr(task.data), task.encrypted])
         for data in ["sécret", {"a": [1]}, b"\xff", "", None, "x" * 38_000, "\0" * 20_000]:
             task = await (await bus.schedule("s", capability(name), data, every=3600)).run()

@@ -17,7 +17,7 @@ DAY = 86_400
 async def test_a_wake_ends_a_sleep_beside_a_step_and_times_a_question_out(url, name, key):
     steps = []
     async with (
-        flowbus.connect(url, encryption_key=key) as bus,
+        flowbus.connect(url, **({"encryption_key": key} if key else {})) as bus,
         httpx.AsyncClient(base_url=url.replace("ws", "http", 1), trust_env=False) as admin,
     ):
 

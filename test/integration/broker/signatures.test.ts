@@ -92,9 +92,9 @@ describe('signed messages', function () {
 
   it("are not verified if an agent signs with another agent's key, or not at all", async () => {
     bob.on('message', (message) => message.verified);
-    for (const signingKey of [BOB.privateKey, undefined]) {
+    for (const keys of [{ signingKey: BOB.privateKey }, {}]) {
       await alice.close();
-      alice = await join(node.url, { ...aliceOptions, signingKey });
+      alice = await join(node.url, { agentId: aliceOptions.agentId, ...keys });
       assert.equal((await alice.request(bob.agentId, 'verified?')).json(), false);
     }
   });

@@ -148,7 +148,7 @@ describe('the history of tasks', () => {
   /** Each protocol has an asker of its name, with a task that is done and one that has failed. */
   async function addTasksOf(name: string): Promise<void> {
     const isSecret = name === 'secret';
-    const asker = await joinWith(node, name, undefined, { encryptionKey: isSecret ? KEY : undefined });
+    const asker = await joinWith(node, name, undefined, isSecret ? { encryptionKey: KEY } : {});
     const capability = isSecret ? 'vault' : 'echo';
     await finish(asker, capability, 'hello', { id: 'good', labels: { user: name } });
     await finish(asker, capability, 'fail:oops', { id: 'bad' });
@@ -245,7 +245,7 @@ describe('the history of tasks', () => {
       ['secret', 'vault', KEY],
     ])
       it(`works in the SDK, ${encryptionKey ? 'with' : 'without'} encryption`, async () => {
-        const asker = await joinWith(node, name, undefined, { encryptionKey });
+        const asker = await joinWith(node, name, undefined, encryptionKey ? { encryptionKey } : {});
         const good = await asker.task({ capability }, 'other', { id: 'good' });
         assert.deepEqual([(await good.result()).text(), good.labels], ['hello in run 1', { user: name }]);
         const texts: string[] = [];

@@ -114,6 +114,8 @@ describe('the options signingKey and trustedKeys', () => {
     ['two keys in one text', () => ({ trustedKeys: PEM.publicKey + PEM.publicKey }), /several PEM blocks/],
     ['a file name', () => ({ trustedKeys: { a: 'keys/a.pub' } }), /^trustedKeys\['a'\] is not a key/],
     ['a bare key, which may be private or public', () => ({ signingKey: JWK.d }), /is not a key/],
+    ['an unset variable to sign with', () => ({ signingKey: undefined }), /^signingKey is undefined/],
+    ['an unset variable to trust', () => ({ trustedKeys: undefined }), /^trustedKeys is undefined/],
     ['null', () => ({ signingKey: null }), /is not a key/],
     ['a promise of keys', () => ({ trustedKeys: Promise.resolve([PUBLIC]) }), /is not a key/],
     ['a JWK set', () => ({ trustedKeys: { keys: [JWK] } }), /JWK set/],
@@ -253,7 +255,7 @@ for (const [platform, load] of Object.entries({ Node: nodeEd25519, browsers: bro
         undefined,
       ];
       for (const trustedKeys of choices) {
-        await connect({ signingKey: PRIVATE, trustedKeys });
+        await connect({ signingKey: PRIVATE, ...(trustedKeys && { trustedKeys }) });
         verdicts.push((await receive()).verified);
       }
       assert.deepEqual(verdicts, [true, false, false, false, false, false]);
