@@ -380,6 +380,10 @@ paths:
           in: query
           description: Makes a durable handler ignore the checkpoints and answers of earlier attempts.
           schema: { type: boolean, default: false }
+        - name: failedSteps
+          in: query
+          description: Makes a durable handler run all failed steps again, even if it has caught their errors and acted.
+          schema: { type: boolean, default: false }
         - $ref: '#/components/parameters/budgetTokens'
         - $ref: '#/components/parameters/budgetTasks'
         - $ref: '#/components/parameters/changeId'

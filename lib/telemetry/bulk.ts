@@ -158,16 +158,26 @@ function isFailedCleanUp({ state, deadlineAt, createdAt }: TaskRecord, parent: T
 }
 
 /** Resolves with false if the task is no longer the one that was counted. */
-async function change(api: TaskApi, action: BulkAction, { address, createdAt, steps }: TaskRecord) {
+async function change(
+  api: TaskApi,
+  action: BulkAction,
+  { address, createdAt, steps }: TaskRecord,
+  options: TaskParameters,
+): Promise<boolean> {
   const current = await recordOf(api, address);
   if (current?.createdAt !== createdAt || (action === 'retry' && current.steps !== steps)) return false;
   // With this id, two operators who retry the same failure cause one attempt.
-  const parameters = { id: action === 'retry' ? `bulk-${steps}` : [] };
+  const parameters = { ...options, id: action === 'retry' ? `bulk-${steps}` : [] };
   const { task } = await api<{ task: TaskRecord }>('POST', taskPath(address, `/${action}`), parameters);
   return action === 'retry' || task.state === 'cancelled';
 }
 
-export async function runBulk(plainApi: TaskApi, { action, targets }: BulkPlan): Promise<BulkResult> {
+/** Each request gets the `options` as parameters. */
+export async function runBulk(
+  plainApi: TaskApi,
+  { action, targets }: BulkPlan,
+  options: TaskParameters = {},
+): Promise<BulkResult> {
   const api = withRetries(plainApi);
   const result: BulkResult = { changed: 0, skipped: 0, errors: [] };
   // Parents go first, or they would fail on seeing a cancelled child.
@@ -175,7 +185,7 @@ export async function runBulk(plainApi: TaskApi, { action, targets }: BulkPlan):
     const queue = targets.filter((task) => task.depth === depth).values();
     const work = async (): Promise<void> => {
       for (const task of queue)
-        await change(api, action, task).then(
+        await change(api, action, task, options).then(
           (isChanged) => result[isChanged ? 'changed' : 'skipped']++,
           ({ message }: Error) => result.errors.push({ address: task.address, message }),
         );

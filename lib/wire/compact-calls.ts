@@ -154,9 +154,10 @@ function unpackKinds(from: Unpacker): StepKind[] | undefined {
 }
 
 function packStep(out: Packer, call: StepCall): void {
-  const { failure, final, ms, usage, waits, fresh, budget, question } = call;
-  const hasRare = (failure ?? final ?? ms ?? usage ?? waits ?? fresh ?? budget ?? question) !== undefined;
-  out.json(hasRare ? { failure, final, ms, usage, waits, fresh, budget, question } : null);
+  const { failure, final, ms, usage, waits, fresh, failedSteps, budget, question } = call;
+  const hasRare =
+    (failure ?? final ?? ms ?? usage ?? waits ?? fresh ?? failedSteps ?? budget ?? question) !== undefined;
+  out.json(hasRare ? { failure, final, ms, usage, waits, fresh, failedSteps, budget, question } : null);
   out.text(call.task);
   out.choice(KINDS_OF_CALLS, call.kind);
   out.text(call.run);
@@ -193,6 +194,7 @@ function unpackStep(from: Unpacker): StepCall {
     usage: rare?.usage,
     waits: rare?.waits,
     fresh: rare?.fresh,
+    failedSteps: rare?.failedSteps,
     budget: rare?.budget,
     question: rare?.question,
   } satisfies AllOf<StepCall>;

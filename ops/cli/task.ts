@@ -135,7 +135,7 @@ async function change(
           context,
         )
       : undefined;
-  const query = queryOf(options, ['question', 'fresh', ...BUDGET_OPTIONS]);
+  const query = queryOf(options, ['question', 'fresh', 'failedSteps', ...BUDGET_OPTIONS]);
   // The request may go to a second broker of --url. The id makes that a repeat.
   if (deed !== 'cancel') query.set('id', randomUUID());
   const { task } = await client.ask<Answer>('POST', pathOf(name, `/${deed}`), query, payload);
@@ -244,6 +244,10 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       command
         .option('--history', 'also tasks that ended more than taskAge ago')
         .option('--fresh', 'ignore the checkpoints and answers of a durable task')
+        .option(
+          '--failed-steps',
+          'run all failed steps again, even if the handler has caught their errors and acted',
+        )
         .addOption(budgetOption('tokens'))
         .addOption(budgetOption('tasks'));
     if (deed === 'answer')

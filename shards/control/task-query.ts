@@ -50,6 +50,8 @@ export interface Caller {
   readonly resumes?: true | undefined;
   /** How many of the parent's latest retries in a row have only ended a stop. */
   readonly resumptions?: number | undefined;
+  /** The parent's latest retry has this option, so a subtask that runs again with it gets the option too. */
+  readonly failedSteps?: true | undefined;
   /** The parent cancels because its deadline has passed. */
   readonly isLate?: true | undefined;
   /** The parent cancels because it has failed with this message of a budget. A subtask at work refuses that. */

@@ -10,7 +10,7 @@ import type { FinishedTasks } from './finished.js';
 import { answerOf, type Forward, repeat, SMALL_ROOM } from './forward.js';
 import { canRunAgain, hasFailedBy } from './life.js';
 import { jsonOf } from './messages.js';
-import { resumptionsOf } from './stops.js';
+import { retriesOf } from './stops.js';
 import type { Task } from './task.js';
 
 /** The subtasks that are cancelled at a time. */
@@ -44,7 +44,7 @@ export class Subtasks {
    * Tells the homes of the subtasks that their parent runs again. With `resumes`, they retry all stopped tasks below it.
    * One try will do: a home that restarts keeps all subtasks, and the parent's replay resumes a stopped one too.
    */
-  keepAll(parent: Task, resumes = resumptionsOf(parent) !== undefined): Promise<void> {
+  keepAll(parent: Task, resumes = retriesOf(parent).resumptions !== undefined): Promise<void> {
     const caller = { ...callerFor(parent, BUS_NAME), resumes: resumes || undefined };
     return inBatches(childrenOf(parent), async (task) => {
       // This is the command `readSubtask` or `resumeSubtask`. Without `input`, it would mark a result as read.
@@ -92,12 +92,11 @@ function hasGivenUp({ safe, home }: Task): boolean {
 }
 
 /** The caller of a command that the home of `parent` sends to a subtask. */
-export function callerFor(parent: Task, name: string, resumptions?: number): Caller {
+export function callerFor(parent: Task, name: string): Caller {
   const { address, depth, createdAt } = parent.record;
   const { round, isDurable } = parent.head;
   return {
     name,
-    resumptions,
     parent: { address, depth, createdAt, round, isDurable, lineage: lineageBelow(parent) },
   };
 }

@@ -400,13 +400,17 @@ class TaskHandle(Generic[Data]):
         await self._step("cancelled")
 
     @on_line
-    async def retry(self, *, fresh: bool = False, budget: Budget | None = None) -> None:
+    async def retry(
+        self, *, fresh: bool = False, failed_steps: bool = False, budget: Budget | None = None
+    ) -> None:
         """Runs a failed or cancelled task again. Raises TASK_NOT_FAILED.
 
         A durable task keeps its checkpoints and answers, unless it is `fresh`.
+        `failed_steps` runs all failed steps again, even if the handler has caught their errors and acted.
         `budget` replaces the limits that it names. What the task has used so far still counts.
         """
-        await self._step("retry", fresh=True if fresh else None, budget=budget_field(budget))
+        flags = {"fresh": True if fresh else None, "failedSteps": True if failed_steps else None}
+        await self._step("retry", **flags, budget=budget_field(budget))
         self._thrown = None
         self._listen()
 

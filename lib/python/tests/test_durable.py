@@ -218,6 +218,20 @@ async def test_each_answer_serves_one_ask_and_a_fresh_retry_asks_again(url, name
         await fails_with("a", "b")
 
 
+async def test_a_retry_stores_failed_steps_in_its_event(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def refuse(task):
+            await task.fail("No.")
+
+        handle = await bus.task(capability(name))
+        with pytest.raises(FlowbusError):
+            await handle.result()
+        await handle.retry(failed_steps=True)
+        assert [event.data["failedSteps"] async for event in handle if event.kind == "retry"] == [True]
+
+
 async def test_a_timeout_lasts_into_the_next_attempt_if_the_handler_was_suspended_behind_it(url, name):
     async with flowbus.connect(url) as bus:
 

@@ -55,10 +55,15 @@ const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
   note: ['id', 'signature'],
   cancelled: [],
   wake: ['id'],
-  retry: ['id', 'fresh', ...BUDGET_PARAMETERS],
+  retry: ['id', 'fresh', 'failedSteps', ...BUDGET_PARAMETERS],
 };
 /** The parameters of a POST. Each may also be given as the header `flowbus-<name>`. */
-export const TASK_PARAMETERS: readonly string[] = [...ASK_PARAMETERS, ...STEP_PARAMETERS.answer, 'fresh'];
+export const TASK_PARAMETERS: readonly string[] = [
+  ...ASK_PARAMETERS,
+  ...STEP_PARAMETERS.answer,
+  'fresh',
+  'failedSteps',
+];
 
 /** The filters whose parameter is their field's text. */
 const TEXT_FILTERS = ['id', 'idPrefix', 'asker', 'worker', 'conversation', 'tenant', 'parent', 'error'];
@@ -158,9 +163,17 @@ export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body
   // The token makes the step safe to repeat, for the client and for this door.
   const token = optionText(req, query, 'id') ?? randomUUID();
   const question = numberIn(optionText(req, query, 'question'));
-  const fresh = switchOf(req, query, 'fresh');
+  const [fresh, failedSteps] = ['fresh', 'failedSteps'].map((name) => switchOf(req, query, name));
   return stepCallFrom(
-    new Parameters({ task: fromPath(rest), kind, token, question, fresh, budget: budgetOf({ req, query }) }),
+    new Parameters({
+      task: fromPath(rest),
+      kind,
+      token,
+      question,
+      fresh,
+      failedSteps,
+      budget: budgetOf({ req, query }),
+    }),
     body,
   );
 }

@@ -80,7 +80,12 @@ function submitAgain(
   if (returnsFromArchiveFirst(index, task, query, reply, parts)) return;
   if (fetchesPayloadFirst(index, null, query, reply, parts)) return;
   const budget = largerOf(call.budget, task.record.budget);
-  index.runAgain(task, call, { kind: 'retry', from: caller.name, budget, fresh }, caller.parent);
+  index.runAgain(
+    task,
+    call,
+    { kind: 'retry', from: caller.name, budget, fresh, failedSteps: caller.failedSteps },
+    caller.parent,
+  );
   whenSafe(index, task, reply);
 }
 
@@ -119,8 +124,8 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
   const task = taskToChange(index, query, reply);
   if (task === null) return;
   const { input, record } = task;
-  const { token, fresh, budget } = query.call;
-  const event: TaskEvent = { kind: 'retry', from: query.caller.name, token, fresh, budget };
+  const { token, fresh, failedSteps, budget } = query.call;
+  const event: TaskEvent = { kind: 'retry', from: query.caller.name, token, fresh, failedSteps, budget };
   checkTaken(task, event);
   checkRunningAgain(index, task, fresh, parts);
   if (!fresh) checkStepCount(task);

@@ -58,6 +58,30 @@ describe('A stopped task', function () {
       await trip.finish();
     });
 
+  it('passes the failedSteps of a retry on to its subtasks, from the SDK, HTTP and a bulk retry', async () => {
+    await trip.serve('inner', stop);
+    await trip.serve('outer', (task) => trip.resultOf(task, 'inner'));
+    const task = await agent.task(trip.to('outer'), '', { id: 'outer', tenant: 'flags' });
+    for (const retry of [
+      () => task.retry({ failedSteps: true }),
+      () => task.retry(),
+      () => trip.http('POST', 'outer', '/retry?failedSteps=true'),
+      () => changeAll('retry', 'flags', ['--failed-steps']),
+      () => new Run(['task', 'retry', task.address, '--failed-steps', '--url', node.url]).exit(),
+    ]) {
+      await until('the stop', async () => (await task.refresh()).state === 'failed');
+      await retry();
+    }
+    await trip.reaches('outer', 'failed');
+    for (const id of ['outer', 'inner']) {
+      const { steps } = (await (await trip.http('GET', id, '/steps?only=retry')).json()) as {
+        steps: { kind: string; data: { failedSteps?: true } }[];
+      };
+      const flags = steps.filter(({ kind }) => kind === 'retry').map(({ data }) => data.failedSteps);
+      assert.deepEqual(flags, [true, undefined, true, true, true]);
+    }
+  });
+
   it('is found by its code although its error is encrypted', async () => {
     const secret = await join(node.url, { encryptionKey: randomBytes(32) });
     trip = new Trip(secret, node.url);

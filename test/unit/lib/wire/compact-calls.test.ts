@@ -73,6 +73,7 @@ const CALLS: TaskCall[] = [
   { ...STEP, kind: 'failed', final: true, failure: { cause: 'timeout', message: '\ud800\n', stack: 'at x' } },
   { call: 'step', task: 'review-17', kind: 'answer', token: 't', question: 2, body, parent },
   { call: 'step', task: ADDRESS, kind: 'retry', fresh: true, budget: { tasks: 1 } },
+  { call: 'step', task: ADDRESS, kind: 'retry', failedSteps: true },
 ];
 
 const RECORD: TaskRecord = {
