@@ -29,6 +29,7 @@ from ._idleness import Wait
 from ._large import receive
 from ._line import Event
 from ._pieces import PieceWindow
+from ._scopes import is_in_handler
 from ._secrets import masked
 from ._slots import Slots
 from ._steps import StepWriter
@@ -111,6 +112,7 @@ class Attempt(Scope):
         last: Event
         try:
             if self.durable is not None:
+                is_in_handler.set(True)
                 await self.act(self.durable.load())
             value = await self._place.handle(self, content)
             if self.durable is not None:
@@ -360,7 +362,9 @@ class Attempt(Scope):
 
     async def submit(self, kind: str, to: str, id: str, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
         """A subtask of an earlier run is found at once. A new one may have to wait long."""
-        if (durable := self.durable) is not None and id in durable.history.children[kind]:
+        if (durable := self.durable) is not None:
+            durable.check_caller("task.subtask()" if kind == "subtask" else "task.on_cancel()")
+        if durable is not None and id in durable.history.children[kind]:
             durable.guard.reach(durable.history.children[kind][id])
             return await self.change(work())
         if durable is not None:

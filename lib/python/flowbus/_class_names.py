@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib
+import inspect
 import sys
 import typing
 from contextvars import ContextVar
@@ -47,3 +48,14 @@ def class_of(reference: Any) -> Any:
     except (ImportError, AttributeError):
         return None
     return found if isinstance(found, type) else None
+
+
+def local_class(name: str) -> type | None:
+    """A class that a function has defined. A caller whose `except` names it has it in a variable."""
+    frame = inspect.currentframe() if "<locals>" in name else None
+    while frame is not None:
+        for value in list(frame.f_locals.values()):
+            if issubclass(type(value), type) and name_of(value) == name:
+                return typing.cast(type, value)
+        frame = frame.f_back
+    return None

@@ -23,7 +23,7 @@ from ._line import Event
 from ._order import NEW, UNPLACED, Order
 from ._repeats import Repeats
 from ._replay_stops import ReplayStops
-from ._scopes import Scope, entered_scopes
+from ._scopes import Scope, entered_scopes, expiries, is_in_handler
 from ._step_run import StepRun
 from ._threads import R, caller_loop, shielded
 
@@ -88,6 +88,20 @@ class Durable:
     def steps(self) -> list[Scope]:
         """The unfinished steps around the caller, also between two of their tries."""
         return [scope for scope in entered_scopes.get() if scope in self.unfinished]
+
+    def check_caller(self, call: str | None = None) -> None:
+        """Raises if the caller's step has timed out. A replay counts a `call`, so its step must be known."""
+        for expiry in filter(None, expiries.get()):
+            raise expiry[0].copy()
+        if call is None or is_in_handler.get() or self.around:
+            return
+        if step := next((scope.step for scope in self.running if scope.has_context), None):
+            raise FlowbusError(
+                "BAD_OPTION",
+                f"A thread without the handler's context calls {call} while the step {step} runs, so a "
+                "replay could not tell whether that step includes the call. Give the thread a copy of the "
+                "context: pool.submit(contextvars.copy_context().run, function, *args).",
+            )
 
     @property
     def step_names(self) -> list[str]:

@@ -13,6 +13,8 @@ from ._errors import FlowbusError
 
 # A step keeps at least this many of its last characters. The broker keeps no more either.
 _MOST_TEXT = 1024 * 1024
+is_in_handler = contextvars.ContextVar("flowbus_is_in_handler", default=False)
+"""False in a thread that the handler has started without a copy of its context."""
 
 
 @dataclasses.dataclass(eq=False)
@@ -31,6 +33,8 @@ class Scope:
     refusal: FlowbusError | None = None
     waits: int = 0
     """Its open waits, those of the steps inside it included."""
+    has_context: bool = dataclasses.field(default_factory=is_in_handler.get)
+    """It has begun with the context of its handler."""
     tools: Counter[str] = dataclasses.field(default_factory=Counter)
     """How many tool calls of this try had each tool and input."""
 
@@ -55,3 +59,7 @@ class Scope:
 entered_scopes: contextvars.ContextVar[tuple[Scope, ...]] = contextvars.ContextVar(
     "flowbus_scopes", default=()
 )
+expiries: contextvars.ContextVar[tuple[list[FlowbusError], ...]] = contextvars.ContextVar(
+    "flowbus_expiries", default=()
+)
+"""One list for each try with a timeout around the caller. It gets the error when the time is over."""

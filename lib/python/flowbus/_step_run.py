@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._checkpoints import as_unstorable, decode_value, encode_error, is_unstorable
 from ._content import Content
@@ -14,7 +14,7 @@ from ._errors import FlowbusError
 from ._idleness import Wait
 from ._line import Event
 from ._repeating import backoff, jittered
-from ._scopes import Scope
+from ._scopes import Scope, expiries
 from ._threads import on_line, shielded
 from ._trace import During
 
@@ -26,11 +26,22 @@ _LONGEST_BACKOFF = 30.0
 DRAIN_CHECK = 0.25
 
 
+class Tries(NamedTuple):
+    most: int
+    backoff: float
+    timeout: float | None
+
+
+_ONCE = Tries(1, 0, None)
+
+
 class StepRun:
     """One call of `Task.step`. Call `close` on the line's loop in any case."""
 
-    def __init__(self, durable: Durable, name: str, tries: int = 1, backoff: float = 0) -> None:
-        self._durable, self.name, self._tries, self._backoff = durable, name, tries, backoff
+    def __init__(self, durable: Durable, name: str, tries: Tries = _ONCE) -> None:
+        self._durable, self.name = durable, name
+        self._tries, self._backoff, self.timeout = tries
+        self._expiry: list[FlowbusError] = []
         self._action = f"the step {name}"
         self._began = time.monotonic()
         self._working = contextlib.ExitStack()
@@ -42,6 +53,7 @@ class StepRun:
     async def begin(self) -> Content | None:
         """Returns the stored result. None means that the function must run now."""
         durable, history, name = self._durable, self._durable.history, self.name
+        durable.check_caller()
         if name in durable.names:
             problem = f"The task has a step or a sleep named {name} already."
             raise FlowbusError("BAD_OPTION", f"{problem} In a loop, put an index or an id into the name.")
@@ -108,6 +120,22 @@ class StepRun:
             durable.unfinished.add(self.scope)
             durable.running.add(self.scope)
 
+    @contextlib.contextmanager
+    def entered(self) -> Iterator[None]:
+        """Covers one try."""
+        self._expiry = []
+        token = expiries.set(expiries.get() if self.timeout is None else (*expiries.get(), self._expiry))
+        try:
+            with self.scope.entered():
+                yield
+        finally:
+            expiries.reset(token)
+
+    def expire(self) -> FlowbusError:
+        error = FlowbusError("TIMEOUT", f"The timeout of {self.timeout:g} s has ended {self._action}.")
+        self._expiry.append(error)
+        return error.copy()
+
     def span(self) -> During:
         """Covers one try, so a replay records none."""
         return self._durable.attempt.calls.line.tracing.step(self.name)
@@ -120,7 +148,7 @@ class StepRun:
         return decode_value(self.name, stored)
 
     @on_line
-    async def succeeded(self, value: Content, **fields: object) -> None:
+    async def succeeded(self, value: Content, **fields: object) -> Content:
         durable = self._durable
         self._end_try()
         if self.scope.refusal is not None:
@@ -136,28 +164,32 @@ class StepRun:
         durable.history.ran_step()
         if failed_at := durable.history.recoveries.failures.get(self.name):
             durable.leave(failed_at)
+        return value
 
     @on_line
-    async def failed(self, error: Exception, *, is_final: bool = False) -> bool:
-        """Returns whether the function must run again."""
+    async def failed(self, error: Exception, *, is_final: bool = False) -> Content | None:
+        """Returns the stored copy of the error, which every run gets. None means that the next try is due."""
         durable = self._durable
         self._end_try()
         self._result = None
         durable.history.recoveries.end_try(self.name, has_failed=True)
         self._tries -= 1
         is_final = is_final or is_unstorable(error)
-        if is_final or self._tries == 0 or durable.refusal or durable.attempt.ended is not None:
+        if durable.attempt.ended is not None:
+            raise error
+        if is_final or self._tries == 0 or durable.refusal or any(expiries.get()):
+            stored = encode_error(error)
             # The handler must get the step's error, even if the task has no room for it.
             with contextlib.suppress(FlowbusError):
-                await self._store({"threw": True}, encode_error(error))
-            return False
+                await self._store({"threw": True}, stored)
+            return stored
         # Half of the wait is random, so that steps which failed together do not try again together.
         end = time.monotonic() + jittered(self._backoff)
         self._backoff = backoff(1, self._backoff, max(self._backoff, _LONGEST_BACKOFF))
         while time.monotonic() < end and not durable.begins_no_step:
             await durable.attempt.act(asyncio.sleep(min(end - time.monotonic(), DRAIN_CHECK)))
         await self._begin_try()
-        return True
+        return None
 
     def close(self) -> None:
         self._closed.set()

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 import traceback
 import types
 from collections.abc import Iterator
 from typing import Any
 
-from ._class_names import class_of, name_of
+from ._class_names import class_of, local_class, name_of
 from ._content import dumps
 from ._secrets import is_secret_name, masked
 from ._stored_values import tagged, untagged
@@ -55,19 +56,34 @@ def stored_error(error: BaseException, budget: Iterator[int] | None = None) -> d
     members = error.exceptions if _is_group(type(error)) else ()  # type: ignore[attr-defined]
     return {
         "name": name_of(type(error)),
+        "bases": [name_of(base) for base in type(error).__mro__[1:] if _is_specific(base)],
         "message": message,
         "attributes": kept,
         "response": status,
         "frames": frames[-_MOST_FRAMES:],
         "causes": causes,
+        "problems": _problems_of(error),
         "members": [stored_error(each, budget) for each in members if next(budget, 0)],
     }
+
+
+def _problems_of(error: Any) -> list[Any] | None:
+    """pydantic's ValidationError can only be made from these. Its inputs may be keys, and are left out."""
+    with contextlib.suppress(Exception):
+        if hasattr(error, "from_exception_data"):
+            listed = error.errors()[:_MOST_ERRORS]
+            return [error.title, *([each["type"], each["loc"], masked(each["msg"])] for each in listed)]
+    return None
 
 
 def _read(holder: object, name: str) -> Any:
     """A property may raise anything, as those of urllib's HTTPError do."""
     with contextlib.suppress(Exception):
         return getattr(holder, name)
+
+
+def _is_specific(base: type) -> bool:
+    return issubclass(base, Exception) and base is not Exception
 
 
 def _is_group(kind: type) -> bool:
@@ -120,7 +136,8 @@ def _stand_in() -> Iterator[None]:
 
 
 def _new_error(fields: dict[str, Any], args: Any) -> BaseException:
-    kind, message = class_of(fields.get("name", "")), fields.get("message")
+    names, message = [fields.get("name", ""), *fields.get("bases", ())], fields.get("message")
+    kind = next(filter(None, (class_of(name) or local_class(name) for name in names)), None)
     args = args or ((message,) if message else ())
     # A class that is written in C may refuse. Then the nearest base class has to do.
     for each in kind.__mro__ if kind is not None and issubclass(kind, BaseException) else ():
@@ -128,6 +145,11 @@ def _new_error(fields: dict[str, Any], args: Any) -> BaseException:
             if _is_group(each):
                 members = [restored_error(member) for member in fields["members"]]
                 return each((message or "").rsplit(" (", 1)[0], members)  # type: ignore[no-any-return]
+            if fields.get("problems"):
+                title, *listed = fields["problems"]
+                custom = sys.modules["pydantic_core"].PydanticCustomError
+                lines = [{"type": custom(code, text), "loc": tuple(at)} for code, at, text in listed]
+                return each.from_exception_data(title, lines, hide_input=True)  # type: ignore[no-any-return]
             # `__init__` may need other arguments. An OSError takes its `errno` from those of `__new__`.
             error = (OSError if issubclass(each, OSError) else BaseException).__new__(each, *args)
             error.args = args

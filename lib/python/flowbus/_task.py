@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import inspect
 import math
 import re
 import time
@@ -14,7 +13,6 @@ from typing import Any, Generic, NoReturn, overload
 from . import _asking, _clean_up, _sharing
 from . import _checks as check
 from ._attempt import Attempt
-from ._checkpoints import encode_value
 from ._content import Content, encode
 from ._durable import Durable
 from ._encryption import Unencrypted
@@ -26,8 +24,9 @@ from ._notes import Notes
 from ._questions import Questions
 from ._quotas import Quota, QuotaTicket
 from ._spending import Spending
-from ._step_run import StepRun
-from ._threads import Blocking, R, blocking, blocking_as, line_loop, on_line, wait
+from ._step_call import run_blocking_step, run_step
+from ._step_run import StepRun, Tries
+from ._threads import Blocking, R, blocking, blocking_as, on_line
 from ._tools import MOST_TOOL_NAME, ToolRun, Tools
 from ._turns import EarlierTurns, Turn
 from ._usage import MOST_TOKENS
@@ -240,6 +239,7 @@ class Task(Content[Data]):
         *args: Any,
         retry: bool | int = ...,
         backoff: float = ...,
+        timeout: float | None = ...,
     ) -> R: ...
 
     @overload
@@ -251,6 +251,7 @@ class Task(Content[Data]):
         *args: Any,
         retry: bool | int = ...,
         backoff: float = ...,
+        timeout: float | None = ...,
     ) -> R: ...
 
     async def step(
@@ -261,6 +262,7 @@ class Task(Content[Data]):
         *args: Any,
         retry: bool | int = False,
         backoff: float = 1,
+        timeout: float | None = None,
     ) -> Any:
         """Calls `function(*args)`, and stores its result. A later run of a durable handler gets that instead.
 
@@ -269,8 +271,10 @@ class Task(Content[Data]):
             function: It runs on the handler's loop. For one that blocks, pass `asyncio.to_thread` before it.
             retry: Calls it again when it raises. A number is the most tries, and True means five.
             backoff: The seconds before the second try. They double with each further one, up to 30.
+            timeout: Cancels a try after these seconds, and fails it with TIMEOUT.
         """
-        return await _run_step(self._new_run(name, function, retry, backoff), function, args)
+        run = self._new_run(name, function, _tries_of(retry, backoff, timeout))
+        return await run_step(run, function, args)
 
     @overload
     async def tool(
@@ -283,6 +287,7 @@ class Task(Content[Data]):
         id: str | None = ...,
         retry: bool | int = ...,
         backoff: float = ...,
+        timeout: float | None = ...,
     ) -> R: ...
 
     @overload
@@ -296,6 +301,7 @@ class Task(Content[Data]):
         id: str | None = ...,
         retry: bool | int = ...,
         backoff: float = ...,
+        timeout: float | None = ...,
     ) -> R: ...
 
     async def tool(
@@ -308,6 +314,7 @@ class Task(Content[Data]):
         id: str | None = None,
         retry: bool | int = False,
         backoff: float = 1,
+        timeout: float | None = None,
     ) -> Any:
         """Runs a tool call of an LLM like a step. A later run finds it by `name`, `input` and a count.
 
@@ -317,7 +324,8 @@ class Task(Content[Data]):
             id: The id that the LLM gave the call. It finds the call after a deploy has changed its input,
                 or has replaced `task.step(id)`.
         """
-        return await _run_step(self._new_tool_run(name, input, function, id, retry, backoff), function, args)
+        run = self._new_tool_run(name, input, function, id, _tries_of(retry, backoff, timeout))
+        return await run_step(run, function, args)
 
     @on_line
     async def sleep(self, name: str, until: float | datetime.timedelta | datetime.datetime, /) -> None:
@@ -337,21 +345,21 @@ class Task(Content[Data]):
             check.refuse("The name", "a text without control characters that does not begin with @", name)
         return self._scope.durable
 
-    def _new_run(self, name: str, function: object, retry: bool | int, backoff: float) -> StepRun:
+    def _new_run(self, name: str, function: object, tries: Tries) -> StepRun:
         durable = self._durable_for("step", name)
         if not callable(function):
             check.refuse("The step", "a function, as in task.step(name, work, argument)", function)
-        return StepRun(durable, name, *_retry_of(retry, backoff))
+        return StepRun(durable, name, tries)
 
     def _new_tool_run(
-        self, name: str, input: object, function: object, id: str | None, retry: bool | int, backoff: float
+        self, name: str, input: object, function: object, id: str | None, tries: Tries
     ) -> StepRun:
         self._durable_for("tool", check.text("The name", name, MOST_TOOL_NAME))
         if not callable(function):
             check.refuse("The tool", "a function, as in task.tool(name, input, work, argument)", function)
         if id and not isinstance(id, str):
             check.refuse("id", "a string", id)
-        return ToolRun(self._tools, name, input, id, *_retry_of(retry, backoff))
+        return ToolRun(self._tools, name, input, id, tries)
 
     @on_line
     async def later(self, seconds: float) -> NoReturn:
@@ -370,9 +378,10 @@ class Task(Content[Data]):
         raise reason.copy()
 
 
-def _retry_of(retry: bool | int, backoff: float) -> tuple[int, float]:
+def _tries_of(retry: bool | int, backoff: float, timeout: float | None) -> Tries:
     tries = (_TRIES if retry else 1) if isinstance(retry, bool) else check.whole("retry", retry, 1, 65_535)
-    return tries, check.seconds("backoff", backoff, 0, 3600)
+    limit = None if timeout is None else check.seconds("timeout", timeout, 0.001, 86_400)
+    return Tries(tries, check.seconds("backoff", backoff, 0, 3600), limit)
 
 
 def _no_task(what: str) -> FlowbusError:
@@ -443,9 +452,11 @@ class BlockingTask(Blocking[Task[Data]]):
         *args: Any,
         retry: bool | int = False,
         backoff: float = 1,
+        timeout: float | None = None,
     ) -> R:
-        """See `flowbus.Task.step`. `function` runs in the caller's thread."""
-        result: R = _run_blocking_step(self._inner._new_run(name, function, retry, backoff), function, args)
+        """See `flowbus.Task.step`. `function` runs in the caller's thread, or with `timeout` in its own."""
+        run = self._inner._new_run(name, function, _tries_of(retry, backoff, timeout))
+        result: R = run_blocking_step(run, function, args)
         return result
 
     def tool(
@@ -458,48 +469,9 @@ class BlockingTask(Blocking[Task[Data]]):
         id: str | None = None,
         retry: bool | int = False,
         backoff: float = 1,
+        timeout: float | None = None,
     ) -> R:
-        """See `flowbus.Task.tool`. `function` runs in the caller's thread."""
-        run = self._inner._new_tool_run(name, input, function, id, retry, backoff)
-        result: R = _run_blocking_step(run, function, args)
+        """See `flowbus.Task.tool`. `function` runs where that of `step` does."""
+        run = self._inner._new_tool_run(name, input, function, id, _tries_of(retry, backoff, timeout))
+        result: R = run_blocking_step(run, function, args)
         return result
-
-
-async def _run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-    try:
-        stored = await run.begin()
-        while stored is None:
-            has_returned = False
-            try:
-                with run.scope.entered(), run.span():
-                    value = run.call(function, args)
-                    if inspect.isawaitable(value):
-                        value = await value
-                has_returned = True
-                stored = encode_value(run.name, value)
-                await run.succeeded(stored)
-            except Exception as error:
-                if not await run.failed(error, is_final=has_returned):
-                    raise
-    finally:
-        line_loop().call_soon_threadsafe(run.close)
-    return run.decode(stored)
-
-
-def _run_blocking_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-    try:
-        stored = wait(run.begin())
-        while stored is None:
-            has_returned = False
-            try:
-                with run.scope.entered(), run.span():
-                    value = run.call(function, args)
-                has_returned = True
-                stored = encode_value(run.name, value)
-                wait(run.succeeded(stored))
-            except Exception as error:
-                if not wait(run.failed(error, is_final=has_returned)):
-                    raise
-    finally:
-        line_loop().call_soon_threadsafe(run.close)
-    return run.decode(stored)

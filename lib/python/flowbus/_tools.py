@@ -26,7 +26,7 @@ from ._errors import FlowbusError
 from ._history import effect_of_tool
 from ._line import Event
 from ._order import NEW
-from ._step_run import StepRun
+from ._step_run import StepRun, Tries
 from ._threads import on_line
 from ._trace import During
 
@@ -122,23 +122,17 @@ class Tools:
 class ToolRun(StepRun):
     """One call of `Task.tool`."""
 
-    def __init__(
-        self, tools: Tools, tool: str, input: object, id: str | None, tries: int, backoff: float
-    ) -> None:
-        super().__init__(tools.durable, tool, tries, backoff)
+    def __init__(self, tools: Tools, tool: str, input: object, id: str | None, tries: Tries) -> None:
+        super().__init__(tools.durable, tool, tries)
         self._tools, self._input, self._id = tools, _text_of(tool, input), id
         self._tool, self._key = tool, ""
 
     @on_line
     async def begin(self) -> Content | None:
+        self._durable.check_caller("task.tool()")
         self.name, self._key = await self._tools.find(self.name, self._input, self._id)
         self.scope.step = self.name
         return await super().begin()
-
-    @on_line
-    async def failed(self, error: Exception, *, is_final: bool = False) -> bool:
-        self._durable.tool_errors.append((error, self.name))
-        return await super().failed(error, is_final=is_final)
 
     def decode(self, stored: Content) -> Any:
         try:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support import CHECKOUT, Broker, Child, Model, Proxy, until_sync
+from support import CHECKOUT, Broker, Child, Model, Proxy, until, until_sync
 
 import flowbus
 
@@ -76,6 +76,31 @@ def run(url: str, name: str) -> Callable[..., Any]:
             return handle.record, [step async for step in handle]
 
     return run
+
+
+@pytest.fixture
+def twice(url: str, name: str) -> Callable[..., Any]:
+    """Runs a handler until it waits for a note, and then replays it."""
+
+    async def twice(handler):
+        async with flowbus.connect(url) as bus:
+
+            @bus.work(f"{name}-pause", concurrency=50)
+            async def pause(task):
+                await asyncio.sleep(task.data)
+
+            async def is_waiting():
+                record = await handle.refresh()
+                assert record.error is None
+                return (record.suspended or {}).get("for") == ["note"]
+
+            bus.work(name, durable=True, suspend_after=0)(handler)
+            handle = await bus.task(flowbus.capability(name), on_question=lambda _: "yes")
+            await until(is_waiting)
+            await handle.send("")
+            await handle.result()
+
+    return twice
 
 
 @pytest.fixture

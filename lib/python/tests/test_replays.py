@@ -8,31 +8,11 @@ import time
 import httpx
 import pytest
 from support import until
-from test_durable import DURABLE, suspended
+from test_durable import DURABLE
 from test_models import post
 
 import flowbus
 from flowbus import FlowbusError, capability
-
-
-@pytest.fixture
-def twice(url, name):
-    """Runs a handler until it waits for a note, and then replays it."""
-
-    async def twice(handler):
-        async with flowbus.connect(url) as bus:
-
-            @bus.work(f"{name}-pause", concurrency=50)
-            async def pause(task):
-                await asyncio.sleep(task.data)
-
-            bus.work(name, **DURABLE)(handler)
-            handle = await bus.task(capability(name), on_question=lambda _: "yes")
-            await suspended(handle, "note")
-            await handle.send("")
-            await handle.result()
-
-    return twice
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
