@@ -61,23 +61,16 @@ export interface Warning {
    * The kind of mistake.
    * - `HANDLER_HANGS`: a handler has not ended within `warnAfter`.
    * - `FOREIGN_WILDCARD`: a pattern uses a wildcard of NATS or MQTT.
-   * - `LOSSY_JSON`: a payload holds a value that JSON cannot express.
    * - `REPLAY_MISSED`: a durable handler has sent a new request to a model, although stored answers are unused.
    * - `TOKEN_EXPIRING`: the token expires within a minute. It is a fixed string, or its renewal has failed.
    * - `UNCOUNTED_CALL`: a request through `task.fetch` looks like a model call, but its answer has no known format.
    */
-  code:
-    | 'HANDLER_HANGS'
-    | 'FOREIGN_WILDCARD'
-    | 'LOSSY_JSON'
-    | 'REPLAY_MISSED'
-    | 'TOKEN_EXPIRING'
-    | 'UNCOUNTED_CALL';
+  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'REPLAY_MISSED' | 'TOKEN_EXPIRING' | 'UNCOUNTED_CALL';
   /** One line for a log. */
   message: string;
   /** For `HANDLER_HANGS`: the pattern of the subscription, or `message` for a listener of that event. */
   handler?: string;
-  /** For `HANDLER_HANGS` and `LOSSY_JSON`: the topic of the message. */
+  /** For `HANDLER_HANGS`: the topic of the message. */
   topic?: string;
   /** For `HANDLER_HANGS`: the sender of the message. */
   from?: string;

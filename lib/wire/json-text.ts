@@ -77,10 +77,12 @@ function compacted(token: string): string {
  * such as "[info] ready".
  */
 const LOOKS_LIKE_JSON = /^\s*'?(?:\{|\[\s*["'{[]|\[[\d\s,.-]*\]'?\s*$)/;
+/** A comment, or the first line of a Markdown fence. */
+const PREAMBLE = /\s*(?:(?:\/\/|#|```)[^\n]*\n|\/\*[\s\S]*?\*\/)/gy;
 
 /** Explains why a text that looks like JSON is invalid. Returns null for valid JSON and for other text. */
 export function nearJsonProblem(text: string): string | null {
-  if (!LOOKS_LIKE_JSON.test(text)) return null;
+  if (!LOOKS_LIKE_JSON.test(text.replace(PREAMBLE, ''))) return null;
   try {
     JSON.parse(text);
     return null;

@@ -9,8 +9,16 @@ import { Encoding } from '../../lib/wire/frame.js';
 import { nearJsonProblem } from '../../lib/wire/json-text.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { type Exit, failureLine, failureOf } from './exit.js';
-import { type EncodingChoice, encodeInput } from './input.js';
-import { agentIdOf, type ClientOptions, caOf, DEFAULT_URL, encryptionKeysOf, readToken } from './options.js';
+import { encodeInput, encodeJsonFile } from './input.js';
+import {
+  agentIdOf,
+  type ClientOptions,
+  caOf,
+  DEFAULT_URL,
+  encryptionKeysOf,
+  type MessageOptions,
+  readToken,
+} from './options.js';
 import type { Output } from './output.js';
 import { escapeControl } from './text.js';
 
@@ -199,10 +207,12 @@ export function noteError(output: Output, json: boolean, error: unknown): void {
 /** Encodes the payloads of one command. Warns once about near-JSON, whose quotes a shell may have removed. */
 export function inputEncoder(
   output: Output,
-  { encoding, json = false }: { readonly encoding: EncodingChoice; readonly json?: boolean },
+  { encoding, file, json = false }: Pick<MessageOptions, 'encoding' | 'file'> & { readonly json?: boolean },
 ): (bytes: Uint8Array) => EncodedPayload {
   let mayWarn = encoding === 'auto';
   return (bytes) => {
+    if (encoding === 'auto' && file !== undefined && /\.json$/i.test(file))
+      return encodeJsonFile(file, bytes);
     const payload = encodeInput(bytes, encoding);
     const message = mayWarn && payload.encoding === Encoding.text ? nearJsonProblem(textOfFile(bytes)) : null;
     if (message === null) return payload;

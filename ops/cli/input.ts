@@ -138,6 +138,15 @@ export function encodeInput(given: Uint8Array, choice: EncodingChoice): EncodedP
   return new EncodedPayload(bytes, Encoding.text);
 }
 
+/** Throws BAD_OPTION if the file is not what its name says. */
+export function encodeJsonFile(name: string, bytes: Uint8Array): EncodedPayload {
+  try {
+    return encodeInput(bytes, 'json');
+  } catch {
+    throw new FlowbusError('BAD_OPTION', `${name} is not JSON; correct it, or add --encoding text`);
+  }
+}
+
 function isJson(text: string, choice: EncodingChoice): boolean {
   return (choice === 'json' || /^\s*[{[]/.test(text)) && oneLineJson(text) !== undefined;
 }

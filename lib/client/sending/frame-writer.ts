@@ -4,7 +4,6 @@
  */
 import {
   ANSWERED_FLAGS,
-  Encoding,
   Flag,
   FrameType,
   HEADER_SIZE,
@@ -26,7 +25,6 @@ import { contextOfMessage, type Encryption } from '../encryption/encryption.js';
 import type { WriteOptions } from '../message-options.js';
 import { Body, encodePayload, type Payload } from '../payload.js';
 import type { Keyring } from '../signing/keyring.js';
-import type { LossyJson } from './lossy-json.js';
 import type { OutgoingTopic } from './outgoing-topics.js';
 import type { OutgoingBatch } from './send-queue.js';
 
@@ -45,21 +43,18 @@ export class FrameWriter {
   private readonly agentId: string;
   private readonly sign: Sign | null;
   private readonly line: Line;
-  private readonly lossy: LossyJson;
 
-  constructor(agentId: string, { sign, encryption }: Keyring, line: Line, lossy: LossyJson) {
+  constructor(agentId: string, { sign, encryption }: Keyring, line: Line) {
     this.agentId = agentId;
     this.sign = sign;
     this.encryption = encryption;
     this.line = line;
-    this.lossy = lossy;
   }
 
   encrypted(topic: string, payload: Payload, flags: number): Payload {
-    const { bytes, encoding, lossyValue } = encodePayload(payload);
+    const { bytes, encoding } = encodePayload(payload);
     // The broker clears a last value only for an empty payload.
     if (bytes.length === 0 && (flags & Flag.retain) !== 0) return payload;
-    if (lossyValue !== null) this.lossy.warn(topic, lossyValue);
     const context = contextOfMessage(this.agentId, topic);
     return this.encryption.encrypt({ encoding, data: bytes }, context).data;
   }
@@ -104,7 +99,6 @@ export class FrameWriter {
     }
     if (extensions !== null && extensionSize > 0) writeExtensions(b, at, extensions);
     body.write(b, at + extensionSize);
-    this.reportLossy(topic);
     writeHeader(
       batch.view,
       o,
@@ -127,9 +121,8 @@ export class FrameWriter {
   }
 
   /** Instead of `write`: returns a copy of the measured `payload`. */
-  take(topic: OutgoingTopic, payload: Payload): Encoded {
+  take(payload: Payload): Encoded {
     const data = this.body.take(payload);
-    this.reportLossy(topic);
     return { encoding: this.body.encoding, data };
   }
 
@@ -141,10 +134,5 @@ export class FrameWriter {
   /** A stand-in brings the signature of its real payload. */
   private signs(extensions: WriteOptions | null): boolean {
     return this.sign !== null && extensions?.standIn === undefined;
-  }
-
-  private reportLossy(topic: OutgoingTopic): void {
-    const { encoding, lossyValue } = this.body;
-    if (encoding === Encoding.json && lossyValue !== null) this.lossy.warn(topic.text, lossyValue);
   }
 }

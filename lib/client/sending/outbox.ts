@@ -21,7 +21,6 @@ import type { Keyring } from '../signing/keyring.js';
 import { FlushSchedule } from './flush-schedule.js';
 import { FrameWriter } from './frame-writer.js';
 import { Holds } from './holds.js';
-import type { LossyJson } from './lossy-json.js';
 import type { OutgoingTopic } from './outgoing-topics.js';
 import { Room } from './room.js';
 import type { IsAwaited, OutgoingBatch, SendQueue } from './send-queue.js';
@@ -76,12 +75,11 @@ export class Outbox {
     keyring: Keyring,
     line: Line,
     events: Emitter,
-    lossy: LossyJson,
     listener: OutboxListener,
   ) {
     this.line = line;
     this.listener = listener;
-    this.writer = new FrameWriter(agentId, keyring, line, lossy);
+    this.writer = new FrameWriter(agentId, keyring, line);
     this.queues = new SendQueues(maxBuffered, listener.awaitsAck);
     this.room = new Room(maxBuffered, this.queues, line, events);
     this.holds = new Holds(this.queues, this.room);
@@ -210,7 +208,7 @@ export class Outbox {
     const size = this.writer.payloadSize;
     const room = this.queues.maxPayload - frameSize + size;
     const message = { topic: topic.text, lane, flags, extensions, size, room };
-    return this.listener.divert(message, () => this.writer.take(topic, payload));
+    return this.listener.divert(message, () => this.writer.take(payload));
   }
 
   /** Returns a batch with room for `size` bytes. A full one is sent first, if possible. */

@@ -7,12 +7,14 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import functools
 import inspect
 import json
 import pathlib
+import re
 import reprlib
 import uuid
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Generic, Literal
 
 from ._errors import FlowbusError
@@ -22,13 +24,25 @@ Encoding = Literal["bytes", "text", "json"]
 _UNREAD: Any = object()
 
 
+_finite = json.JSONEncoder(allow_nan=False, skipkeys=True, default=lambda _: None)
+# What JSON makes of a key that is no string. Most payloads have no such text, and need no closer look.
+_CONVERTED_KEY = re.compile(rb'"(?:-?\d[-+.e\d]*|true|false|null)":')
+
+
+def dump_of(dump: Callable[..., Any]) -> Any:
+    """Calls a dump of pydantic. That would write None for a NaN in a field without a type, so this raises."""
+    data = dump(mode="json", by_alias=True)
+    _finite.encode(dump(mode="python", by_alias=True))
+    return data
+
+
 def _plain(value: Any) -> Any:
     """Converts as pydantic does. A model is read by its aliases, so it is written by them too."""
     if not isinstance(value, type):
         if callable(getattr(value, "model_dump", None)):  # a model of pydantic
-            return value.model_dump(mode="json", by_alias=True)
+            return dump_of(value.model_dump)
         if hasattr(type(value), "__pydantic_serializer__"):  # a dataclass of pydantic
-            return value.__pydantic_serializer__.to_python(value, mode="json", by_alias=True)
+            return dump_of(functools.partial(value.__pydantic_serializer__.to_python, value))
         if dataclasses.is_dataclass(value):
             return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
         if isinstance(value, Mapping):
@@ -53,6 +67,17 @@ def _all_plain(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return tuple(map(_all_plain, value))
     return value if isinstance(value, str | int | float | None) else _all_plain(_plain(value))
+
+
+def _check_keys(value: Any) -> None:
+    """`value` comes from `_all_plain`."""
+    if isinstance(value, dict):
+        for key in (key for key in value if not isinstance(key, str)):
+            problem = f"The payload has the key {key!r}, which would arrive as a string."
+            raise FlowbusError("BAD_OPTION", f"{problem} Use str(key), or declare the payload's type.")
+        value = tuple(value.values())
+    for each in value if isinstance(value, tuple) else ():
+        _check_keys(each)
 
 
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain)
@@ -145,7 +170,10 @@ def encode(value: object) -> Content:
             return Content("text", value.encode())
         except UnicodeEncodeError:  # The text was cut inside a surrogate pair. A lone half becomes U+FFFD.
             return encode(value.encode("utf-16", "surrogatepass").decode("utf-16", "replace"))
-    return Content("json", dumps(value))
+    payload = dumps(value)
+    if _CONVERTED_KEY.search(payload):
+        _check_keys(_all_plain(value))
+    return Content("json", payload)
 
 
 def fields_of(content: Content) -> bytes:

@@ -10,7 +10,7 @@ from typing import Any, overload
 from . import _checks as check
 from ._checks import Capability
 from ._class_names import name_of
-from ._content import Content, dumps, encode
+from ._content import Content, dump_of, dumps, encode
 from ._errors import FlowbusError
 from ._generics import Input, Result
 
@@ -42,8 +42,8 @@ class Schema:
         if not isinstance(value, Content | bytes | bytearray | memoryview):
             # A value of another type may make this fail. It then goes as it is, and `check` names the field.
             with contextlib.suppress(ValueError, TypeError, AttributeError):
-                value = self._adapter.dump_python(
-                    value, mode="json", by_alias=True, round_trip=True, warnings=False
+                value = dump_of(
+                    functools.partial(self._adapter.dump_python, value, round_trip=True, warnings=False)
                 )
         return encode(value)
 

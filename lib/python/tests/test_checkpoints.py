@@ -37,6 +37,13 @@ def again(value):
     return opened(encode_value("s", value))
 
 
+def test_bytes_inside_a_value_open_as_typescript_stores_them():
+    image = {"value": "UE5H", "$flowbusClass": "builtins:bytes"}
+    assert json.loads(encode_value("s", [b"PNG"]).payload) == {"value": [image]}
+    stored = json.dumps({"value": {"image": image | {"type": "Uint8Array"}}})
+    assert opened(Content("json", stored.encode())) == {"image": b"PNG"}
+
+
 def replayed(error):
     with pytest.raises(Exception) as caught:
         opened(encode_error(error))

@@ -19,6 +19,7 @@ from flowbus._content import encode
 from flowbus._dial import Addresses, _parse, shown
 from flowbus._errors import RETRIABLE, describe
 from flowbus._repeating import TEMPORARY
+from flowbus._schemas import encode_input
 
 
 def manual() -> dict[str, bool]:
@@ -70,12 +71,30 @@ def circle() -> Box:
 
 @pytest.mark.parametrize(
     "value",
-    [float("nan"), [float("inf")], {1}, circle(), [b"x"], Box, {(1, 2): 3}],
-    ids=range(7),
+    [float("nan"), [float("inf")], {1}, circle(), [b"x"], Box, {(1, 2): 3}, Box([{1: 2}]), {None: 1}],
+    ids=range(9),
 )
 def test_a_value_that_json_cannot_hold_is_refused(value):
     with pytest.raises(flowbus.BadValue, match="BAD_OPTION"):
         encode(value)
+
+
+def test_a_nan_is_refused_also_where_pydantic_would_write_none():
+    import pydantic
+
+    class Scores(pydantic.BaseModel):
+        by_name: dict
+
+    scores = {"ann": float("nan")}
+    with pytest.raises(flowbus.BadValue):
+        encode(Scores(by_name=scores))
+    with pytest.raises(flowbus.BadValue):
+        encode_input(flowbus.capability("rank", input=dict), scores)
+
+
+def test_keys_may_look_like_numbers_or_be_numbers_of_a_declared_type():
+    assert encode({"1": {"true": None}}).text() == '{"1":{"true":null}}'
+    assert encode_input(flowbus.capability("rank", input=dict[int, int]), {1: 2}).text() == '{"1":2}'
 
 
 def test_dataclasses_and_models_become_json_also_nested():
@@ -125,12 +144,15 @@ class Int64:
         (decimal.Decimal("1.10"), "1.10"),
         (Verdict.APPROVE, "approve"),
         (pathlib.PurePosixPath("a/b"), "a/b"),
-        (Int64(), 7),
     ],
 )
 def test_common_types_become_json_as_values_and_as_keys(value, written):
     assert encode([value]).data == [written]
-    assert encode(Box([{value: value}])).data == {"inside": [{str(written): written}]}
+    assert encode(Box([{value: value}])).data == {"inside": [{written: written}]}
+
+
+def test_a_number_of_numpy_becomes_a_number():
+    assert encode([Int64()]).data == [7]
 
 
 def test_text_that_is_cut_inside_a_character_goes_out_as_from_javascript():

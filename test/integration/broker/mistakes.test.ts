@@ -36,44 +36,16 @@ describe('common mistakes', () => {
     await until('the message', () => heard.length > 0);
   });
 
-  it('sends values that JSON cannot express as before, and warns once for each topic', async () => {
-    agent.on('error', (error) => assert.fail(error));
+  it('refuses a value that JSON would change, and sends nothing', async () => {
     await agent.subscribe('t.*', hear);
-    const lossy = [
-      Number.NaN,
-      new Map(),
-      new Set(),
-      new Headers(),
-      new Error('x'),
-      Buffer.from('x'),
-      Promise.resolve(),
-      new Date(''),
-    ];
-    for (const [i, value] of [...lossy, ...lossy].entries())
-      agent.publish(`t.${i % lossy.length}`, { rows: [0, { value }] });
+    const refusal = { code: 'BAD_OPTION', message: /payload\.rows\[1\] is NaN/ };
+    assert.throws(() => agent.publish('t.lossy', { rows: [0, Number.NaN] }), refusal);
+    assert.throws(() => agent.sendTo({ capability: 'ocr' }, { rows: [0, Number.NaN] }), refusal);
     const family: object[] = Object.assign([], { toJSON: () => [] });
     family.push({ family, age: Number.NaN });
-    agent.publish('t.fine', {
-      family,
-      at: new Date(),
-      none: null,
-      empty: {},
-      own: { toJSON: () => 1, map: new Map() },
-    });
-    agent.publish('t.text', 'NaN');
-    await until('all', () => heard.length === 2 * lossy.length + 2);
-    assert.deepEqual(heard[0].json(), { rows: [0, { value: null }] });
-    assert.deepEqual(
-      warnings.map(({ code, topic }) => `${code} ${topic}`),
-      lossy.map((_, i) => `LOSSY_JSON t.${i}`),
-    );
-    assert.match(warnings[0].message, /payload\.rows\[1\]\.value is NaN/);
-  });
-
-  it('warns of such values in a message to a capability too', async () => {
-    agent.on('message', hear).sendTo({ capability: 'ocr' }, { score: Number.POSITIVE_INFINITY });
-    await until('the warning', () => warnings.length === 1);
-    assert.match(warnings[0].message, /payload\.score is Infinity/);
+    agent.publish('t.fine', { family, at: new Date(0), own: { toJSON: () => 1, map: new Map() } });
+    await until('the message', () => heard.length > 0);
+    assert.deepEqual(heard[0].json(), { family: [], at: '1970-01-01T00:00:00.000Z', own: 1 });
   });
 
   it('shows a message as its fields in console.log and JSON.stringify', async () => {

@@ -1,15 +1,23 @@
 /**
  * The body of a checkpoint. Bytes stay bytes, and all else is JSON: `{ value }`, or `{ error }` for a step that threw.
- * The Python client uses the same envelope, but only bytes and plain JSON values pass between the two.
+ * The Python client uses the same envelope, but only bytes and JSON values with bytes pass between the two.
  */
 import { describe, FlowbusError } from '../../../errors.js';
 import { Encoding } from '../../../wire/frame.js';
-import { isBytes, utf8 } from '../../../wire/text.js';
-import { EncodedPayload } from '../../payload.js';
+import { fromBase64, isBytes, toBase64, utf8 } from '../../../wire/text.js';
+import { EncodedPayload, isArrayBuffer } from '../../payload.js';
 import { isSecretName } from './secrets.js';
 import { define, restoreThrown, storedThrown } from './stored-errors.js';
 
 const DATE = '$flowbusDate';
+/** Bytes inside a value are stored as Python stores them. Python ignores `type`, and without it they are a Buffer. */
+const CLASS = '$flowbusClass';
+const BYTES = 'builtins:bytes';
+interface StoredBytes {
+  readonly value: string;
+  readonly [CLASS]: typeof BYTES;
+  readonly type?: 'Uint8Array' | 'ArrayBuffer' | undefined;
+}
 
 type Path = (string | number)[];
 /**
@@ -27,7 +35,7 @@ export function encodeValue(name: string, value: unknown): EncodedPayload {
     const body = value === undefined || typeof value === 'string' ? { value } : new Copier().bodyOf(value);
     return new EncodedPayload(utf8(JSON.stringify(body)), Encoding.json);
   } catch (cause) {
-    const text = `The result of the step ${name} cannot be stored: ${describe(cause)}. Return bytes, or plain objects, arrays, strings, finite numbers, booleans, null and dates.`;
+    const text = `The result of the step ${name} cannot be stored: ${describe(cause)}. Return plain objects, arrays, strings, finite numbers, booleans, null, dates and bytes.`;
     throw asUnstorable(new FlowbusError('BAD_OPTION', text, { cause }));
   }
 }
@@ -71,6 +79,8 @@ class Copier {
   }
 
   private copyObject(value: Record<string, unknown>): unknown {
+    // Hidden bytes are a library's workings, and may be a key.
+    if ((isBytes(value) || isArrayBuffer(value)) && !this.isInHidden) return storedBytes(value);
     if (this.holders.includes(value)) this.refuse('refers to an object that contains it');
     this.holders.push(value);
     const prototype = Object.getPrototypeOf(value);
@@ -93,6 +103,7 @@ class Copier {
       const keys = Object.keys(value);
       for (const key of keys) {
         if (key === DATE) this.refuse(`has the key ${DATE}, which flowbus uses for dates`);
+        if (key === CLASS && value[key] === BYTES) this.refuse(`has the key ${CLASS}, which flowbus uses`);
         if (key === '__proto__') define(copy, key, this.copyAt(key, value[key]), true);
         else copy[key] = this.copyAt(key, value[key]);
       }
@@ -142,6 +153,18 @@ class Copier {
   }
 }
 
+function storedBytes(bytes: Uint8Array | ArrayBuffer): StoredBytes {
+  if (!isBytes(bytes)) return { value: toBase64(new Uint8Array(bytes)), [CLASS]: BYTES, type: 'ArrayBuffer' };
+  const type = globalThis.Buffer?.isBuffer(bytes) ? undefined : 'Uint8Array';
+  return { value: toBase64(bytes), [CLASS]: BYTES, type };
+}
+
+function restoredBytes({ value, type }: StoredBytes): Uint8Array | ArrayBufferLike {
+  const bytes = fromBase64(value)!;
+  if (type === undefined) return globalThis.Buffer?.from(bytes.buffer) ?? bytes;
+  return type === 'ArrayBuffer' ? bytes.buffer : bytes;
+}
+
 export function encodeError(thrown: unknown): EncodedPayload {
   return new EncodedPayload(utf8(JSON.stringify(storedThrown(thrown))), Encoding.json);
 }
@@ -150,13 +173,14 @@ export function encodeError(thrown: unknown): EncodedPayload {
 export function decodeValue(data: Uint8Array, isJson: boolean): unknown {
   if (!isJson) return globalThis.Buffer?.from(data) ?? data.slice();
   const text = decoder.decode(data);
-  const body = JSON.parse(text, text.includes(DATE) ? revive : undefined);
+  const body = JSON.parse(text, text.includes(DATE) || text.includes(BYTES) ? revive : undefined);
   if (body.error !== undefined) throw restoreThrown(body);
   if (body.patches !== undefined) for (const patch of body.patches) apply(body, patch);
   return body.value;
 }
 
 function revive(_key: string, value: unknown): unknown {
+  if ((value as StoredBytes | null)?.[CLASS] === BYTES) return restoredBytes(value as StoredBytes);
   const time = (value as Record<string, number | null> | null)?.[DATE];
   return time === undefined ? value : new Date(time ?? Number.NaN);
 }

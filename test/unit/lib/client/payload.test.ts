@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { Readable, Writable } from 'node:stream';
+import { runInNewContext } from 'node:vm';
 import * as fc from 'fast-check';
 import { Body, encodePayload, type Payload } from '../../../../lib/client/payload.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
@@ -49,11 +51,14 @@ describe('Body', () => {
 
   it('property: anything else is JSON', async () => {
     await fc.assert(
-      fc.property(fc.oneof(fc.object(), fc.integer(), fc.boolean(), fc.constant(null)), (value) => {
-        const [bytes, encoding] = encoded(value);
-        assert.equal(new TextDecoder().decode(bytes), JSON.stringify(value));
-        assert.equal(encoding, Encoding.json);
-      }),
+      fc.property(
+        fc.oneof(fc.dictionary(fc.string(), fc.jsonValue()), fc.integer(), fc.boolean(), fc.constant(null)),
+        (value) => {
+          const [bytes, encoding] = encoded(value);
+          assert.equal(new TextDecoder().decode(bytes), JSON.stringify(value));
+          assert.equal(encoding, Encoding.json);
+        },
+      ),
     );
   });
 
@@ -65,8 +70,14 @@ describe('Body', () => {
     }
   });
 
-  it('refuses values that JSON would silently empty', () => {
+  it('refuses values that JSON would change, at any depth', () => {
     class Failure extends Error {}
+    class Money {
+      readonly #cents = 5;
+      get cents(): number {
+        return this.#cents;
+      }
+    }
     for (const value of [
       Promise.resolve(1),
       Promise.reject(new Error('late')).catch(() => 1),
@@ -80,9 +91,23 @@ describe('Body', () => {
       Number.NaN,
       Number.POSITIVE_INFINITY,
       Number.NEGATIVE_INFINITY,
+      Readable.from(['x']),
+      new Writable(),
+      new ReadableStream(),
+      new Response('x'),
+      new Headers(),
+      new Date(''),
+      new Money(),
+      [1].values(),
+      /x/,
+      Symbol('s'),
+      { toJSON: () => new Map() },
     ]) {
-      assert.throws(() => encoded(value as Payload), { code: 'BAD_OPTION', message: /payload/ });
+      assert.throws(() => encoded(value as Payload), { code: 'BAD_OPTION', message: /payload is/ });
+      assert.throws(() => encoded({ rows: [0, { value }] }), { message: /payload\.rows\[1\]\.value is/ });
     }
+    assert.throws(() => encoded({ image: Buffer.from('x') }), { message: /payload\.image is bytes/ });
+    assert.throws(() => encoded([1, undefined]), { message: /payload\[1\] is undefined/ });
   });
 
   it('takes objects of any class that JSON can express', () => {
@@ -95,7 +120,14 @@ describe('Body', () => {
       }
     }
     const bare = Object.assign(Object.create(null) as object, { a: 1 });
-    for (const value of [new Task(), new Report('r'), new Date(0), bare, [1, Number.NaN]]) {
+    for (const value of [
+      new Task(),
+      new Report('r'),
+      new Date(0),
+      bare,
+      { absent: undefined },
+      runInNewContext('({ a: {} })'),
+    ]) {
       assert.equal(new TextDecoder().decode(encoded(value)[0]), JSON.stringify(value));
     }
   });

@@ -62,13 +62,28 @@ describe("A step's value", () => {
     class Day extends Date {
       next(): void {}
     }
-    const wrong = [Number.NaN, 1n, new Array(2), new Map(), Buffer.alloc(1), { toJSON: () => 1 }, circle];
-    for (const value of [...wrong, { $flowbusDate: 1 }, new Stack(), new Day()]) {
+    const wrong = [Number.NaN, 1n, new Array(2), new Map(), new Int16Array(1), { toJSON: () => 1 }, circle];
+    for (const value of [
+      ...wrong,
+      { $flowbusDate: 1 },
+      { $flowbusClass: 'builtins:bytes' },
+      new Stack(),
+      new Day(),
+    ]) {
       const error = thrownBy<Error>(() => encodeValue('s', { rows: [value] }));
       assert.match(error.message, /step s cannot be stored: rows\.0/);
       assert.ok(isUnstorable(error) && isUnstorable(replayed(error)));
     }
     assert.ok(![null, 'x', { code: 'BAD_OPTION' }].some(isUnstorable));
+  });
+
+  it('may hold bytes, which keep their class and have the form that Python stores', () => {
+    const part = Buffer.from('a PNG').subarray(2);
+    const shot = { part, pages: [Uint8Array.of(137, 80), Buffer.alloc(0)], raw: Uint8Array.of(7).buffer };
+    assert.deepStrictEqual(again(shot), shot);
+    const stored = '{"value":{"part":{"value":"UE5H","$flowbusClass":"builtins:bytes"}}}';
+    assert.equal(textOf(encodeValue('s', { part })), stored);
+    assert.deepEqual(Object.getOwnPropertyNames(again(hide({}, 'seed', part))), []);
   });
 
   it('may be rows of a database client, or come from another realm', () => {

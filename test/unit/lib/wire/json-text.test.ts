@@ -43,7 +43,17 @@ describe('JSON as text', () => {
   it('distinguishes almost-JSON from valid JSON and from log lines', () => {
     for (const text of ["{'a':1}", '{a:1}', `'{"a":1}'`, '{"a":1,}', '[{"a":1}', '[1,2,]', '{“a”:1}'])
       assert.match(nearJsonProblem(text) ?? '', /looks like JSON/, text);
-    for (const text of ['{"a":1}', '[1, 2]', 'hello', '[info] ready', '[2026-01-02 10:00] up', ''])
+    for (const before of ['// from\n// the shop\n', '/* an\norder */ ', '# order\n', '```json\r\n'])
+      assert.match(nearJsonProblem(`${before}{"a":1}`) ?? '', /looks like JSON/, before);
+    for (const text of [
+      '{"a":1}',
+      '[1, 2]',
+      '# Title\nText {a}',
+      'hello',
+      '[info] ready',
+      '[2026-01-02 10:00] up',
+      '',
+    ])
       assert.equal(nearJsonProblem(text), null, text);
   });
 
