@@ -19,6 +19,12 @@ function cut(text: string, most: number): string {
   return text.slice(0, most).replace(/[^\P{Cc}\n\t]|\p{Cs}/gu, ' ');
 }
 
+/** The consumer may have acted on the task, so the task must not go out again by itself. */
+export function failureOfAck(consumer: string): TaskFailure {
+  const message = `${consumer} has acked the task as a plain job, so it has no result. Serve tasks with work().`;
+  return { cause: 'error', message };
+}
+
 /** An attempt that is cut off sooner than this (ms) may have crashed its worker. Deploys are further apart. */
 const SHORT_ATTEMPT = 60_000;
 const MAX_SHORT_ATTEMPTS = 10;

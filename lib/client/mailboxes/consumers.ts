@@ -6,6 +6,7 @@ import { sleep } from '../../repeating.js';
 import { capabilityAddress } from '../../topics/topic.js';
 import { type Consume, MAX_CONSUMED, MAX_PREFETCH } from '../../wire/control.js';
 import { FrameType, writeU32 } from '../../wire/frame.js';
+import { isOfTask } from '../../wire/task-mark.js';
 import { endsWithin, TimeLimit } from '../clock.js';
 import type { Line } from '../connection/line.js';
 import { outagePause } from '../connection/outage.js';
@@ -350,7 +351,7 @@ export class ClientConsumers {
 
   /**
    * The consumer that should handle an arriving message. Returns null if a taker has it, if it is already in
-   * flight, or if its mailbox is unknown.
+   * flight, or if its mailbox is unknown. A task goes back until `work()` takes it, because no other handler can end it.
    *
    * While a consume call is pending, messages of unknown mailboxes are kept until the answer. Otherwise the
    * answer came after its timeout. The agent then leaves that mailbox, or all its messages would fail here.
@@ -359,7 +360,10 @@ export class ClientConsumers {
     const { mailbox } = message;
     const consumer = this.byMailbox.get(mailbox);
     if (consumer !== undefined) {
-      if (!consumer.taker?.takes(message, consumer) && !consumer.inFlight.has(message)) return consumer;
+      if (!consumer.taker?.takes(message, consumer) && !consumer.inFlight.has(message)) {
+        if (!isOfTask(message.frame, 0, message.frameSize)) return consumer;
+        void message.release();
+      }
       this.endIfLeaving(consumer);
       return null;
     }

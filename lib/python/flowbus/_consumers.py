@@ -212,7 +212,8 @@ class _Mailbox:
         consumer = (fitting or self.consumers)[0]
         self.jobs[offset] = job = Job(self, event)
         # A worker that drains still wants some tasks, so it decides itself.
-        if consumer.prefetch == 0 and not consumer.for_tasks:
+        # A task waits for `work()`, because no other handler can give it a result.
+        if not consumer.for_tasks and (consumer.prefetch == 0 or "task" in event):
             job.release()
         else:
             consumer.on_job(job)

@@ -59,11 +59,9 @@ describe('The state machine of a task', () => {
     assert.equal(transition(IN.asking, { kind: 'answer', from: 'a', question: 1 }, 7), 'NO_QUESTION');
   });
 
-  it('takes a plain ack only from a worker that has never begun it', () => {
-    const ack = (from: string): TaskEvent => ({ kind: 'done', from });
-    assert.equal(headAfter(ack('w')).task.worker, 'w');
-    assert.equal(transition(IN.working, ack('w'), 7), 'TASK_LOST');
-    assert.equal(transition(headAfter(BEGIN, ofWorker('later')), ack('w'), 7), 'TASK_LOST');
+  it('takes a result only from an attempt', () => {
+    for (const head of [IN.waiting, IN.working])
+      assert.equal(transition(head, { kind: 'done', from: 'w' }, 7), 'TASK_LOST');
   });
 
   it('keeps its attempt and its question through a suspension, and is due after the answer', () => {
