@@ -64,7 +64,7 @@ paths:
           in: query
           description: >-
             Names the task with 1 to 128 bytes, and is random by default. The same asker, target and id find the
-            same task, so an id makes the request idempotent.
+            same task, so an id makes the request idempotent. With another body they give `TASK_ID_TAKEN`.
           schema: { type: string }
         - $ref: '#/components/parameters/waitForOutcome'
         - $ref: '#/components/parameters/waitForWorker'
@@ -105,6 +105,7 @@ paths:
               schema: { $ref: '#/components/schemas/SubmittedTask' }
         '400': { $ref: '#/components/responses/BadRequest' }
         '404': { $ref: '#/components/responses/NoReceiver' }
+        '409': { $ref: '#/components/responses/TaskConflict' }
         default: { $ref: '#/components/responses/OtherError' }
     get:
       operationId: listTasks
@@ -318,8 +319,8 @@ paths:
         - name: question
           in: query
           description: >-
-            The `n` of the question, which keeps you from answering a later one by mistake. By default, the open
-            question gets the answer.
+            The `n` of the question. Only a task's first question needs none. The refusal `NO_QUESTION` shows the open
+            question.
           schema: { type: integer, minimum: 1 }
         - $ref: '#/components/parameters/changeId'
         - $ref: '#/components/parameters/signature'
@@ -1978,7 +1979,8 @@ components:
           schema: { $ref: '#/components/schemas/ErrorBody' }
     TaskConflict:
       description: >-
-        Several tasks have this id, so use the address (`AMBIGUOUS_TASK`). Or the task's state does not allow the change
+        Several tasks have this id, so use the address (`AMBIGUOUS_TASK`). Or the id was submitted with another input (`TASK_ID_TAKEN`).
+        Or the task's state does not allow the change
         (`NO_QUESTION`, `NO_TIMED_WAIT`, `TASK_ENDED`, `TASK_NOT_FAILED`, `TASK_CLEANED_UP`, `TASK_OPEN`, `TASK_FULL`, `LINK_USED`, `TOO_MANY_LINKS`).
       content:
         application/json:
@@ -2097,6 +2099,8 @@ components:
                 limit: { type: string, enum: [connections, subscriptions, mailboxes] }
                 agentIds: { type: array, items: { type: string } }
                 unknownParameter: { type: string }
+                question: { type: integer }
+                address: { type: string }
     JsonValue:
       description: Any JSON value.
     Time:

@@ -26,6 +26,10 @@ export interface ErrorDetails {
   readonly agentIds?: readonly string[];
   /** With BAD_OPTION: a parameter that the HTTP route does not have. */
   readonly unknownParameter?: string;
+  /** With NO_QUESTION: the event number of the question that is open, if there is one. */
+  readonly question?: number;
+  /** With TASK_ID_TAKEN: the task that has the id. */
+  readonly address?: string;
 }
 
 interface ErrorOptions {

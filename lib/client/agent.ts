@@ -367,7 +367,7 @@ export class Agent {
 
   /**
    * Gives a task to an agent, or to any worker of `{ capability }`. Resolves when the broker has stored it. The
-   * same `id` finds the same task again.
+   * same `id` and payload find the same task again.
    *
    * Rejects with BAD_OPTION, SCHEMA_MISMATCH, NO_MAILBOX, MAILBOX_FULL, JOURNAL_FULL, NO_JOURNAL, FORBIDDEN_TOPIC,
    * PAYLOAD_TOO_LARGE, POOL_FULL or BUFFER_FULL. It rejects with TIMEOUT after a minute without a
@@ -390,7 +390,7 @@ export class Agent {
    * a shard or a node does not answer, unless you pass `partial`.
    *
    * @example
-   * for (const task of (await agent.tasks({ state: 'asking' })).tasks) await task.answer('yes');
+   * for (const task of (await agent.tasks({ state: 'asking' })).tasks) await task.cancel();
    */
   tasks(options?: TaskListOptions): Promise<TaskList> {
     return this.session.asker.list(options);

@@ -1,15 +1,19 @@
 /** `--encryption-key-file` for the commands that use HTTP. Commands that connect as an agent leave encryption to the SDK. */
 import { nodeCiphers } from '../../lib/client/encryption/ciphers-node.js';
-import { type Encryption, NO_ENCRYPTION } from '../../lib/client/encryption/encryption.js';
+import { contextOfMessage, type Encryption, NO_ENCRYPTION } from '../../lib/client/encryption/encryption.js';
 import { FAILURE_STEPS, revealFailure } from '../../lib/client/encryption/error-texts.js';
 import { openEncryption } from '../../lib/client/encryption/keys.js';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import { isEncrypted } from '../../lib/wire/encrypted.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { dataOf } from '../../lib/wire/json.js';
-import { writeJson } from '../../lib/wire/json-text.js';
+import { memberText, writeJson } from '../../lib/wire/json-text.js';
+import { idTaken, isSameInput } from '../../lib/wire/same-input.js';
+import { type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
 import type { HttpClient } from './http-client.js';
+import { bodyOf } from './large-payloads.js';
 import { type ClientOptions, encryptionKeysOf } from './options.js';
+import { pathOf } from './task-steps.js';
 
 /** Rejects with BAD_OPTION. */
 export async function encryptionOf(options: ClientOptions): Promise<Encryption> {
@@ -28,6 +32,22 @@ export async function encrypted(
   const { name } = await client.ask<{ name: string }>('GET', '/v1/whoami');
   const body = encryption.encrypt({ encoding: payload.encoding, data: payload.bytes }, await contextOf(name));
   return new EncodedPayload(body.data, body.encoding);
+}
+
+/** The broker cannot compare an encrypted payload with the input of the task that its id has found. Rejects with TASK_ID_TAKEN. */
+export async function checkSameInput(
+  client: HttpClient,
+  encryption: Encryption,
+  task: TaskRecord,
+  sent: EncodedPayload,
+): Promise<void> {
+  const context = contextOfMessage(task.asker, topicOfTarget(task.to));
+  const query = new URLSearchParams({ createdAt: String(task.createdAt), history: 'true' });
+  const input = memberText(await client.askText('GET', pathOf(task.address, '/input'), query), 'input')!;
+  if (input === 'null') return;
+  const first = await bodyOf(client, input);
+  const plain = isEncrypted(first.encoding, first.data) ? encryption.decrypt(first.data, context) : first;
+  if (!isSameInput(plain, encryption.decrypt(sent.bytes, context))) throw idTaken(task);
 }
 
 /** `json` is a message, a step or an input. The result has its plain payload as `data`, less `skip` bytes. Throws CANNOT_DECRYPT. */

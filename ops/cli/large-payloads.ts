@@ -1,8 +1,19 @@
 /** Large payloads in the answers and event streams of the HTTP API, which has only their address. */
 import { Encoding } from '../../lib/wire/frame.js';
 import { dataOf, type JsonContent } from '../../lib/wire/json.js';
-import { writeJson } from '../../lib/wire/json-text.js';
+import { memberText, writeJson } from '../../lib/wire/json-text.js';
+import type { Body } from '../../lib/wire/task.js';
 import type { HttpClient } from './http-client.js';
+
+/** The payload of the step or the input `json`, which is downloaded if it is large. */
+export async function bodyOf(client: HttpClient, json: string): Promise<Body> {
+  const { data, encoding, payload } = JSON.parse(json) as JsonContent;
+  if (payload !== undefined)
+    return { encoding: Encoding[payload.encoding], data: await client.download(payload.url, payload.size) };
+  if (typeof data === 'string')
+    return { encoding: encoding ? Encoding.bytes : Encoding.text, data: Buffer.from(data, encoding) };
+  return { encoding: Encoding.json, data: Buffer.from(memberText(json, 'data') ?? '') };
+}
 
 /**
  * `json` is a message or a step. If it has the address of a payload, the result has that payload as its `data`, like a

@@ -9,7 +9,7 @@ import type { TaskPage, TaskRecord } from '../../lib/wire/task.js';
 import { generatedId } from '../../lib/wire/task-ids.js';
 import { signalled } from './client.js';
 import { DEFAULT_LIMIT, type ListOptions, list, timeOf } from './cluster-query.js';
-import { encrypted, encryptionOf } from './encryption.js';
+import { checkSameInput, encrypted, encryptionOf } from './encryption.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { type ClientOptions, compressOption, encodingOption, fileOption, parseCount } from './options.js';
@@ -37,7 +37,7 @@ interface RunOptions extends SubmissionOptions {
   readonly detach?: boolean;
 }
 
-type Answer = { readonly task: TaskRecord };
+type Answer = { readonly task: TaskRecord; readonly duplicate?: true };
 
 const HEAD = ['ID', 'STATE', 'TO', 'ASKER', 'WORKER', 'ATTEMPTS', 'ASKED (UTC)', 'TIME', 'ERROR', 'WAITS'];
 
@@ -90,7 +90,9 @@ async function run(words: readonly string[], options: RunOptions, output: Output
   query.set('id', id);
   const follower = new TaskFollower(client, encryption, output, json);
   const asked = follower.repeat(() => client.ask<Answer>('POST', TASKS, query, payload));
-  const followed = asked.then(({ task }) => {
+  const followed = asked.then(async ({ task, duplicate }) => {
+    if (duplicate && encryption.encrypts)
+      await follower.repeat(() => checkSameInput(client, encryption, task, payload));
     const { address } = task;
     if (!options.detach) {
       follower.note('asked', { id, address }, `task ${address}`);
@@ -194,7 +196,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     ).argument('[capability]', 'the capability to submit it to; omit it with --agent'),
   )
     .option('--agent <id>', 'submit it to this agent, instead of a capability')
-    .option('--id <id>', 'name of the task; the same id finds the same task again (default: random)')
+    .option('--id <id>', 'name of the task; the same id and payload find it again (default: random)')
     .option('--detach', 'print the address of the task, and end');
   addTaskOptions(runCommand);
   withFilters(add<ListOptions>('ls', 'list tasks, newest first', (_words, options) => ls(options, output)))
@@ -251,7 +253,11 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
         .addOption(budgetOption('tokens'))
         .addOption(budgetOption('tasks'));
     if (deed === 'answer')
-      command.option('--question <number>', 'answer only the question with this event number', parseCount);
+      command.option(
+        '--question <number>',
+        "the question's event number; only a task's first needs none",
+        parseCount,
+      );
   }
   add<PayloadOptions>(
     'wake <task>',

@@ -15,6 +15,9 @@ import { EncodedPayload } from '../../lib/client/payload.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { exceedsJsonLimits } from './json-limits.js';
 
+/** A2A cannot name the message that another one answers. So a question has its number in this metadata, and its answer repeats that. */
+export const QUESTION_KEY = 'flowbus.question';
+
 /** A payload as the bus delivers it. A message, a running task, a result and a question all fit. */
 export interface Content {
   readonly encoding: string;

@@ -2,7 +2,6 @@
 import { createHash } from 'node:crypto';
 import { endsWithin } from '../../lib/client/clock.js';
 import type { Agent, RunningTask, Task, TaskStep } from '../../lib/client/index.js';
-import { FlowbusError } from '../../lib/errors.js';
 import { hasEnded, mailboxOfTask, type TaskFailure } from '../../lib/wire/task.js';
 import { type Asking, newTaskId, onlyMatch, openAndLatest, recentOrOlder, type TaskNews } from './asking.js';
 
@@ -66,9 +65,8 @@ function sharedCalls(
     agents: () => agent.agents({ online: true }),
     wait: async (name, ms, signal) => newsOf(await find(name), ms, signal),
     answer: async (name, payload, question) => {
-      const task = await find(name);
-      if (task.question === null) throw new FlowbusError('NO_QUESTION');
-      await task.answer(payload, { question: question ?? task.question });
+      // The handle has read questions that the model may not have seen.
+      await (await find(name)).answer(payload, { question: question ?? null });
     },
     cancel: async (name) => {
       const task = await find(name);

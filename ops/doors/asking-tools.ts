@@ -1,6 +1,7 @@
 /** The five MCP tools of an asker. They keep no state, so the bridge can make them anew for each request. */
 import { McpServer } from '@modelcontextprotocol/server';
 import { z } from 'zod';
+import type { FlowbusError } from '../../lib/errors.js';
 import { hasEnded, type TaskRecord } from '../../lib/wire/task.js';
 import { version } from '../cli/version.js';
 import type { Asking, Listed, TaskNews } from './asking.js';
@@ -51,7 +52,7 @@ export function addAskingTools(tools: Tools, askingOf: () => Asking | Promise<As
       text: z
         .string()
         .describe('All that the worker must know. Write JSON if its input schema is an object or an array.'),
-      id: z.string().optional().describe('Your name for the task. The same id finds the same task again.'),
+      id: z.string().optional().describe('Your name for the task. The same id and text find it again.'),
       conversation: z.string().optional().describe('Tasks with the same name here belong together.'),
       deadline_seconds: z.number().min(1).optional().describe('The task fails if it has not ended by then.'),
       wait_for_worker: z.boolean().optional().describe('Accepts a name that nobody has served yet.'),
@@ -83,10 +84,18 @@ export function addAskingTools(tools: Tools, askingOf: () => Asking | Promise<As
     input: {
       id: ID,
       text: z.string().describe('The answer.'),
-      question: z.number().int().min(1).optional().describe('The number of the question.'),
+      question: z.number().int().min(1).optional().describe('Its number. Only the first needs none.'),
     },
-    run: async ({ id, text, question }) => {
-      await (await askingOf()).answer(id, payloadOf(text), question);
+    run: async ({ id, text, question }, { signal }) => {
+      const asking = await askingOf();
+      await asking.answer(id, payloadOf(text), question).catch(async (error: FlowbusError) => {
+        if (error.details?.question === undefined) throw error;
+        // The broker's message quotes the question without the label that marks another agent's words.
+        const news = showNews(await asking.wait(id, 0, signal));
+        throw new Error(
+          `${error.code}: Your answer did not name the open question, so it was not sent. ${news}`,
+        );
+      });
       return 'The worker has your answer. Call wait_for_task again.';
     },
   });

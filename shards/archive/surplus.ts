@@ -27,14 +27,14 @@ interface Kind {
   readonly tasks: string;
 }
 
-/** A full archive gives these up, rank by rank. So an unread result and a chosen id stay until they are old. */
+/** A full archive gives these up, rank by rank. So an unread result and a chosen id with its input stay until they are old. */
 const RANKS: readonly (readonly Kind[])[] = [
   Object.values(Worth).map((worth) => ({ mailboxes: 'spare', tasks: `worth = ${worth}` })),
   [
     { tasks: `worth = ${Worth.chosenId} AND ${IS_OLD}` },
     { tasks: `worth = ${Worth.read} AND (${IS_OLD} OR NOT ${HAS_CHOSEN_ID})` },
   ],
-  [{ tasks: `worth = ${Worth.largeInput}` }],
+  [{ tasks: `worth = ${Worth.largeInput} AND (${IS_OLD} OR NOT ${HAS_CHOSEN_ID})` }],
   [{ tasks: `worth = ${Worth.unread} AND ${IS_OLD}` }],
   [{ mailboxes: `name = '${TOMBSTONES}'`, tasks: `worth = ${Worth.unread} AND ${IS_OLD}` }],
 ];

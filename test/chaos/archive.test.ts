@@ -156,12 +156,12 @@ describe('The archive of finished tasks', function () {
     await archived(3);
     await start({ shards: 3 });
     await serve(false);
-    const task = await agent.task(to, '', { id: 'report' });
+    const task = await agent.task(to, input, { id: 'report' });
     await task.retry();
     assert.equal(await textOf(task), `true ${value}`);
     assert.deepEqual(ran, ['draft', 'first', 'second', 'second']);
     await archived(3);
-    assert.equal(await textOf(agent.task(to, '', { id: 'report' })), `true ${value}`);
+    assert.equal(await textOf(agent.task(to, input, { id: 'report' })), `true ${value}`);
   });
 
   it('outlasts taskAge, after which an id makes a new task with new children', async () => {

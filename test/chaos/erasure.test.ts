@@ -57,7 +57,7 @@ describe('A deleted task', () => {
     const agent = await join((await start()).url, { agentId: 'shop' });
     await agent.work('unserved', (task) => task.text());
     assert.equal(
-      (await (await agent.task({ capability: 'unserved' }, '', { id: 'open' })).result()).text(),
+      (await (await agent.task({ capability: 'unserved' }, 'open-input', { id: 'open' })).result()).text(),
       'open-input',
     );
   });

@@ -261,7 +261,10 @@ export class RecordedClients {
       if (state === undefined ? answer.code === 'UNKNOWN_TASK' : hasEnded(state)) return;
       if (state !== 'asking') continue;
       const cancel = round % 3 === 1 && this.#call(member, address, 'cancel', '');
-      await Promise.all([cancel, this.#write(member, address, 'answer')]);
+      await Promise.all([
+        cancel,
+        this.#write(member, address, 'answer', `?question=${answer.task!.question}`),
+      ]);
     }
   }
 
@@ -272,8 +275,8 @@ export class RecordedClients {
       : this.#call(member, this.#shared.get(capability)!, 'steps?only=question');
   }
 
-  #write(member: Member, address: string, kind: 'answer' | 'note'): Promise<Answer> {
-    return this.#call(member, address, kind, this.#newName(member.name));
+  #write(member: Member, address: string, kind: 'answer' | 'note', query = ''): Promise<Answer> {
+    return this.#call(member, address, kind, this.#newName(member.name), query);
   }
 
   async #readFinal(member: Member, address: string): Promise<void> {
@@ -291,9 +294,9 @@ export class RecordedClients {
   }
 
   /** One recorded call about a task. A `text` is stored as a step of the kind `route`. */
-  async #call(member: Member, task: string, route: string, text?: string): Promise<Answer> {
+  async #call(member: Member, task: string, route: string, text?: string, query = ''): Promise<Answer> {
     const [client, began] = [member.name, now()];
-    const answer = await this.#fetch(member, pathOf(task, route), text);
+    const answer = await this.#fetch(member, pathOf(task, route + query), text);
     if (answer.task) this.#see(client, began, answer.task, text ? [{ kind: route, text }] : stepsOf(answer));
     if (answer.code === 'UNKNOWN_TASK') this.history.denials.push({ client, task, began, ended: now() });
     return answer;

@@ -50,6 +50,10 @@ interface Input {
   readonly pad: string;
 }
 
+function inputOf(kind: Kind, id: string): Input {
+  return { kind, pad: id.repeat(20) };
+}
+
 interface Finished {
   readonly kind: Kind;
   readonly capability: string;
@@ -188,7 +192,7 @@ export class TaskLoad {
   async #runOne(asker: Agent, kind: Kind, target: Target): Promise<void> {
     const { to, options }: Recipe = RECIPES[kind];
     const [id, capability, edges] = [`${kind}-${this.#submitted++}`, target[to], this.#faultEdges];
-    const input: Input = { kind, pad: id.repeat(20) };
+    const input = inputOf(kind, id);
     const task = await asker.task({ capability }, input, { ...options, id, waitForWorker: true });
     const result = await task.result();
     const record = recordOf(task);
@@ -206,7 +210,7 @@ export class TaskLoad {
 
   async #checkOne(asker: Agent, { kind, capability, record, result, isDisturbed }: Finished): Promise<void> {
     const { id } = record;
-    const task = await asker.task({ capability }, 'another input', { id });
+    const task = await asker.task({ capability }, inputOf(kind, id), { id });
     assert.deepEqual(recordOf(task), record, `the record of ${id}`);
     assert.equal((await task.result()).text(), result, `the result of ${id}`);
     const kinds: string[] = [];

@@ -156,7 +156,8 @@ describe('docs/openapi.yaml', function () {
     const task = 'idle';
     const options = { capability: 'nobody', id: task, waitForWorker: true, deadline: 60_000, key: 'k' };
     await call('submitTask', 202, { ...options, label: ['user=u-17', 'team=red'], tenant: 'acme' }, 'hello');
-    assert.equal((await call('submitTask', 202, options)).duplicate, true);
+    assert.equal((await call('submitTask', 202, options, 'hello')).duplicate, true);
+    assert.equal((await call('submitTask', 409, options, 'other')).code, 'TASK_ID_TAKEN');
     assert.equal((await call('getTask', 200, { task })).task.waiting.reason, 'no-worker');
     assert.equal((await call('getTaskInput', 200, { task })).input.data, 'hello');
     const { tasks } = await call('listTasks', 200, { state: 'waiting,asking', label: ['team=red'] });

@@ -62,7 +62,7 @@ export class Cargo {
 
   /** The agent that has stored them reads the task and runs the schedule, and the node shows the dead letters. */
   async assertReadable(node: Member, agent: Agent): Promise<void> {
-    const task = await agent.task(this.#tasks, 'another input', { id: 'large' });
+    const task = await agent.task(this.#tasks, LARGE, { id: 'large' });
     assertSame((await task.input()).payload, LARGE, 'the input');
     assertSame((await task.result()).payload, reversed(LARGE), 'the result');
 

@@ -160,7 +160,7 @@ export class TaskStock {
         const before = this.#stories.get(id)!.task;
         // The first release with tasks dropped the input of a cancelled task.
         if (before.state === 'cancelled' && !this.#isDurable) return;
-        const task = await asker.task({ capability }, 'another input', { id, onQuestion: () => 'yes' });
+        const task = await asker.task({ capability }, input, { id, onQuestion: () => 'yes' });
         if (before.state === 'failed' || before.state === 'cancelled') await task.retry();
         assertEcho((await task.result()).json(), before, input);
       }),

@@ -232,7 +232,7 @@ class TaskHandle(Generic[Data]):
         # The question that a loop gave last, and whether it was still open.
         self._shown: tuple[int, bool] | None = None
         # The last question that the caller has read. It stays, so that a second answer cannot hit the next.
-        self._last_read: int | None = record["question"]
+        self._last_read: int | None = None
         self._thrown: Exception | None = None
         self._turn = asyncio.Lock()
         self._listening: asyncio.Task[None] | None = None
@@ -376,10 +376,10 @@ class TaskHandle(Generic[Data]):
     async def answer(self, data: object, *, question: int | None = None) -> None:
         """Answers the event whose `n` is `question`, or else the last question that this handle has read.
 
-        `async for`, `Bus.tasks`, `Bus.find_task`, `question` and `refresh` read questions.
-        A handle that has read none answers the open one.
-        Raises NO_QUESTION if it is not open. But a loop may answer each question that it gets, because an
-        asker that has restarted meets the old ones again. Such an answer has no effect.
+        `async for`, `question` and `refresh` read questions.
+        A handle that has read none answers only the task's first question.
+        Raises NO_QUESTION if it is not open, and shows the one that is. But a loop may answer each question
+        that it gets, because an asker that has restarted meets the old ones again. That has no effect.
         """
         content, is_open = encode(data), True
         if question is not None:

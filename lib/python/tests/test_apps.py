@@ -13,7 +13,7 @@ async def test_the_id_of_another_tenant_is_refused(url, name):
         await bus.task(capability(name), "first", id="invoice", tenant="acme")
         with pytest.raises(FlowbusError, match=r"BAD_OPTION.*another tenant"):
             await bus.task(capability(name), "second", id="invoice", tenant="globex")
-        again = await bus.task(capability(name), "third", id="invoice", tenant="acme")
+        again = await bus.task(capability(name), "first", id="invoice", tenant="acme")
         assert (await again.result()).data == "first"
 
 

@@ -1,5 +1,6 @@
 """A web server keeps only the id of a task, and finds its handle again for each request."""
 
+import contextlib
 import os
 
 import pydantic
@@ -79,7 +80,8 @@ async def test_a_found_handle_does_not_answer_a_later_task_with_its_id(start_bro
         await first.answer("yes")
 
         async def asks_again():
-            return await (await bus.task(capability("pay"), 5000, id="one")).question()
+            with contextlib.suppress(flowbus.FlowbusError):  # The id is taken until task_age is over.
+                return await (await bus.task(capability("pay"), 5000, id="one")).question()
 
         await until(asks_again)
         with pytest.raises(flowbus.FlowbusError, match="UNKNOWN_TASK"):

@@ -54,7 +54,7 @@ async def test_an_archived_task_is_found_read_followed_and_retried(start_broker,
         await check_filters()
         await until(lambda: archived(broker) == 2)
         await check_filters()
-        again = await bus.task(echo, "other", id="good")
+        again = await bus.task(echo, "second", id="good")
         assert (await again.result()).data == ["second", {"user": "u-17"}]
         assert [step.kind async for step in again] == ["begin", "text", "done"]
         await bad.retry()

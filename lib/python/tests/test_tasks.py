@@ -1,6 +1,7 @@
 """Tasks from the asker's side and from the worker's, against real brokers."""
 
 import asyncio
+import contextlib
 import dataclasses
 import os
 import re
@@ -92,7 +93,7 @@ async def test_a_task_has_a_record_and_its_id_finds_it_again(url, name):
         record = handle.record
         assert (record.state, record.worker, record.attempts) == ("done", name, 1)
         assert abs(record.deadline_at - time.time() - 60) < 30
-        assert (await (await bus.task(name, {"n": 2}, id="a")).result()).data == seen
+        assert (await (await bus.task(name, {"n": 1}, id="a")).result()).data == seen
 
 
 async def test_a_listed_handle_reads_its_own_task_after_the_id_is_used_again(tmp_path):
@@ -105,8 +106,12 @@ async def test_a_listed_handle_reads_its_own_task_after_the_id_is_used_again(tmp
 
             await submit("old")
             [listed] = await bus.tasks(history=True)
-            while await submit("new") != "new":
-                await asyncio.sleep(0.1)
+
+            async def is_free():
+                with contextlib.suppress(FlowbusError):  # The id is taken until task_age is over.
+                    return await submit("new")
+
+            assert await until(is_free) == "new"
             assert (await listed.result()).text() == "old"
             with pytest.raises(FlowbusError, match="can only be read"):
                 await (await bus.tasks(history=True))[1].retry()

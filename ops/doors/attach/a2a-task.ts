@@ -16,7 +16,7 @@ import type { RunningTask } from '../../../lib/client/index.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../../../lib/client/payload.js';
 import { backoff, sleep } from '../../../lib/repeating.js';
 import { ENCODING_NAMES } from '../../../lib/wire/frame.js';
-import { partsOfPayload, payloadOfParts, textPart } from '../a2a-parts.js';
+import { partsOfPayload, payloadOfParts, QUESTION_KEY, textPart } from '../a2a-parts.js';
 import { isAppended } from './a2a-append.js';
 import { Artifacts, textOf } from './a2a-artifacts.js';
 import { Away, isAway } from './a2a-client.js';
@@ -57,6 +57,8 @@ export class RemoteTask {
   #state = TaskState.TASK_STATE_SUBMITTED;
   /** The parts of the message that came with that state. */
   #said: Part[] = [];
+  /** The metadata by which an answer names its question, if the agent is a flowbus bridge. */
+  #question: object | undefined;
   /** The agent's last message in this turn. Some agents answer while they work, and then end without a word. */
   #lastWords: Part[] = [];
   /** Tells the latest status from its repeats. An agent shows an answered question until it goes on. */
@@ -97,7 +99,7 @@ export class RemoteTask {
   /** Resolves when the agent has ended the task, or asks. */
   async #send(messageId: string, parts: Part[], streams: boolean): Promise<void> {
     const ids = { messageId, taskId: this.#taskId, contextId: this.#contextId };
-    const metadata = { 'flowbus.from': this.#task.from };
+    const metadata = { 'flowbus.from': this.#task.from, ...this.#question };
     const request = SendMessageRequest.fromJSON({ configuration: { returnImmediately: !streams } });
     request.message = Message.fromJSON({ ...ids, role: Role.ROLE_USER, metadata });
     request.message.parts = parts.length > 0 ? parts : [textPart('')];
@@ -167,6 +169,8 @@ export class RemoteTask {
     this.#seen = seen;
     this.#state = state;
     this.#said = message?.parts ?? [];
+    const question = message?.metadata?.[QUESTION_KEY];
+    this.#question = question && { [QUESTION_KEY]: question };
     if (!RUNNING.includes(state) || this.#said.length === 0) return;
     this.#lastWords = this.#said;
     try {

@@ -23,7 +23,7 @@ import {
   TASK_STATES,
   type TaskRecord,
 } from '../../../lib/wire/task.js';
-import { payloadOfParts } from '../a2a-parts.js';
+import { payloadOfParts, QUESTION_KEY } from '../a2a-parts.js';
 import { latestChanges } from './a2a-order.js';
 import { contextOf, type HistoryOptions, STATES, TaskView } from './a2a-view.js';
 import type { Caller, Standing } from './caller.js';
@@ -125,13 +125,11 @@ export class A2aAgent {
       task = (await this.#read(taskId)).task;
       if (contextId && contextId !== contextOf(task))
         throw new RequestMalformedError(`The task has the contextId ${contextOf(task)}. Send that, or none.`);
-      const { question } = task;
-      task = await this.#caller.change(
-        task,
-        question === null ? 'note' : 'answer',
-        { id, question },
-        payload,
-      );
+      const question = message.metadata?.[QUESTION_KEY];
+      if (question !== undefined && !(Number.isSafeInteger(question) && question > 0))
+        throw new RequestMalformedError(`The metadata ${QUESTION_KEY} must be that of a question.`);
+      const isNote = task.question === null && question === undefined;
+      task = await this.#caller.change(task, isNote ? 'note' : 'answer', { id, question }, payload);
     } else {
       // The caller will send the contextId that it gets. So the first task must have that conversation too.
       const conversation = contextId || randomUUID();

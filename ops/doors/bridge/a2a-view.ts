@@ -19,7 +19,7 @@ import {
 } from '@a2a-js/sdk';
 import type { JsonContent } from '../../../lib/wire/json.js';
 import type { TaskState as State, StepKind, TaskFailure, TaskRecord } from '../../../lib/wire/task.js';
-import { partsOfPayload, payloadOfParts, textPart } from '../a2a-parts.js';
+import { partsOfPayload, payloadOfParts, QUESTION_KEY, textPart } from '../a2a-parts.js';
 import type { Caller, HttpStep } from './caller.js';
 
 export const STATES: Readonly<Record<State, TaskState>> = {
@@ -178,7 +178,8 @@ export class TaskView {
     // The stack stays on the bus, because it shows the worker's files.
     if (state === 'failed') parts.push(textPart(((step?.data ?? this.#task.error) as TaskFailure).message));
     const messageId = `${this.#task.address}#${step?.n ?? this.#task.steps}`;
-    const message = this.#message(messageId, Role.ROLE_AGENT, parts);
+    const metadata = step?.kind === 'question' ? { [QUESTION_KEY]: step.n } : undefined;
+    const message = { ...this.#message(messageId, Role.ROLE_AGENT, parts), metadata };
     const timestamp = new Date(at).toISOString();
     return { state: STATES[state], message: parts.length === 0 ? undefined : message, timestamp };
   }

@@ -16,6 +16,7 @@ import {
 import { type A2ARequestHandler, JsonRpcTransportHandler, ServerCallContext } from '@a2a-js/sdk/server';
 import { FlowbusError } from '../../../lib/errors.js';
 import { answerJson, type HttpCall } from '../../../shards/connections/http/answer.js';
+import { QUESTION_KEY } from '../a2a-parts.js';
 import { A2aAgent } from './a2a-agent.js';
 import { cardOf, offerOf, unknownCapability, VERSIONS } from './a2a-card.js';
 import type { Caller } from './caller.js';
@@ -129,7 +130,10 @@ function mistakeOf(thrown: unknown): Error | null {
     case 'TASK_ENDED':
       return new UnsupportedOperationError('The task has ended. Send the message without a taskId.');
     case 'NO_QUESTION':
-      return new UnsupportedOperationError(thrown.message);
+      return new UnsupportedOperationError(
+        `${thrown.message} An answer names its question by the metadata "${QUESTION_KEY}".`,
+      );
+    case 'TASK_ID_TAKEN':
     case 'BAD_OPTION':
       return new RequestMalformedError(
         `${thrown.message} Here "id" is the messageId, and "conversation" the contextId.`,

@@ -37,8 +37,7 @@ function httpAsking(caller: Caller): Asking {
       return { task, step: step && { from: step.from, payload: (await caller.contentOf(step)).payload } };
     },
     answer: async (name, payload, question) => {
-      const task = await find(name);
-      await caller.change(task, 'answer', { question: question ?? task.question }, payload);
+      await caller.change(await find(name), 'answer', { question }, payload);
     },
     cancel: async (name) => caller.change(await find(name), 'cancel'),
   };

@@ -9,6 +9,7 @@ import type { Reply } from '../../control/task-query.js';
 import { bodyAsJson } from '../../payloads/json-content.js';
 import { isWorking } from '../../tasks/life.js';
 import type { ConnectionContext } from '../context.js';
+import { refuseAnswer } from '../open-question.js';
 import { hasLostAccess, parseLink, queryLinks } from '../share-calls.js';
 import { type AuthorisedCall, answer, answerEmpty } from './answer.js';
 import { BodyReader } from './body.js';
@@ -87,14 +88,10 @@ export class ShareLinkRoutes {
       .update(data)
       .digest('base64url');
     const body = { encoding, data };
-    const { isRepeat } = await caller.call({
-      call: 'step',
-      task: link.address,
-      kind: 'answer',
-      question,
-      token,
-      body,
-    });
+    const step = { call: 'step', task: link.address, kind: 'answer', question, token, body } as const;
+    const { isRepeat } = await caller
+      .call(step)
+      .catch((error: FlowbusError) => refuseAnswer(error, step, (read) => caller.call(read)));
     return { answered: question, duplicate: isRepeat };
   }
 

@@ -11,7 +11,7 @@ import { addressOf } from '../address.js';
 import { budgetOf, failureFromParent, largerOf } from '../budgets.js';
 import { PAST_DEADLINE } from '../failures.js';
 import { answerOf } from '../forward.js';
-import { firstRecordOf, type Refusal, refusalOf, type TaskEvent } from '../life.js';
+import { firstRecordOf, isOpenQuestion, type Refusal, refusalOf, type TaskEvent } from '../life.js';
 import { inputOf } from '../messages.js';
 import { reserveWorker } from '../reservations.js';
 import { untilSafe, whenSafe } from '../safe-wait.js';
@@ -97,6 +97,7 @@ export const tellHandler: Command<AddingCall> = (index, query, reply, parts) => 
   const event = { kind, from: query.caller.name, body, token, question };
   checkStepCount(task);
   checkTaken(task, event);
+  if (kind === 'answer' && question === undefined) checkFirstQuestion(task);
   if (fetchesPayloadFirst(index, task, query, reply, parts)) return;
   index.addStep(task, event);
   whenSafe(index, task, reply);
@@ -162,6 +163,12 @@ export function taskToChange(index: TaskIndex, { caller, call }: Query<StepCall>
 function checkTaken({ head, record }: Task, event: TaskEvent): void {
   const refusal = refusalOf(head, event);
   if (refusal !== null) throw refused(refusal, record);
+}
+
+/** An answer without a number may repeat the one before it, as after a double click. */
+function checkFirstQuestion({ record, steps }: Task): void {
+  if (isOpenQuestion(record, steps.all.find(({ kind }) => kind === 'question')?.n)) return;
+  throw new FlowbusError('NO_QUESTION', `The task ${record.id} has asked before, so name the question.`);
 }
 
 function refused(code: Refusal, { id, state }: TaskRecord): FlowbusError {

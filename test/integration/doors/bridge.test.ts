@@ -211,11 +211,15 @@ describe('flowbus bridge (long)', () => {
     const task = await send(client, 'Go', { messageId: 'one' });
     assert.deepEqual(statusOf(task), ['INPUT_REQUIRED', 'First?']);
     assert.deepEqual(await send(client, 'Go', { messageId: 'one' }), task);
-    const answer = (text: string) =>
-      send(client, text, { messageId: text, taskId: task.id, contextId: task.contextId });
+    await assert.rejects(send(client, 'Stop', { messageId: 'one' }), /one exists with another input/);
+    const answer = (text: string, metadata?: object) =>
+      send(client, text, { messageId: text, taskId: task.id, contextId: task.contextId, metadata });
     for (const _ of [1, 2]) assert.deepEqual(statusOf(await answer('a')), ['INPUT_REQUIRED', 'Second?']);
+    for (const stale of [undefined, task.status!.message!.metadata])
+      await assert.rejects(answer('late', stale), /is open: .+Second\?.*flowbus\.question/);
+    const { metadata } = (await client.getTask(named(task.id))).status!.message!;
     await assert.rejects(send(client, 'b', { taskId: task.id, contextId: 'other' }), /has the contextId/);
-    for (const _ of [1, 2]) assert.deepEqual(artifactsOf(await answer('b')), [['result', 'a b']]);
+    for (const _ of [1, 2]) assert.deepEqual(artifactsOf(await answer('b', metadata)), [['result', 'a b']]);
     await assert.rejects(answer('c'), { reason: 'UNSUPPORTED_OPERATION' });
     await send(client, 'Go on', { contextId: task.contextId });
     assert.deepEqual(seen, [task.contextId, task.contextId]);
@@ -373,6 +377,11 @@ describe('flowbus bridge (long)', () => {
       assert.match(await tool(client, 'list_agents', { name: capability }), /Reviews a change/);
       for (const id of [mode, `${mode}-2`]) await tool(client, 'give_task', { capability, text: 'Go', id });
       assert.match(await tool(client, 'wait_for_task', { id: mode }), /"worker".*\nStrict\?/);
+      assert.match(
+        await tool(client, 'answer_question', { id: mode, text: 'yes', question: 1 }),
+        /^error: NO_QUESTION.*\n.*"worker".*\nStrict\?/,
+      );
+      assert.match(await tool(client, 'give_task', { capability, text: 'Stop', id: mode }), /TASK_ID_TAKEN/);
       await tool(client, 'answer_question', { id: mode, text: 'yes' });
       assert.match(await tool(client, 'wait_for_task', { id: mode }), /got yes/);
       assert.match(await tool(client, 'cancel_task', { id: `${mode}-2` }), /cancelled/);

@@ -167,7 +167,7 @@ describe('An application', function () {
   describe('with tenants', () => {
     it("is refused the id of another tenant's task, also over HTTP", async () => {
       await worker.work(job, (task) => task.data);
-      const submit = (tenant?: string) => asker.task(job, `of ${tenant}`, { id: 'invoice', tenant });
+      const submit = (tenant?: string) => asker.task(job, 'of acme', { id: 'invoice', tenant });
       await answerOf(submit('acme'));
       assert.equal(await outcomeOf(submit('globex')), 'BAD_OPTION');
       assert.equal((await submit()).tenant, 'acme');

@@ -97,7 +97,7 @@ describe('asking for tasks', function () {
     await asker.close();
     asker = await joinAsker();
     const [listed] = (await asker.tasks({ state: 'asking' })).tasks;
-    const again = await asker.task(to, 'second', { id: 'same', onQuestion: async () => 'late' });
+    const again = await asker.task(to, 'first', { id: 'same', onQuestion: async () => 'late' });
     assert.equal(again.address, first.address);
     for (const task of [listed, again]) assert.equal((await task.result()).text(), 'first 1 late');
     const foreign = await worker.task(to, 'other', { id: 'same', onQuestion: () => 'own' });

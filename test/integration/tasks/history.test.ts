@@ -246,7 +246,7 @@ describe('the history of tasks', () => {
     ])
       it(`works in the SDK, ${encryptionKey ? 'with' : 'without'} encryption`, async () => {
         const asker = await joinWith(node, name, undefined, encryptionKey ? { encryptionKey } : {});
-        const good = await asker.task({ capability }, 'other', { id: 'good' });
+        const good = await asker.task({ capability }, 'hello', { id: 'good' });
         assert.deepEqual([(await good.result()).text(), good.labels], ['hello in run 1', { user: name }]);
         const texts: string[] = [];
         for await (const step of good) texts.push(step.kind === 'text' ? step.text : step.kind);
@@ -260,7 +260,7 @@ describe('the history of tasks', () => {
     it('works in the JSON protocol', async () => {
       const client = await jsonWith(node, 'json');
       const read = (fields: object) => succeed(client, { op: 'read', task: 'good', ...fields });
-      assert.ok((await succeed(client, { op: 'task', to: ECHO, id: 'good', data: 1 })).duplicate);
+      assert.ok((await succeed(client, { op: 'task', to: ECHO, id: 'good', data: 'hello' })).duplicate);
       assert.deepEqual(
         (await read({ follow: true })).steps.map(({ kind }) => kind),
         STEPS,
@@ -277,7 +277,10 @@ describe('the history of tasks', () => {
     it('works over HTTP', async () => {
       const curl = await curlOf('curl');
       assert.equal((await curl.call('GET /good')).result?.data, 'hello in run 1');
-      assert.equal((await curl.call('POST ?capability=echo&id=good', 'x')).result?.data, 'hello in run 1');
+      assert.equal(
+        (await curl.call('POST ?capability=echo&id=good', 'hello')).result?.data,
+        'hello in run 1',
+      );
       assert.deepEqual(await (await curl.follow('/good/events?after=1')).ended(), ['2 text', '3 done']);
       assert.equal((await curl.call('GET /good/input')).input, null);
       assert.equal((await curl.call('GET /good/input?history=true')).input?.data, 'hello');
@@ -288,7 +291,7 @@ describe('the history of tasks', () => {
     });
 
     it('works on the command line', async () => {
-      assert.equal((await cli('shell', 'run echo other --id good')).out, 'thinking\nhello in run 1\n');
+      assert.equal((await cli('shell', 'run echo hello --id good')).out, 'thinking\nhello in run 1\n');
       assert.doesNotMatch((await cli('shell', 'show good')).out, /^input$/m);
       assert.match((await cli('shell', 'show good --input')).out, /^input\n {2}hello$/m);
       await cli('shell', 'retry bad');
@@ -305,17 +308,17 @@ describe('the history of tasks', () => {
     it('works in A2A and MCP through the bridge', async () => {
       const token = await tokenFor('model');
       const a2a = await bridge.a2a('echo', token);
-      const { id, status } = await send(a2a, 'other', { messageId: 'good' });
+      const { id, status } = await send(a2a, 'hello', { messageId: 'good' });
       assert.equal(status?.state, TaskState.TASK_STATE_COMPLETED);
       assert.match(String(artifactsOf(await a2a.getTask({ id, tenant: '' }))), /thinking.*hello in run 1/);
       assert.match(
-        String(await linesOf(a2a.sendMessageStream(message('x', { messageId: 'bad' })))),
+        String(await linesOf(a2a.sendMessageStream(message('fail:oops', { messageId: 'bad' })))),
         /FAILED.*oops/,
       );
       const mcp = await bridge.mcp(token);
       const use = async (name: string, input = {}) =>
         JSON.stringify(await mcp.callTool({ name, arguments: { id: 'good', ...input } }));
-      assert.match(await use('give_task', { ...ECHO, text: 'other' }), /is done/);
+      assert.match(await use('give_task', { ...ECHO, text: 'hello' }), /is done/);
       assert.match(await use('wait_for_task'), /hello in run 1/);
       await mcp.close();
     });

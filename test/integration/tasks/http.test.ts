@@ -78,7 +78,7 @@ describe('tasks over HTTP', () => {
     await untilStreams(1);
     await step('done', { verdict: 'approve' });
     assert.deepEqual((await waited).result?.data, { verdict: 'approve' });
-    const again = await ask('id=a%2F17');
+    const again = await ask('id=a%2F17', curl, '{ "change": 12345678901234567890 }');
     assert.deepEqual([again.status, again.duplicate, again.result?.kind], [200, true, 'done']);
     const { steps } = await curl.call(`GET ${path}/steps?after=2`);
     assert.deepEqual(

@@ -59,16 +59,13 @@ describe('the records of tasks, on a node without an archive', () => {
     assert.deepEqual(await stepsOf(task), ['begin', 'done']);
   });
 
-  it('never reach a plain consumer, whose ack completes the task', async () => {
-    const old = await join(node.url, { agentId: 'old', capabilities: ['plain'] });
-    const got: string[] = [];
-    await old.subscribe({ capability: 'plain' }, (job) => void got.push(job.text()));
+  it('leave nothing in their mailbox, but keep the input of a chosen id', async () => {
+    const old = await join(node.url, 'old');
+    await old.work('plain', (task) => task.text());
     const asker = await join(node.url, 'asker');
-    for (const text of ['one', 'two']) {
-      const task = await asker.task({ capability: 'plain' }, text);
-      assert.equal((await task.result()).from, 'old');
-    }
-    assert.deepEqual(got, ['one', 'two']);
+    const ask = (text: string) => asker.task({ capability: 'plain' }, text, { id: 'chosen' });
+    for (const _ of [1, 2]) assert.equal((await (await ask('one')).result()).data, 'one');
+    await assert.rejects(ask('two'), { code: 'TASK_ID_TAKEN', message: /another input/ });
     const { mailboxes } = JSON.parse((await fetchPage(node, '/v1/mailboxes')).body);
     const { waiting, unacked, bytes } = mailboxes.find(
       ({ name }: { name: string }) => name === 'capability:plain',
@@ -230,11 +227,11 @@ describe('the records of tasks, on a node without an archive', () => {
     asker = await join(node.url, 'asker');
     assert.deepEqual(await stepsOf(await asker.task(to, '', { id: 'done' })), ['begin', 'text', 'done']);
     await asker.work('lasting', (task) => task.text());
-    const failed = await asker.task(to, '', { id: 'failed' });
+    const failed = await asker.task(to, 'again', { id: 'failed' });
     await assert.rejects(failed.result(), /no luck/);
     await failed.retry();
     assert.equal((await failed.result()).text(), 'again');
-    assert.equal((await (await asker.task(to, '', { id: 'waiting' })).result()).text(), 'late');
+    assert.equal((await (await asker.task(to, 'late', { id: 'waiting' })).result()).text(), 'late');
     await closeAgents();
     await node.stop();
 

@@ -20,7 +20,7 @@ from pydantic import BaseModel
 
 import flowbus
 
-STATUSES = {"BAD_OPTION": 400, "NO_QUESTION": 409, "TASK_ENDED": 409}
+STATUSES = {"BAD_OPTION": 400, "NO_QUESTION": 409, "TASK_ENDED": 409, "TASK_ID_TAKEN": 409}
 
 
 class Status(BaseModel):
@@ -64,6 +64,8 @@ async def submit(id: str, claim: Claim, request: Request) -> Status:
     """Submits a claim. A repeated request finds the same task, as long as the archive keeps it."""
     bus: flowbus.Bus = request.state.bus
     task = await bus.find_task(settle, id) or await bus.task(settle, claim, id=id, wait_for_worker=True)
+    if Claim.model_validate((await task.input()).data) != claim:
+        raise HTTPException(409, "Another claim has this id.")
     return Status(state=task.state)
 
 
