@@ -40,7 +40,7 @@ export function connectOver(
     const session = new ClientSession(settings, brokers, keyring);
     await session.start();
     const agent = new Agent(session);
-    if (named.openTelemetry !== undefined) trace(agent, named.openTelemetry);
+    if (named.openTelemetry !== undefined) trace(agent, named.openTelemetry, keyring.encryption.encrypts);
     return agent;
   });
 }

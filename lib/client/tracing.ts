@@ -13,6 +13,7 @@ import { type Handler, isPromise, type Message } from './message.js';
 import type { SendOptions } from './message-options.js';
 import type { CallWatcher, OpenTelemetryApi, Span, SpanContext, Tracer } from './open-telemetry.js';
 import { providerOf } from './providers.js';
+import { masked } from './masking.js';
 import type { RunningTask } from './tasks/running-task.js';
 import type { TaskHandler } from './tasks/typed-handler.js';
 
@@ -26,8 +27,8 @@ const GENERATED_NAME =
 const MAX_ATTEMPTS_KEPT = 1024;
 
 /** Makes `agent` record spans from now on. */
-export function trace(agent: Agent, api: OpenTelemetryApi): void {
-  const spans = new Spans(api, agent.agentId);
+export function trace(agent: Agent, api: OpenTelemetryApi, encrypts: boolean): void {
+  const spans = new Spans(api, agent.agentId, encrypts);
   // The wrappers pass on whatever they get, and leave all checks to the methods.
   const wrap = (name: keyof Agent, wrapper: (call: Call, ...args: never[]) => unknown): void => {
     const call = (agent[name] as Call).bind(agent);
@@ -133,10 +134,12 @@ class Spans {
   private readonly api: OpenTelemetryApi;
   private readonly tracer: Tracer;
   private readonly common: Attributes;
+  private readonly encrypts: boolean;
   private readonly ended = new WeakSet<Span>();
 
-  constructor(api: OpenTelemetryApi, agentId: string) {
+  constructor(api: OpenTelemetryApi, agentId: string, encrypts: boolean) {
     this.api = api;
+    this.encrypts = encrypts;
     this.tracer = api.trace.getTracer('flowbus');
     this.common = { 'messaging.system': 'flowbus', 'messaging.client.id': agentId };
   }
@@ -267,13 +270,22 @@ class Spans {
   private record(span: Span, error: unknown): void {
     if (this.ended.has(span)) return;
     const type = error instanceof FlowbusError ? error.code : error instanceof Error ? error.name : '_OTHER';
-    span.recordException(error instanceof Error ? error : describe(error));
+    const message = this.redacted(describe(error));
+    if (error instanceof Error) {
+      const { name, code, stack = '' } = error as Error & { code?: unknown };
+      span.recordException({ name, code, message, stack: this.redacted(stack) } as Error);
+    } else span.recordException(message);
     this.fail(span, type, describe(error));
   }
 
   private fail(span: Span, type: string, message: string): void {
     span.setAttribute('error.type', type);
-    span.setStatus({ code: this.api.SpanStatusCode.ERROR, message });
+    span.setStatus({ code: this.api.SpanStatusCode.ERROR, message: this.redacted(message) });
+  }
+
+  /** The text of an error may quote an API key, or a payload that the agent encrypts. */
+  private redacted(text: string): string {
+    return this.encrypts ? '(hidden, because the agent encrypts)' : masked(text);
   }
 }
 
