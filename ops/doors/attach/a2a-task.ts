@@ -11,20 +11,23 @@ import {
   type TaskStatus,
 } from '@a2a-js/sdk';
 import type { Client } from '@a2a-js/sdk/client';
-import { TaskNotFoundError } from '@a2a-js/sdk/errors';
+import { RequestMalformedError, TaskNotFoundError, UnsupportedOperationError } from '@a2a-js/sdk/errors';
 import type { RunningTask } from '../../../lib/client/index.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../../../lib/client/payload.js';
+import { describe } from '../../../lib/errors.js';
 import { backoff, sleep } from '../../../lib/repeating.js';
 import { ENCODING_NAMES } from '../../../lib/wire/frame.js';
 import { partsOfPayload, payloadOfParts, QUESTION_KEY, textPart } from '../a2a-parts.js';
 import { isAppended } from './a2a-append.js';
 import { Artifacts, textOf } from './a2a-artifacts.js';
 import { Away, isAway } from './a2a-client.js';
+import type { SessionIds } from './session-ids.js';
+import type { Worker } from './worker.js';
 
 /** The pause between two looks at a task doubles from the first value to the second (ms). */
 const FIRST_POLL = 50;
 const LAST_POLL = 2000;
-/** An agent that has the task may be away this long (ms). Then the task begins anew. */
+/** An agent that has the task may be away, or fail each poll, for this long (ms). */
 const PATIENCE = 30_000;
 /** How long a cancel waits for the agent to name its task, and then for its answer (ms). */
 const CANCEL_TIMEOUT = 5000;
@@ -46,12 +49,24 @@ function idOf(...values: unknown[]): string {
   return hex.replace(/^(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, '$1-$2-8$3-8$4-$5');
 }
 
+/** A2A names no error for an unknown context. After these errors, the agent has not begun any work. */
+function isRefusal(error: unknown): boolean {
+  return [RequestMalformedError, TaskNotFoundError, UnsupportedOperationError].some(
+    (kind) => error instanceof kind,
+  );
+}
+
 export class RemoteTask {
   readonly #client: Client;
   readonly #task: RunningTask;
+  readonly #worker: Worker;
   readonly #artifacts: Artifacts;
   /** Ends the calls to the agent. */
   readonly #stop = new AbortController();
+  /** By conversation: the context that the agent has chosen, if that is not the one that it was offered. */
+  readonly #contexts: SessionIds;
+  /** Names the task's conversation, and is offered as its context. Empty if it has none. */
+  readonly #conversation: string;
   #taskId = '';
   #contextId: string;
   #state = TaskState.TASK_STATE_SUBMITTED;
@@ -64,12 +79,15 @@ export class RemoteTask {
   /** Tells the latest status from its repeats. An agent shows an answered question until it goes on. */
   #seen = '';
 
-  constructor(client: Client, task: RunningTask, maxResult: number) {
+  constructor(client: Client, task: RunningTask, worker: Worker, contexts: SessionIds) {
+    this.#worker = worker;
+    this.#contexts = contexts;
     this.#client = client;
     this.#task = task;
-    this.#artifacts = new Artifacts(maxResult);
+    this.#artifacts = new Artifacts(worker.agent.maxMessage);
     const tenant = task.tenant === null ? [] : [task.tenant];
-    this.#contextId = task.conversation === null ? '' : idOf(task.from, task.conversation, ...tenant);
+    this.#conversation = task.conversation === null ? '' : idOf(task.from, task.conversation, ...tenant);
+    this.#contextId = contexts.get(this.#conversation) ?? this.#conversation;
     task.signal.addEventListener('abort', () => {
       setTimeout(() => this.#stop.abort(), this.#taskId === '' ? CANCEL_TIMEOUT : 0).unref();
     });
@@ -93,7 +111,24 @@ export class RemoteTask {
       throw error;
     } finally {
       this.#stop.abort();
+      this.#rememberContext();
     }
+  }
+
+  #noteLoss(refusal: unknown): void {
+    const reason = describe(refusal);
+    this.#worker.note(
+      'session-lost',
+      { sessionId: this.#contextId, reason },
+      `a conversation begins anew: ${reason}`,
+    );
+  }
+
+  /** Each turn calls this, because the conversation that has rested longest is forgotten first. */
+  #rememberContext(): void {
+    const [offered, chosen] = [this.#conversation, this.#contextId];
+    if (offered !== '' && chosen !== '' && chosen !== offered)
+      this.#contexts.remember(offered, chosen, this.#worker);
   }
 
   /** Resolves when the agent has ended the task, or asks. */
@@ -114,6 +149,12 @@ export class RemoteTask {
         if (!RUNNING.includes(this.#state)) return;
       }
     } catch (error) {
+      // An agent may accept only the contexts that it has made, and may have forgotten one.
+      if (!hasArrived && ids.taskId === '' && ids.contextId !== '' && isRefusal(error)) {
+        if (ids.contextId !== this.#conversation) this.#noteLoss(error);
+        this.#contextId = '';
+        return this.#send(messageId, parts, streams);
+      }
       // The agent goes on after a broken stream.
       if (!hasArrived || this.#task.signal.aborted) throw error;
     }
@@ -128,15 +169,14 @@ export class RemoteTask {
     let heardAt = performance.now();
     for (let wait = FIRST_POLL; RUNNING.includes(this.#state); wait = backoff(1, wait, LAST_POLL)) {
       await sleep(wait, { signal });
-      try {
-        await this.#apply({
-          payload: { $case: 'task', value: await this.#client.getTask(request, { signal }) },
-        });
-        heardAt = performance.now();
-      } catch (error) {
+      // A failed poll says nothing about the task, which the agent may still be working on.
+      const value = await this.#client.getTask(request, { signal }).catch((error: unknown) => {
         if (error instanceof TaskNotFoundError) throw new Away('the agent has lost the task');
-        if (!isAway(error) || performance.now() - heardAt > PATIENCE) throw error;
-      }
+        if (performance.now() - heardAt > PATIENCE) throw error;
+      });
+      if (value === undefined) continue;
+      await this.#apply({ payload: { $case: 'task', value } });
+      heardAt = performance.now();
     }
   }
 

@@ -4,6 +4,7 @@ import type { RunningTask } from '../../../lib/client/index.js';
 import { backoff } from '../../../lib/repeating.js';
 import { isAway, reach, reasonOf } from './a2a-client.js';
 import { RemoteTask } from './a2a-task.js';
+import { SessionIds } from './session-ids.js';
 import type { Attached, AttachOptions, Worker } from './worker.js';
 
 /** While the agent is away, the time for which tasks are put off doubles from the first value to the second (ms). */
@@ -16,6 +17,7 @@ export class RemoteAgent implements Attached {
   readonly #url: URL;
   readonly #options: AttachOptions;
   readonly #worker: Worker;
+  readonly #contexts: SessionIds;
   #client!: Client;
   #streams = false;
   #delay = FIRST_DELAY;
@@ -24,6 +26,7 @@ export class RemoteAgent implements Attached {
     this.#url = url;
     this.#options = options;
     this.#worker = worker;
+    this.#contexts = new SessionIds(worker.agent.agentId, url.href);
   }
 
   async start(): Promise<{ description: string | undefined }> {
@@ -35,7 +38,7 @@ export class RemoteAgent implements Attached {
 
   async take(task: RunningTask): Promise<unknown> {
     try {
-      const result = await new RemoteTask(this.#client, task, this.#worker.agent.maxMessage).run(
+      const result = await new RemoteTask(this.#client, task, this.#worker, this.#contexts).run(
         this.#streams,
       );
       this.#delay = FIRST_DELAY;

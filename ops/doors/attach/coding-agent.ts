@@ -142,7 +142,7 @@ export class CodingAgent implements Attached {
     try {
       const result = await this.#sessions.use(earlier, conversation !== null, (session) => {
         hasBegun = true;
-        if (conversation !== null) this.#remember(conversation, session.id);
+        if (conversation !== null) this.#ids.remember(conversation, session.id, this.#worker);
         const isAgain = deaths !== undefined || task.attempt > 1;
         return new Turn(work, this.#permissions, this.#worker).run(program, session, isAgain);
       });
@@ -176,14 +176,5 @@ export class CodingAgent implements Attached {
     if (this.#interrupted.size > MAX_INTERRUPTED)
       this.#interrupted.delete(this.#interrupted.keys().next().value!);
     return task.later(rest);
-  }
-
-  #remember(conversation: string, id: string): void {
-    try {
-      this.#ids.set(conversation, id);
-    } catch (error) {
-      const message = `a restart will lose this conversation: ${describe(error)}; set XDG_STATE_HOME to a folder for its id`;
-      this.#worker.note('session-unsaved', { message }, message);
-    }
   }
 }

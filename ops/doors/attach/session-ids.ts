@@ -1,8 +1,10 @@
-/** The id of each conversation's session, in a file outside the folder that the agent works in. */
+/** The id of each conversation's session or A2A context, in a file outside the folder that the agent works in. */
 import { createHash } from 'node:crypto';
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { describe } from '../../../lib/errors.js';
+import type { Worker } from './worker.js';
 
 /** Beyond this many conversations, the one that has rested longest is forgotten. */
 const MAX_CONVERSATIONS = 1000;
@@ -12,9 +14,9 @@ export class SessionIds {
   /** The latest conversation comes last. */
   readonly #ids: Map<string, string>;
 
-  /** Each worker has a file of its own, so that two processes never load one session. */
-  constructor(agentId: string, folder: string, home = process.env.XDG_STATE_HOME) {
-    const name = createHash('sha256').update(`${agentId} ${folder}`).digest('hex').slice(0, 32);
+  /** Each worker has a file of its own, so that two processes never load one session. `place` is a folder or a URL. */
+  constructor(agentId: string, place: string, home = process.env.XDG_STATE_HOME) {
+    const name = createHash('sha256').update(`${agentId} ${place}`).digest('hex').slice(0, 32);
     this.#file = join(home || join(homedir(), '.local', 'state'), 'flowbus', 'sessions', `${name}.json`);
     try {
       this.#ids = new Map(JSON.parse(readFileSync(this.#file, 'utf8')));
@@ -26,6 +28,16 @@ export class SessionIds {
 
   get(conversation: string): string | undefined {
     return this.#ids.get(conversation);
+  }
+
+  /** Like `set`, but only tells the user if the file cannot be written. */
+  remember(conversation: string, id: string, worker: Worker): void {
+    try {
+      this.set(conversation, id);
+    } catch (error) {
+      const message = `a restart will lose this conversation: ${describe(error)}; set XDG_STATE_HOME to a folder for its id`;
+      worker.note('session-unsaved', { message }, message);
+    }
   }
 
   /** Throws if the file cannot be written. The id is then kept until this process ends. */

@@ -42,6 +42,8 @@ export class A2aAgents {
   readonly requests: { headers: IncomingHttpHeaders; body: string }[] = [];
   /** Each of these answers one call, in place of an agent. 0 breaks the connection. */
   readonly refusals: number[] = [];
+  /** If set, the agents refuse a message with any other context. */
+  contexts: Set<string> | null = null;
   readonly #served = new Map<string, Served>();
   readonly #server = createServer((request, response) => void this.#serve(request, response));
 
@@ -181,6 +183,11 @@ export class A2aAgents {
     const refusal = served === undefined ? 404 : this.refusals.shift();
     if (refusal === 0) return response.destroy();
     if (refusal !== undefined) return response.writeHead(refusal).end();
+    const { id, params } = JSON.parse(body || '{}');
+    if (params?.message?.contextId && this.contexts?.has(params.message.contextId) === false)
+      return response
+        .writeHead(200, { 'content-type': 'application/json' })
+        .end(JSON.stringify({ jsonrpc: '2.0', id, error: { code: -32602, message: 'No such context.' } }));
     const answer =
       rest.join('/') === '.well-known/agent-card.json' ? served!.card : await served!.handle(body);
     if (!(Symbol.asyncIterator in answer))

@@ -52,7 +52,7 @@ describe('flowbus attach --a2a', () => {
       A2aAgents.open(),
       tokenFor(undefined),
     ]);
-    const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: token };
+    const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: token, XDG_STATE_HOME: tempDir('a2a-state') };
     for (const { name, version, streams } of KINDS) {
       remote.start(name, version, streams);
       const args = ['attach', name, '--a2a', remote.urlOf(name), '--concurrency', '2'];
@@ -61,6 +61,9 @@ describe('flowbus attach --a2a', () => {
     }
     asker = await join(node.url, { token });
     await Promise.all(runs.map((run) => run.until('the start', () => run.err.includes('working on'))));
+  });
+  afterEach(() => {
+    remote.contexts = null;
   });
   after(async () => {
     await closeAgents();
@@ -104,6 +107,25 @@ describe('flowbus attach --a2a', () => {
           turn.status('completed');
         };
         assert.equal(await textOf(ask(name)), 'It is 42.');
+      });
+
+      it('keeps a conversation with an agent that accepts only its own contexts, until it forgets them', async () => {
+        const known = new Set<string>();
+        remote.contexts = known;
+        remote.script = (turn) => {
+          known.add(turn.contextId);
+          turn.reply(turn.contextId);
+        };
+        const contextOf = (conversation: string): Promise<string> =>
+          textOf(ask(name, 'Hello.', { conversation }));
+        const [first, other, second] = [
+          await contextOf('own'),
+          await contextOf('other'),
+          await contextOf('own'),
+        ];
+        known.clear();
+        const [anew, next] = [await contextOf('own'), await contextOf('own')];
+        assert.deepEqual([second, next, new Set([first, other, anew]).size], [first, anew, 3]);
       });
 
       it('passes a cancel on', async () => {
@@ -191,6 +213,16 @@ describe('flowbus attach --a2a', () => {
       turn.status('completed');
       assert.equal(await textOf(task), isLost ? 'Anew.' : 'One, two.');
     }
+  });
+
+  it('polls on after a poll has failed', async () => {
+    const held = holding();
+    const task = await ask('new-plain');
+    const turn = await held;
+    remote.refusals.push(500, 404);
+    await until('two polls', () => remote.refusals.length === 0);
+    turn.status('completed', 'Done.');
+    assert.deepEqual([await textOf(task), remote.cancelled.includes(turn.taskId)], ['Done.', false]);
   });
 
   it('runs as many tasks at once as --concurrency says', async () => {

@@ -5,6 +5,9 @@ import type { AddressInfo } from 'node:net';
 import type { RunningTask } from '../../../../lib/client/index.js';
 import { reach } from '../../../../ops/doors/attach/a2a-client.js';
 import { RemoteTask } from '../../../../ops/doors/attach/a2a-task.js';
+import { SessionIds } from '../../../../ops/doors/attach/session-ids.js';
+import type { Worker } from '../../../../ops/doors/attach/worker.js';
+import { tempDir } from '../../../support/temp-dir.js';
 
 const IDS = { taskId: 't', contextId: 'c' };
 const chunk = (text: string, append: boolean): object => ({
@@ -50,7 +53,11 @@ describe('an A2A agent of version 0.3 over REST', () => {
       },
       write: (text: string) => written.push(text),
     };
-    const { bytes } = await new RemoteTask(client, task as unknown as RunningTask, 100).run(true);
+    const worker = { agent: { maxMessage: 100 } } as Worker;
+    const contexts = new SessionIds('remote', '', tempDir('contexts'));
+    const { bytes } = await new RemoteTask(client, task as unknown as RunningTask, worker, contexts).run(
+      true,
+    );
     assert.deepEqual([String(bytes), written], ['haha!', ['ha', 'ha', '!']]);
   });
 });
