@@ -12,7 +12,7 @@ const MAX_LASTING_STEPS = 20_000;
 
 export function checkStepCount({ steps, writes, record }: Task): void {
   const remedy = hasEnded(record)
-    ? 'Retry it with fresh, or submit a new task.'
+    ? 'Submit the remaining work as a new task. A retry with fresh would run all its finished steps and tools again.'
     : 'Make its steps larger, or split its work into subtasks.';
   if (steps.lasting + writes.length >= MAX_LASTING_STEPS)
     throw new FlowbusError(
