@@ -2229,11 +2229,12 @@ components:
       properties:
         reason: { $ref: '#/components/schemas/WaitReason' }
         until: { $ref: '#/components/schemas/Time', description: 'When the wait ends, if that is known.' }
-        name: { type: string, description: 'The key, the quota, the worker whose circuit breaker is open, or the limit that leaves no room.' }
+        name: { type: string, description: 'The key, the quota, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
+        stopped: { type: string, description: 'The address of the task that holds the key, if that task has stopped and waits for a retry.' }
     WaitReason:
       type: string
       description: |
-        - `no-worker`, `busy`: no worker serves the task's target, or all workers are busy.
+        - `no-worker`, `busy`: no worker serves the task's target, or all workers are busy that have not refused the task.
         - `key`: an earlier task holds its key.
         - `delay`: its `delay`, or its handler, has postponed it.
         - `backoff`: an attempt has failed, and the next one is not due yet.

@@ -27,13 +27,17 @@ export function showWaiting(
   return suspended ? `waits for ${showSuspension(suspended, now)}` : null;
 }
 
-export function showReason({ reason, until, name }: Waiting, now: number): string {
+export function showReason({ reason, until, name, stopped }: Waiting, now: number): string {
   const left = (words: string): string =>
     until !== undefined && until > now ? `${words} ${showDuration(until - now)}` : '';
   return {
     'no-worker': 'no worker is connected',
-    busy: 'all workers are busy',
-    key: `an earlier task holds its key${name ? ` ${name}` : ''}`,
+    busy: name
+      ? `${name} cannot run it, and the workers that have not tried are busy`
+      : 'all workers are busy',
+    key: stopped
+      ? `the stopped task ${stopped} holds its key ${name}: retry or cancel that task`
+      : `an earlier task holds its key${name ? ` ${name}` : ''}`,
     delay: `delayed${left(', due in')}`,
     backoff: `backoff after a failed attempt${left(', next try in')}`,
     breaker: `the circuit breaker of ${name} is open after repeated failures${left(', next try in')}`,

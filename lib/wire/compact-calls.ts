@@ -154,10 +154,12 @@ function unpackKinds(from: Unpacker): StepKind[] | undefined {
 }
 
 function packStep(out: Packer, call: StepCall): void {
-  const { failure, final, ms, usage, waits, fresh, failedSteps, budget, question } = call;
+  const { failure, final, misfit, ms, usage, waits, fresh, failedSteps, budget, question } = call;
   const hasRare =
     (failure ?? final ?? ms ?? usage ?? waits ?? fresh ?? failedSteps ?? budget ?? question) !== undefined;
-  out.json(hasRare ? { failure, final, ms, usage, waits, fresh, failedSteps, budget, question } : null);
+  out.json(
+    hasRare ? { failure, final, misfit, ms, usage, waits, fresh, failedSteps, budget, question } : null,
+  );
   out.text(call.task);
   out.choice(KINDS_OF_CALLS, call.kind);
   out.text(call.run);
@@ -190,6 +192,7 @@ function unpackStep(from: Unpacker): StepCall {
     body: unpackBody(from, briefBytes),
     failure: rare?.failure,
     final: rare?.final,
+    misfit: rare?.misfit,
     ms: rare?.ms,
     usage: rare?.usage,
     waits: rare?.waits,

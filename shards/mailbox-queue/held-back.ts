@@ -55,6 +55,15 @@ export class Pauses {
   }
 }
 
+/** Holds a key in the place of a message. */
+export function placeholderOf({
+  offset,
+  key,
+  mailbox,
+}: Pick<MailboxEntry, 'offset' | 'key' | 'mailbox'>): MailboxEntry {
+  return Object.assign(new MailboxEntry(), { offset, key, mailbox, state: EntryState.gone });
+}
+
 /** The messages that are parked behind the holder of a key. */
 class Parked extends EntryList {
   holder: MailboxEntry;
@@ -92,11 +101,17 @@ export class OrderingKeys {
 
   /** Hands the key of `entry` to a placeholder, which holds it after `entry` has left. */
   handToPlaceholder(entry: MailboxEntry): MailboxEntry {
-    const { offset, key, mailbox } = entry;
-    const placeholder = Object.assign(new MailboxEntry(), { offset, key, mailbox, state: EntryState.gone });
-    entry.holdsKey = false;
-    this.#parked!.get(key)!.holder = placeholder;
+    const placeholder = placeholderOf(entry);
+    this.handTo(placeholder);
     return placeholder;
+  }
+
+  /** Gives the key to `entry`, which must not be parked, whoever holds it. */
+  handTo(entry: MailboxEntry): void {
+    const parked = this.#parked!.get(entry.key)!;
+    parked.holder.holdsKey = false;
+    parked.holder = entry;
+    entry.holdsKey = true;
   }
 
   /** Gives the key to `entry` and returns true if it was free. Otherwise parks `entry`. */

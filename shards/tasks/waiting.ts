@@ -2,6 +2,7 @@
 import type { Waiting } from '../../lib/wire/task.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
 import { EntryState, type MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import { readMark } from '../marks/mark.js';
 import { shortFailure } from './failures.js';
 import { lacksWorker } from './life.js';
 import type { Task } from './task.js';
@@ -18,13 +19,24 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
     return index.begun.wasRefused(task)
       ? { reason: 'room', name: index.begun.shortage ?? undefined }
       : undefined;
+  if (mailbox.awaitsCandidate(job))
+    return isPaused ? { reason: 'pause' } : { reason: 'busy', name: task.record.worker! };
   if (job.state === EntryState.delayed || job.state === EntryState.resting)
     return { reason: isBackingOff(job) ? 'backoff' : 'delay', until: wallTimeOf(index, job.due) };
   if (job.state === EntryState.leased) return { reason: job.consumer!.left ? 'no-worker' : 'busy' };
-  if (mailbox.waitsForKey(job)) return { reason: 'key', name: job.key };
+  if (mailbox.waitsForKey(job))
+    return { reason: 'key', name: job.key, stopped: stoppedHolderOf(index, job.key) };
   const shortage = isPaused ? null : mailbox.gate?.shortage;
   if (shortage && mailbox.gate!.verdictOn(job.offset) !== 'pass') return { reason: 'room', name: shortage };
   return obstacleOf(index, isPaused);
+}
+
+/** The address of the stopped task that holds this key. Its placeholder has the offset of its `input`. */
+function stoppedHolderOf({ home: { mailbox }, byAddress }: TaskIndex, key: string): string | undefined {
+  const holder = mailbox.holderOf(key)!;
+  const entry = holder.state === EntryState.gone ? mailbox.peek(holder.offset) : null;
+  const address = (entry && readMark(entry))?.task.address;
+  return address !== undefined && byAddress.get(address)?.keyHolder === holder ? address : undefined;
 }
 
 /** Says why no worker gets a task that is due. */

@@ -251,17 +251,9 @@ describe('A stopped task', function () {
       await other.work(capability, () => new Promise(() => (isBusy = true)), { ...options, concurrency: 1 });
       await agent.task({ capability }, '');
       await until('a busy worker', () => isBusy);
-      const handler = (task: RunningTask): unknown =>
-        task.text() === 'stop' ? stop(task) : task.text() && task.fail('broken');
-      await agent.work(capability, handler, options);
+      await agent.work(capability, (task) => task.text() && task.fail('broken'), options);
       return other;
     }
-
-    it('stays closed', async () => {
-      await serveBesideAnother();
-      await assert.rejects(run('stop'), /REPLAY_DIVERGED/);
-      await run('');
-    });
 
     it('opens for another failure, and closes when the other workers have left', async () => {
       const other = await serveBesideAnother();

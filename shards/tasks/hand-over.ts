@@ -1,0 +1,32 @@
+/**
+ * Old and new code run side by side during a deploy. So a replay that diverges on one worker, or an input that does not
+ * fit its schema, fails the task only when all connected workers have refused it. mailbox-queue/refusals.ts routes the job.
+ */
+import { isStop, isStopAbove } from '../../lib/wire/stops.js';
+import type { StepCall } from '../../lib/wire/task.js';
+import { dueAt } from './life.js';
+import { jsonBody } from './messages.js';
+import { restartAge } from './settling.js';
+import type { Task } from './task.js';
+import type { TaskIndex } from './task-index.js';
+
+/** Ends the run with another step than the worker's `failed`, and returns true, if another worker can try the task. */
+export function handsOver(index: TaskIndex, task: Task, { failure, misfit, run, seq }: StepCall): boolean {
+  const { isDurable } = task.head;
+  // A parent would meet the same stopped subtask on any worker.
+  const hasDiverged = isDurable && isStop(failure!) && !isStopAbove(failure!.message);
+  const { mailbox } = index.home;
+  const job = task.findJob()!;
+  if (!(hasDiverged || misfit) || !mailbox.refuse(job)) return false;
+  const step = { from: task.record.worker!, run, seq };
+  if (isDurable) {
+    // Unlike `later`, a suspension keeps the open question and the caught errors of the attempt.
+    const body = jsonBody({ waits: [{ for: 'worker' }] });
+    index.addStep(task, { ...step, kind: 'suspended', suspension: dueAt(index.now), body });
+  } else {
+    index.addStep(task, { ...step, kind: 'later', body: jsonBody({ ms: 0 }) });
+    mailbox.putOff(job, 0, performance.now(), index.now);
+    restartAge(task, index.now);
+  }
+  return true;
+}
