@@ -1,5 +1,6 @@
 /** Adds the door's part to two calls of askers: a submission under a chosen id, and an answer. */
-import type { AskCall, TaskCall } from '../../lib/wire/task.js';
+import type { FlowbusError } from '../../lib/errors.js';
+import type { AskCall, ReadCall, StepCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
 import { isGeneratedId } from '../../lib/wire/task-ids.js';
 import { type Reply, replyWith } from '../control/task-query.js';
 import type { ConnectionContext } from './context.js';
@@ -15,32 +16,49 @@ export function callForClient(
   reply: Reply,
 ): void {
   // The id of a subtask is a name. A replay must find the subtask, even if a deploy has changed its input.
-  if (call.call === 'ask' && call.parent === undefined && !isGeneratedId(call.id))
-    callTask(context, client, call, comparing(context, client, call, reply));
-  else if (call.call === 'step' && call.kind === 'answer')
-    callTask(context, client, call, {
-      answer: (answer) => reply.answer(answer),
-      pieces: () => false,
-      fail: (error) =>
-        replyWith(
-          refuseAnswer(error, call, (read) => callTaskOnce(context, client, read)),
-          reply,
-        ),
-    });
-  else callTask(context, client, call, reply);
+  const hasChosenId = call.call === 'ask' && call.parent === undefined && !isGeneratedId(call.id);
+  const isAnswer = call.call === 'step' && call.kind === 'answer';
+  callTask(
+    context,
+    client,
+    call,
+    hasChosenId || isAnswer ? new CheckingReply(context, client, call, reply) : reply,
+  );
 }
 
-function comparing(context: ConnectionContext, client: TaskClient, ask: AskCall, reply: Reply): Reply {
-  return {
-    answer: (answer) => {
-      if (!answer.isRepeat) return reply.answer(answer);
-      replyWith(
-        checkSameInput(context, client, ask, answer.task).then(() => answer),
-        reply,
-      );
-      return false;
-    },
-    pieces: () => false,
-    fail: (error) => reply.fail(error),
-  };
+/** It is a class, because closures for each call would be much garbage. */
+class CheckingReply implements Reply {
+  readonly #context: ConnectionContext;
+  readonly #client: TaskClient;
+  readonly #call: AskCall | StepCall;
+  readonly #reply: Reply;
+
+  constructor(context: ConnectionContext, client: TaskClient, call: AskCall | StepCall, reply: Reply) {
+    this.#context = context;
+    this.#client = client;
+    this.#call = call;
+    this.#reply = reply;
+  }
+
+  answer(answer: TaskAnswer): boolean {
+    if (this.#call.call !== 'ask' || !answer.isRepeat) return this.#reply.answer(answer);
+    const checked = checkSameInput(this.#context, this.#client, this.#call, answer.task);
+    replyWith(
+      checked.then(() => answer),
+      this.#reply,
+    );
+    return false;
+  }
+
+  pieces(): boolean {
+    return false;
+  }
+
+  fail(error: FlowbusError): void {
+    if (this.#call.call === 'ask' || error.code !== 'NO_QUESTION') this.#reply.fail(error);
+    else {
+      const read = (call: ReadCall): Promise<TaskAnswer> => callTaskOnce(this.#context, this.#client, call);
+      replyWith(refuseAnswer(error, this.#call, read), this.#reply);
+    }
+  }
 }
