@@ -36,6 +36,8 @@ export interface Reach {
   readonly sick: readonly Member[];
   /** The other present members that take new work. */
   readonly hosts: readonly Member[];
+  /** The hosts that are well. Any other member may have mailboxes and copies that it does not list. */
+  readonly listsAll?: readonly Member[];
   /** Where the present members run. */
   readonly sites?: Readonly<Record<Member, Site>>;
   /** By disk: when this node and the connected members last found damage. Only those that ever did are listed. */

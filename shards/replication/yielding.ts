@@ -8,7 +8,7 @@ import { isAmong, type Keeper, nodeOf, type Placement, type Reach, yields } from
 import type { Home } from '../mailboxes/home.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 
-/** If a whole keeper is present, and shows no sign of the mailbox for this long (ms), the mailbox was removed. */
+/** If a whole keeper lists all that it has, and shows no sign of the mailbox for this long (ms), the mailbox was removed. */
 const SIGN_WAIT = 60_000;
 
 export function keeperOf(notice: MailboxNotice): Keeper {
@@ -46,12 +46,8 @@ export class Yielding {
     keeper: Keeper,
     reach: Reach,
   ): boolean {
-    if (
-      !reach.hearsAll ||
-      !this.#table.isComplete ||
-      !isAmong(keeper === 'home' ? copy : home, reach.present)
-    )
-      return true;
+    const other = keeper === 'home' ? copy : home;
+    if (!reach.hearsAll || !this.#table.isComplete || !isAmong(other, reach.listsAll ?? [])) return true;
     if (keeper === 'copy') {
       for (let ref = this.#table.named(name) ?? null; ref !== null; ref = ref.rival)
         if (ref.notice.placement?.id === id) return true;

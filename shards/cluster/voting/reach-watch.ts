@@ -72,6 +72,7 @@ export class ReachWatch {
     const isLost = isAmong(this.#self, lost);
     const heard = others.filter(({ isSuspect }) => !isSuspect);
     const voters = heard.filter(({ status }) => status?.member !== undefined && !isLost);
+    const hosts = voters.filter(({ name }) => foreign.hosts(name));
     const { hearsAll } = majority;
     if (heard.length === 0) this.#settlesAt = null;
     else if (hearsAll && heard.length === others.length) this.#settlesAt = now;
@@ -96,7 +97,8 @@ export class ReachWatch {
         ...(health.givesUp ? [this.#self] : []),
         ...voters.filter(({ status }) => status!.givesUp).map(memberOfNode),
       ],
-      hosts: voters.filter(({ name }) => foreign.hosts(name)).map(memberOfNode),
+      hosts: hosts.map(memberOfNode),
+      listsAll: hosts.filter(({ status }) => status!.sick === undefined).map(memberOfNode),
       awaited: isSettled ? unheard.filter((node) => disconnectedFor(node) < patience) : null,
       lost,
       allVote: this.#allVote(others, now) && this.hasJoined,
