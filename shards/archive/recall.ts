@@ -73,7 +73,6 @@ export class ArchiveRecall {
     this.#generation = archive.generation;
     this.#answers = null;
     this.#silentUntil.clear();
-    this.#keepers.clear();
     exchange.chores.start('finding the copies of the archive', this.#findKeepers());
     this.#beganAt = exchange.clock;
     // The nodes must first hear where the mailboxes are.
@@ -165,6 +164,8 @@ export class ArchiveRecall {
     this.#answers = answers;
     this.#isOffering = answers.values().some((answer) => answer?.isDone === false);
     this.#isAnyAway = answers.values().some((answer) => !answer) || this.#lacksKeeper(nodes!);
+    // Otherwise the next round needs them too, because a vote may leave out the one that is away.
+    if (!this.#isAnyAway) this.#keepers.clear();
   }
 
   /** Resumes a call about a task that is not in memory, with a refusal if this archive does not know the truth. */
