@@ -299,7 +299,7 @@ export class Stage {
 
   /** A broker that needs no token ignores it. */
   async #get(path: string): Promise<Response> {
-    const headers = { Authorization: `Bearer ${await tokenOf('bench')}` };
+    const headers = { Authorization: `Bearer ${await tokenOf('bench', { admin: 'read' })}` };
     return fetch(this.url.replace(/^ws/, 'http') + path, { headers });
   }
 }

@@ -13,14 +13,14 @@ import { MESH_TIMING, type MeshOptions, type RunningMesh } from './options.js';
  * @throws FlowbusError BAD_CONFIG (an empty secret), BAD_NODE_ADDRESS, BAD_IDENTITY, MESH_LISTEN_FAILED
  */
 export async function startMesh(options: MeshOptions, gateway: MeshGateway): Promise<RunningMesh> {
-  const { identityDir, host, port, mdns, secrets, allow, timing = MESH_TIMING } = options;
+  const { identityDir, host, port, mdns, secrets, allow, admits, timing = MESH_TIMING } = options;
   if (secrets.includes(''))
     throw new FlowbusError('BAD_CONFIG', "The mesh's secret is empty: give one, or none at all.");
   const join = options.join.map(parseAddress);
   const announce = options.announce.map(parseAddress);
   const identity = await loadIdentity(identityDir);
   const listen = addressOf(host, port);
-  const libp2p = await createHost({ key: identity.key, listen, announce, mdns, secrets, allow });
+  const libp2p = await createHost({ key: identity.key, listen, announce, mdns, secrets, allow, admits });
   const node = new MeshNode(options.node, libp2p, identity, gateway, timing, options.log, randomInt);
   await node.start(join, mdns, options.lastRefusal);
   return node;

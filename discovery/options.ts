@@ -1,4 +1,5 @@
 /** The options of the mesh, and the interface of a running mesh. */
+import type { Socket } from 'node:net';
 import { brokenAfter, type ClusterNode, type Mesh } from '../lib/mesh.js';
 import { type ReplicaTiming, TIMING } from './directory/replica.js';
 import { LINK_TIMING, type LinkTiming } from './link/links.js';
@@ -78,6 +79,8 @@ export interface MeshOptions {
   secrets: readonly string[];
   /** The peer ids that may join. Undefined allows all. */
   allow?: readonly string[];
+  /** Decides about each connection, in both directions. Undefined admits all. */
+  admits?: ((socket: Socket) => boolean) | undefined;
   /** The last `refusal`, when the mesh restarts in a running node. Undefined when the node itself starts. */
   lastRefusal?: string | null;
   log: MeshLog;

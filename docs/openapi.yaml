@@ -2910,6 +2910,7 @@ components:
         node: { type: string, description: The node that responded. }
         clustered: { type: boolean, description: 'Whether the node has a mesh port, and so serves `listNodes`.' }
         needsToken: { type: boolean, description: Whether the node requires tokens. }
+        ownUserOnly: { type: boolean, description: 'Whether the node serves only the user who runs it, and root.' }
         may:
           type: object
           required: [readTopics, changeTopics, readBus]

@@ -1,4 +1,5 @@
 /** Connects a shard to its clients through one HTTP server, whose requests may become WebSockets. */
+import { isOwnUserOnly } from '../lib/config/secrets.js';
 import { identityOf, termsOf, wantsGrants } from '../lib/security/identity.js';
 import { namesIn } from '../lib/security/name-offer.js';
 import type { TokenClaims } from '../lib/security/token.js';
@@ -56,6 +57,7 @@ export function connectionContext(
     helloTimeout: config.helloTimeout,
     heartbeatInterval: config.heartbeatInterval,
     adminNeedsClaim: config.adminNeedsClaim,
+    ownUserOnly: isOwnUserOnly(config),
     wantsGrants: wantsGrants(config),
     gate: new Gate({
       host: config.host,

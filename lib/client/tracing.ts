@@ -9,11 +9,11 @@ import { agentAddress, capabilityAddress, REPLY_PREFIX } from '../topics/topic.j
 import { textOrHex, toHex } from '../wire/text.js';
 import type { Agent } from './agent.js';
 import { AssuredMessage } from './mailboxes/assured-message.js';
+import { masked } from './masking.js';
 import { type Handler, isPromise, type Message } from './message.js';
 import type { SendOptions } from './message-options.js';
 import type { CallWatcher, OpenTelemetryApi, Span, SpanContext, Tracer } from './open-telemetry.js';
 import { providerOf } from './providers.js';
-import { masked } from './masking.js';
 import type { RunningTask } from './tasks/running-task.js';
 import type { TaskHandler } from './tasks/typed-handler.js';
 

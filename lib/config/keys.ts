@@ -429,7 +429,7 @@ const SETTINGS = {
   ),
   tokenAudience: optional(
     kind.claimValue(),
-    'the aud that a token needs if a public key verifies it; a token without aud needs it as client_id',
+    'the name of this broker in the aud of a token; with it, a token that a public key verifies needs an aud or client_id',
   ),
   otherAudiences: setting(kind.claimValues(), [], 'audiences that are accepted beside tokenAudience'),
   tokenIssuer: optional(kind.claimValue(), 'the iss that a token needs if a public key verifies it'),
@@ -450,20 +450,22 @@ const SETTINGS = {
     kind.claimValue(),
     'the claim that holds the rights of a token, as an object or as JSON text, such as custom:flowbus; the claim flowbus counts too',
   ),
-  adminNeedsClaim: setting(
+  adminNeedsClaim: computed(
     kind.boolean(),
-    false,
+    () => true,
+    'true if tokens are required',
     'refuse admin actions and /metrics unless the claim of the token or the rights file grants them',
   ),
-  enforceExpiry: setting(
+  enforceExpiry: computed(
     kind.boolean(),
-    false,
-    'close a connection when its token expires, even if the token has no claim flowbus',
+    () => true,
+    'true if tokens are required',
+    'close a connection when its token expires; with false, a token without rights is checked only when it connects',
   ),
   expiryGrace: setting(
     kind.duration(0, 10 * MINUTE),
     10 * SECOND,
-    'how long a connection outlives an expired token that has the claim flowbus, or any token with enforceExpiry; with issuer the default is 1m',
+    'how long a connection outlives its expired token; with issuer the default is 1m',
   ),
   tlsCertFile: optional(
     kind.path(),
@@ -476,7 +478,7 @@ const SETTINGS = {
   allowUnauthenticated: setting(
     kind.boolean(),
     false,
-    'accept clients without a token, even when other machines can reach host',
+    'accept clients without a token from other users of this machine, and from other machines that reach host',
   ),
   allowedOrigins: setting<readonly string[]>(
     kind.origins(),

@@ -23,12 +23,14 @@ import { parseYaml, YamlError } from './yaml-file.js';
 export interface ConfigSources {
   /** Values of command line flags, by setting name. Undefined means not given. */
   readonly flags?: Readonly<Partial<Record<ConfigName, unknown>>>;
-  /** Environment variables. Empty ones and those without the prefix FLOWBUS_ are ignored. */
+  /** Environment variables. Those without the prefix FLOWBUS_ are ignored, and most empty ones. */
   readonly env?: Readonly<Record<string, string | undefined>>;
   /** Path of a YAML file, from `--config`. Defaults to the variable FLOWBUS_CONFIG. */
   readonly file?: string;
   /** Returns the data directory for a port. It is used if no source names one. */
   readonly defaultDataDir?: (port: number) => string;
+  /** Skips the checks of the mesh, for a command that starts no node. The node may get its secret by a flag. */
+  readonly ignoresMesh?: boolean;
 }
 
 /** FLOWBUS_ variables that are not settings, because other parts of flowbus read them. */
@@ -295,11 +297,35 @@ function refuseUnsafe(config: BrokerConfig, spelledHost: string): void {
 }
 
 function refuseOpenMesh(config: BrokerConfig, spelledHost: string): void {
-  if (!isInMesh(config) || config.meshSecret !== undefined || isLoopback(config.meshHost)) return;
-  throw bad(
-    `${spelledHost} ${show(config.meshHost)}: anyone who reaches the mesh port could join the cluster; ` +
-      'set --mesh-secret-file, the same for all nodes',
-  );
+  if (!isInMesh(config) || config.meshSecret !== undefined) return;
+  const remedy = 'set --mesh-secret-file, the same for all nodes';
+  if (!isLoopback(config.meshHost))
+    throw bad(
+      `${spelledHost} ${show(config.meshHost)}: anyone who reaches the mesh port could join the cluster; ${remedy}`,
+    );
+  if (needsTokens(config))
+    throw bad(`the mesh has no secret, so a node that requires no tokens could join this one; ${remedy}`);
+}
+
+/** Each list has the settings that turn one protection on. */
+const PROTECTIONS: readonly (readonly ConfigName[])[] = [
+  ['authSecret', 'authSecretFile', 'issuer', 'jwksFile', 'jwksUrl'],
+  ['meshSecret', 'meshSecretFile'],
+  ['tlsCertFile', 'tlsKeyFile'],
+  ['rightsFile'],
+];
+
+/** A script that has lost the value of such a variable must not start a node without that protection. */
+function refuseEmptyProtections(
+  env: NonNullable<ConfigSources['env']>,
+  found: readonly Found[],
+  problems: Problems,
+): void {
+  for (const names of PROTECTIONS) {
+    const empty = names.map((name) => KEYS_BY_NAME.get(name)!.env).find((variable) => env[variable] === '');
+    if (empty !== undefined && !found.some(({ key }) => names.includes(key.name)))
+      problems.add(bad(`${empty}: is empty; give it a value, or unset it to run without this protection`));
+  }
 }
 
 function refuseVagueAnnouncement({ announce, host }: BrokerConfig, spelled: string): void {
@@ -404,7 +430,7 @@ function fitToDisk(config: Record<ConfigName, unknown>, given: ReadonlyMap<Confi
 function build(
   { found, complete }: Gathered,
   problems: Problems,
-  defaultDataDir?: ConfigSources['defaultDataDir'],
+  { defaultDataDir, ignoresMesh }: ConfigSources = {},
 ): BrokerConfig {
   const values = new Map<ConfigName, unknown>();
   const origins = new Map<ConfigName, string>();
@@ -428,6 +454,9 @@ function build(
   fitToMemory(config, values);
   // A shorter grace would refuse a token that is still valid by the provider's clock.
   if (values.has('issuer') && !values.has('expiryGrace')) config.expiryGrace = PROVIDER_TOLERANCE * 1000;
+  // Without tokens, nobody could show a claim.
+  for (const name of ['adminNeedsClaim', 'enforceExpiry'] as const)
+    if (!values.has(name)) config[name] = needsTokens(config as BrokerConfig);
   if (!values.has('archiveAge'))
     config.archiveAge = Math.max(config.archiveAge as number, config.taskAge as number);
   config.dataDir ??= defaultDataDir?.(config.port as number);
@@ -440,7 +469,7 @@ function build(
     if (known(PROVIDER)) problems.attempt(() => checkProvider(whole, origins));
     problems.attempt(() => refuseVagueAnnouncement(whole, origins.get('announce') ?? '--announce'));
     if (known(TLS_FILES)) problems.attempt(() => checkTlsFiles(whole, origins));
-    if (known(MESH_SAFETY))
+    if (!ignoresMesh && known(MESH_SAFETY))
       problems.attempt(() => refuseOpenMesh(whole, origins.get('meshHost') ?? '--mesh-host'));
     if (known(['payloadPool', 'maxMessage']))
       problems.attempt(() => refuseSmallPool(whole, origins.get('payloadPool') ?? '--payload-pool'));
@@ -479,7 +508,9 @@ function gather({ flags = {}, env = {}, file }: ConfigSources, problems: Problem
  */
 export function loadConfig(sources: ConfigSources): BrokerConfig {
   const problems = new Problems();
-  return build(gather(sources, problems), problems, sources.defaultDataDir);
+  const gathered = gather(sources, problems);
+  if (gathered.complete) refuseEmptyProtections(sources.env ?? {}, gathered.found, problems);
+  return build(gathered, problems, sources);
 }
 
 /** Returns the raw value of a setting, or undefined. `sources` must have passed `loadConfig`. */

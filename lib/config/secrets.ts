@@ -33,6 +33,11 @@ export function needsTokens(config: BrokerConfig): boolean {
   return config.authSecret !== undefined || hasPublicKeys(config);
 }
 
+/** Whether the node refuses the other users of its machine. */
+export function isOwnUserOnly(config: BrokerConfig): boolean {
+  return !needsTokens(config) && !config.allowUnauthenticated;
+}
+
 /** The secrets that verify tokens. The first one signs new tokens. */
 export function authSecretsOf({ authSecret, oldAuthSecret }: Secrets): string[] {
   return accepted(authSecret, oldAuthSecret);

@@ -74,7 +74,7 @@ export class AdminRights {
     const { identity, sources } = this.#rights;
     const deed = DEEDS[area][action];
     if (sources.length === 0 && this.#needsClaim)
-      return `${identity.name} may not ${deed}. With adminNeedsClaim, a token or the rights file must grant admin.`;
+      return `${identity.name} may not ${deed}. Its token or the rights file must grant admin, as "flowbus token --admin" does.`;
     const source = sources.find((one) =>
       area === 'cluster' ? !allowsEverywhere(one, action) : adminTopics(one, action).every(isDenial),
     );

@@ -33,7 +33,7 @@ export interface TokenClaims extends JWTPayload {
 export interface TokenOptions {
   /** How long the token is valid, in milliseconds, rounded up to seconds. Default: 24 hours. */
   readonly expiresIn?: number;
-  /** The agent's rights. Without them it may do everything, unless a rights file limits it. */
+  /** The agent's rights. Without them it may do all but an admin's actions, unless a rights file limits it. */
   readonly grant?: Grant;
   /** The claims `aud` and `iss`, for a broker with `tokenAudience` or `tokenIssuer`. */
   readonly audience?: string;
@@ -139,9 +139,14 @@ export function namesUnknownKey(token: string | null | undefined, trust: PublicT
  * the token, as `azp` always does. That client also holds tokens for other services.
  */
 function checkAudience({ aud, client_id }: JWTPayload, { audience, otherAudiences = [] }: PublicTrust): void {
-  if (audience === undefined) return;
-  const wanted: unknown[] = [audience, ...otherAudiences];
   const named = aud === undefined ? [client_id] : [aud].flat();
+  if (audience === undefined) {
+    if (named[0] === undefined) return;
+    throw refusal(
+      'the token names an audience (aud or client_id), and this broker has none; if the token is meant for it, set tokenAudience',
+    );
+  }
+  const wanted: unknown[] = [audience, ...otherAudiences];
   if (named.some((name) => wanted.includes(name))) return;
   const problem =
     aud === undefined
@@ -160,7 +165,12 @@ function checkIssuer({ iss }: JWTPayload, { issuer, furtherIssuers = [] }: Publi
 async function claimsOf(secrets: readonly string[], trust: PublicTrust, token: string): Promise<JWTPayload> {
   const header = decodeProtectedHeader(token);
   const secretKeys = header.alg === SECRET_ALGORITHM ? secrets.map((secret) => encoder.encode(secret)) : [];
-  if (secretKeys.length > 0) return verifyWithAny(token, secretKeys, CLOCK_TOLERANCE);
+  if (secretKeys.length > 0) {
+    const claims = await verifyWithAny(token, secretKeys, CLOCK_TOLERANCE);
+    // The broker's own tokens need no audience, but other services may share its secret.
+    if (claims.aud !== undefined) checkAudience(claims, trust);
+    return claims;
+  }
   const publicKeys = keysFor(header, trust.keys).map(({ jwk }) => jwk as JWK);
   if (publicKeys.length > MAX_TRIED_KEYS)
     throw refusal(`more than ${MAX_TRIED_KEYS} keys fit the token; it and its key need a kid of their own`);

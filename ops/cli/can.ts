@@ -1,5 +1,5 @@
 import { buffer } from 'node:stream/consumers';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
 import type { Explanation, Finding, Question } from '../../lib/security/explain.js';
 import type { Identity } from '../../lib/security/identity.js';
@@ -18,7 +18,7 @@ interface CanOptions extends ClientOptions {
   readonly rightsFile?: string;
   readonly agentToken?: string;
   readonly rightsClaim?: string;
-  readonly adminNeedsClaim?: boolean;
+  readonly adminNeedsClaim?: 'true' | 'false';
 }
 
 const EXAMPLES = `
@@ -88,7 +88,8 @@ async function decideHere(question: Question, options: CanOptions): Promise<Expl
       import('../../lib/security/rights.js'),
       import('../../lib/security/rights-file.js'),
     ]);
-  const { rightsFile, agentToken, rightsClaim, adminNeedsClaim = false } = options;
+  const { rightsFile, agentToken, rightsClaim } = options;
+  const adminNeedsClaim = options.adminNeedsClaim !== 'false';
   const { agentId } = question;
   const rights = new Rights(
     agentToken === undefined ? presumedIdentity(agentId) : await identityIn(agentToken, agentId, rightsClaim),
@@ -171,7 +172,14 @@ export function addCan(program: Command, output: Output, done: (exit: Exit) => v
       "decide with the agent's token, without a broker; - reads standard input",
     )
     .option('--rights-claim <claim>', 'the claim of --agent-token that holds its rights')
-    .option('--admin-needs-claim', 'without a broker, decide as if it had this setting')
+    .addOption(
+      new Option(
+        '--admin-needs-claim [true|false]',
+        'without a broker, the value of this setting (default: true)',
+      )
+        .choices(['true', 'false'])
+        .preset('true'),
+    )
     .addHelpText('after', EXAMPLES)
     .action(async function () {
       const options = this.optsWithGlobals<CanOptions>();

@@ -181,7 +181,7 @@ const SECURITY_WARNINGS: readonly SettingWarning[] = [
       (config.issuer === undefined ? needsTokens(config) : config.authSecret !== undefined) &&
       !config.adminNeedsClaim,
     message:
-      'a token without rights may purge dead letters, remove mailboxes and retire this node, unless a rights file limits it: --admin-needs-claim is recommended',
+      'a token without rights may purge dead letters, remove mailboxes and retire this node, and read and answer the tasks of others: remove the setting adminNeedsClaim',
   },
   {
     setting: 'rightsFile',
@@ -193,7 +193,7 @@ const SECURITY_WARNINGS: readonly SettingWarning[] = [
     setting: 'tokenAudience',
     applies: ({ jwksUrl, tokenAudience }) => jwksUrl !== undefined && tokenAudience === undefined,
     message:
-      'this node accepts every token that the keys of --jwks-url have signed, even one for another service: set --token-audience',
+      'this node accepts every token without an audience that the keys of --jwks-url have signed: set --token-audience',
   },
 ];
 

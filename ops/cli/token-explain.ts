@@ -69,7 +69,7 @@ function rowsOf({ subject, name, grant, entries, isUnlimited }: TokenReport): st
   return [
     ['subject', subject ?? 'none, so the client chooses its name'],
     ['name', name],
-    ...(isUnlimited ? [['rights', 'all, because no claim and no entry limits it']] : []),
+    ...(isUnlimited ? [['rights', "all but an admin's, because no claim and no entry limits it"]] : []),
     ...(grant === null ? [] : [['rights claim', JSON.stringify(grant)]]),
     ...entries.map((entry) => [`entry ${entry.place}`, JSON.stringify(entry.grant)]),
     ...(grant !== null && entries.length > 0

@@ -37,7 +37,7 @@ interface TokenCommandOptions extends GrantOptions {
 const DEFAULT_LIFE = 24 * 3_600_000;
 
 /** The broker's file may be valid only with the flags of its start. These overrides pass the checks without them. */
-const LONE_NODE = { host: '127.0.0.1', meshHost: '127.0.0.1', replicas: 1 };
+const LONE_NODE = { host: '127.0.0.1', replicas: 1 };
 
 /** Each list of the claim, with its flag and the flag's help. */
 const LISTS = [
@@ -63,13 +63,13 @@ The token is signed with the broker's secret, which must have at least 32 bytes.
 For a broker with public keys, give the private key with --signing-key-file instead.
 The token goes to standard output, alone on its line.
 
-Without rights, the token allows everything that the broker's rights file allows. With any right,
-it allows only what it names. A token with only --type, --rate or both gets the rights that the file has for
+Without rights, the token allows all that the broker's rights file allows, and is no admin unless that file says so.
+With any right, it allows only what it names. A token with only --type, --rate or both gets the rights that the file has for
 its agent or type, and else none. Repeat a flag for several patterns. "!pattern" denies, and \${agentId}
 stands for the name of the agent. Put such patterns in single quotes.
 
 Examples:
-  openssl rand -hex 32 > secret
+  (umask 077; openssl rand -hex 32 > secret)
   flowbus start --auth-secret-file secret
   flowbus token worker-7 --auth-secret-file secret --expires 30d
   flowbus token worker-7 --publish 'agent.worker-7.**' --subscribe 'jobs.**' --rate 500/s
@@ -159,6 +159,7 @@ async function settingsOf(options: TokenCommandOptions): Promise<BrokerConfig> {
     flags: { authSecretFile, tokenAudience, tokenIssuer, ...LONE_NODE },
     env: process.env,
     file: options.config,
+    ignoresMesh: true,
   });
 }
 

@@ -69,7 +69,6 @@ ${hosts.join('')}
 # Settings of "flowbus start", for all nodes. Their data is in /var/lib/flowbus.
 settings:
   replicas: ${destinations.length < 3 ? '1 # Failover needs 2, and three hosts.' : 2}
-  adminNeedsClaim: true
   manyAgents: true # Several agents may share a token, as the instances of an owner do.
 `;
 }

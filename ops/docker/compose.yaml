@@ -1,9 +1,11 @@
 # A cluster of three nodes. Agents connect to ws://localhost:8081, :8082 or :8083.
 # The nodes announce these URLs, so an agent on this machine needs only one of them.
+# The ports have no TLS, so they are published on loopback only.
 #
-#   mkdir -p secrets && for name in auth mesh; do [ -e secrets/$name ] || openssl rand -base64 48 > secrets/$name; done
+#   install -d -m 700 secrets    # keeps other users out, while the containers' user can read the files
+#   for name in auth mesh; do [ -e secrets/$name ] || (umask 022; openssl rand -base64 48 > secrets/$name); done
 #   docker compose -p flowbus up --build --wait
-#   docker compose -p flowbus exec node-1 sh -c 'flowbus cluster --token "$(flowbus token me)"'
+#   docker compose -p flowbus exec node-1 sh -c 'FLOWBUS_TOKEN=$(flowbus token me --admin read) flowbus cluster'
 #
 # ../rolling-upgrade --help shows how to move them to a new image one by one.
 
@@ -40,7 +42,7 @@ services:
       <<: *environment
       FLOWBUS_NODE: node-1
       FLOWBUS_ANNOUNCE: ws://localhost:8081
-    ports: ['8081:8081']
+    ports: ['127.0.0.1:8081:8081']
     volumes: ['node-1:/data']
   node-2:
     <<: *node
@@ -48,7 +50,7 @@ services:
       <<: *environment
       FLOWBUS_NODE: node-2
       FLOWBUS_ANNOUNCE: ws://localhost:8082
-    ports: ['8082:8081']
+    ports: ['127.0.0.1:8082:8081']
     volumes: ['node-2:/data']
   node-3:
     <<: *node
@@ -56,7 +58,7 @@ services:
       <<: *environment
       FLOWBUS_NODE: node-3
       FLOWBUS_ANNOUNCE: ws://localhost:8083
-    ports: ['8083:8081']
+    ports: ['127.0.0.1:8083:8081']
     volumes: ['node-3:/data']
 
 volumes:

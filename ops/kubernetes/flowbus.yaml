@@ -1,7 +1,7 @@
 # A cluster of three nodes, each a pod with a volume. Agents connect to ws://flowbus:8081.
 # ops/kubernetes/generate writes this file from the default values of the Helm chart in chart/.
 #
-#   kubectl create secret generic flowbus --from-literal=auth="$(openssl rand -base64 48)" --from-literal=mesh="$(openssl rand -base64 48)"
+#   kubectl create secret generic flowbus --from-file=auth=<(openssl rand -base64 48) --from-file=mesh=<(openssl rand -base64 48)
 #   kubectl apply -f flowbus.yaml
 #
 # Build the image from ops/docker/Dockerfile, and push it to a registry that the cluster can reach.

@@ -1,7 +1,7 @@
 # Lets the Prometheus Operator scrape the nodes of flowbus.yaml. /metrics requires a token, which pod
 # annotations cannot carry.
 #
-#   kubectl create secret generic flowbus-prometheus --from-literal=token="$(kubectl exec flowbus-0 -- flowbus token prometheus --admin read --expires 365d)"
+#   kubectl create secret generic flowbus-prometheus --from-file=token=<(kubectl exec flowbus-0 -- flowbus token prometheus --admin read --expires 365d | tr -d '\n')
 #   kubectl apply -f prometheus.yaml
 #
 # Create a new token before this one expires, and whenever the auth secret changes.

@@ -41,6 +41,8 @@ export interface ConnectionContext {
   /** The default for agents that name no interval (ms). */
   readonly heartbeatInterval: number;
   readonly adminNeedsClaim: boolean;
+  /** The node refuses the other users of its machine. */
+  readonly ownUserOnly: boolean;
   /** See `wantsGrants` in identity.ts. */
   readonly wantsGrants: boolean;
   readonly gate: Gate;

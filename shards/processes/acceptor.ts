@@ -5,6 +5,7 @@
 
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
+import { OTHER_USER, userOf } from '../../lib/security/local-user.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { InputTimeout } from '../runtime/input-timeout.js';
 import { handleOf, type PendingConnection, stopReading } from '../runtime/socket-handle.js';
@@ -52,6 +53,8 @@ export interface AcceptorOptions {
   maxConnections: number;
   /** New connections a second from one address. Undefined limits nothing. */
   connectRate?: number;
+  /** Refuses the other users of the machine. */
+  ownUserOnly: boolean;
   /** Connections for which a shard has file descriptors. */
   maxPerShard: number;
   limits: AcceptorLimits;
@@ -191,6 +194,13 @@ export class Acceptor {
 
   #accept(socket: Socket): void {
     socket.on('error', ignore);
+    // This comes first, so that another user cannot spend the `connectRate` of loopback.
+    const user = this.#options.ownUserOnly ? userOf(socket) : 'own';
+    if (user !== 'own') {
+      if (user === 'gone') socket.destroy();
+      else this.#refuse(socket, null, 'FORBIDDEN', OTHER_USER);
+      return;
+    }
     const tooFast = this.#addresses?.refusal(socket.remoteAddress ?? '', performance.now()) ?? null;
     if (tooFast !== null) {
       this.#refuse(socket, null, 'RATE_LIMITED', tooFast);

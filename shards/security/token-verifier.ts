@@ -110,7 +110,7 @@ export class TokenVerifier {
   }
 
   async #verifyAnew(token: string | null | undefined): Promise<TokenClaims> {
-    if (!hasPublicKeys(this.#config)) return verifyToken(this.#secrets, token);
+    if (!hasPublicKeys(this.#config)) return verifyToken(this.#secrets, token, this.#trustIn(0));
     const iss = claimedIssuer(token);
     const index = Math.max(0, this.#config.issuer?.findIndex((issuer) => isIssuer(iss, issuer)) ?? 0);
     const issuer = this.#issuers[index];

@@ -68,14 +68,13 @@ describe('the banner of flowbus start', function () {
   it('suggests commands that work with a secret in the environment', () =>
     works([], { FLOWBUS_AUTH_SECRET: 'e'.repeat(40) }));
 
-  it('suggests commands that work with public keys alone, and recommends --admin-needs-claim', async () => {
+  it('suggests commands that work with public keys alone', async () => {
     const { publicKey, privateKey } = generateKeyPairSync('ed25519');
     const SIGNING_KEY = join(dir, 'the key');
     writeFileSync(SIGNING_KEY, privateKey.export({ type: 'pkcs8', format: 'pem' }));
     writeFileSync(join(dir, 'keys.pem'), publicKey.export({ type: 'spki', format: 'pem' }));
     const args = ['--jwks-file=keys.pem', '--token-audience=bus', '--token-issuer=https://id.example'];
-    const { out, err } = await works(args, { SIGNING_KEY });
+    const { out } = await works(args, { SIGNING_KEY });
     assert.match(out, /with the path of a private key in SIGNING_KEY:\n/);
-    assert.match(err, /--admin-needs-claim is recommended/);
   });
 });

@@ -194,6 +194,17 @@ describe('encryption through a broker', () => {
     return task;
   }
 
+  it('refuses a plain answer or note to an encrypted task, and keeps its question open', async () => {
+    for (const input of [SECRET, LARGE]) {
+      const task = await asking(`pay-${input.length}`, input);
+      for (const answer of ['yes', LARGE]) assert.equal((await post(task.id, 'answer', answer)).status, 403);
+      if (input === SECRET)
+        assert.match(await (await post(task.id, 'note', 'hurry')).text(), /takes no plain note/);
+      await task.answer('no');
+      assert.equal((await task.result()).data, 'no');
+    }
+  });
+
   it('takes a plain answer to a plain question', async () => {
     const task = await asking('pay-plain', SECRET, { plain: true });
     const shown = new Command(['task', 'show', task.id], url);

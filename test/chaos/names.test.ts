@@ -53,7 +53,7 @@ describe('the names of subjects', () => {
     );
     byPod = new Member(dir, runs, 'b', ...flags, '--data-dir', 'b');
     await byPod.start();
-    admin = await tokenFor('admin');
+    admin = await tokenFor('admin', { admin: true, send: { capabilities: ['scan'] } });
     await join(byPod.url, { token: await tokenFor('witness') });
     await until('a link', async () =>
       JSON.stringify(await call(many, admin, 'GET /v1/agents')).includes('witness'),

@@ -321,6 +321,7 @@ describe('the limit stored on two nodes', () => {
       ...['--data-dir', name, '--shards', '1', '--replicas', String(replicas)],
       ...['--rights-file', new ChangingFile({ limits: LIMITS }).path],
       ...['--auth-secret-file', new ChangingFile(SECRET).path],
+      ...['--mesh-secret', SECRET, '--admin-needs-claim', 'false'],
     ];
     a = new Member(dir, runs, 'a', ...flags('a'), '--mesh-port', String(seed));
     b = new Member(dir, runs, 'b', ...flags('b'), '--join', `127.0.0.1:${seed}`, '--mesh-port', '0');

@@ -69,7 +69,7 @@ describe('the readiness of a node', () => {
     await run.until('ready line', () => run.out.includes('\n'));
     const { host, port } = JSON.parse(run.lines[0]);
     const headers = {
-      authorization: `Bearer ${await issueToken(SECRET, 'prometheus', { audience: AUDIENCE, issuer: 'https://file.test' })}`,
+      authorization: `Bearer ${await issueToken(SECRET, 'prometheus', { audience: AUDIENCE, issuer: 'https://file.test', grant: { admin: 'read' } })}`,
     };
     // Like the probes of Kubernetes, this verifies no certificate.
     const get = (path: string) =>

@@ -37,7 +37,7 @@ describe('A link to a task', function () {
   let ann: Agent;
   let worker: Agent;
   const http = async (name: string, request: string, body?: string) =>
-    call(broker, await tokenFor(name), request, body);
+    call(broker, await tokenFor(name, name === 'root' ? { admin: true } : undefined), request, body);
 
   async function asking(asker = ann) {
     const task = await asker.task(ASK, 'x');

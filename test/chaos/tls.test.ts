@@ -158,7 +158,12 @@ describe('TLS under faults', () => {
       { code: 'FORBIDDEN_TOPIC' },
     );
     const ended = new Promise((resolve) => agent.on('disconnect', ({ code }) => resolve(code)));
-    const flags = ['--token', await issueToken(authSecret, 'operator'), '--ca-file', authority.caFile];
+    const flags = [
+      '--token',
+      await issueToken(authSecret, 'operator', { grant: { admin: true } }),
+      '--ca-file',
+      authority.caFile,
+    ];
     const revoke = new Command(['revoke', 'guest', ...flags], node.url);
     assert.equal(await revoke.exit(), 0, revoke.err);
     assert.equal(await ended, 'TOKEN_REVOKED');

@@ -127,7 +127,15 @@ describe('tokens that end, under faults', function () {
     const [a, b, c] = ['a', 'b', 'c'].map((name, i) => {
       const seeds = ports.filter((port) => port !== ports[i]).map((port) => `--join=127.0.0.1:${port}`);
       const flags = ['--shards=2', '--min-shards=2', `--mesh-port=${ports[i]}`, `--data-dir=${name}`];
-      return new Member(dir, runs, name, `--auth-secret=${SECRET}`, ...flags, ...seeds);
+      return new Member(
+        dir,
+        runs,
+        name,
+        `--auth-secret=${SECRET}`,
+        `--mesh-secret=${SECRET}`,
+        ...flags,
+        ...seeds,
+      );
     });
     await Promise.all([a, b, c].map((member) => member.start()));
     await until('links', async () => {

@@ -133,7 +133,7 @@ describe('two teams on one bus', function () {
       'by name': 'blue-lead',
       'by capability': 'blue-lead',
       'with the claim': 'blue-cron',
-      'without it': 'http',
+      'without it': 'blue-cron',
     });
   });
 

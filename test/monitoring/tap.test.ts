@@ -142,7 +142,7 @@ describe('the tap of two nodes', function () {
       messages.map((one) => [one.payload?.data, one.topic, one.from, one.node, one.assured]).sort(),
       [
         ['direct', address, alice.agentId, 'a', false],
-        ['http', 'jobs.2', 'http', 'b', true],
+        ['http', 'jobs.2', 'root', 'b', true],
         ['json', 'news', nameOn(3, 'json', 4), 'a', false],
         ['mail', address, alice.agentId, 'a', true],
         ['no subscriber', 'unheard', bob.agentId, 'b', false],

@@ -188,9 +188,12 @@ describe('flowbus top', function () {
   });
 
   it('restores the terminal and says why when its token is revoked', async () => {
-    const terminal = onTerminal('--interval 1s', 200, 24, await tokenFor('leaver'));
+    const terminal = onTerminal('--interval 1s', 200, 24, await tokenFor('leaver', { admin: 'read' }));
     await terminal.shows(/q quits/);
-    assert.equal((await call(node, await tokenFor('root'), 'POST /v1/revocations/leaver')).status, 200);
+    assert.equal(
+      (await call(node, await tokenFor('root', { admin: true }), 'POST /v1/revocations/leaver')).status,
+      200,
+    );
     assert.match(await terminal.restored(), /^before\nflowbus: .*TOKEN_REVOKED.*\nexit 3$/s);
   });
 

@@ -70,6 +70,22 @@ describe('OpenTelemetry spans', () => {
     return found();
   }
 
+  it('show neither the key in an error, nor the error of an agent that encrypts', async () => {
+    const careful = await traced(1, { encryptionKey: new Uint8Array(32) });
+    for (const [agent, shown] of [
+      [bob, /key=\*\*\* has failed/],
+      [careful, /hidden, because the agent encrypts/],
+    ] as const) {
+      const topic = `leak-${agent.agentId}`;
+      await agent.subscribe(topic, () => Promise.reject(new Error('https://llm.test/?key=hush has failed')));
+      agent.publish(topic, '');
+      const [{ status, events }] = await spans(`process ${topic}`);
+      assert.match(status.message!, shown);
+      assert.match(String(events[0].attributes!['exception.stacktrace']), shown);
+      assert.doesNotMatch(JSON.stringify([status, events]), /hush/);
+    }
+  });
+
   it('follow a message through an async handler to the next agent', async () => {
     const tracer = api.trace.getTracer('test');
     await alice.subscribe('done', () => {});

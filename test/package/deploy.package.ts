@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { Release } from '../../ops/deploy/release.js';
 import type { Run } from '../integration/cli/run.js';
 import { until } from '../support/until.js';
+import { envOfDesk, installPacked } from './desk.js';
 import { canMakeMachines, Machines } from './machines.js';
 import { Project, ROOT } from './project.js';
 
@@ -72,25 +73,10 @@ describe('flowbus deploy', function () {
     if (!canMakeMachines()) this.skip();
     project = new Project();
     machines = new Machines();
-    const archive = project
-      .run('npm', 'pack', '--ignore-scripts', '--silent', ROOT)
-      .trim()
-      .split('\n')
-      .at(-1)!;
-    project.install('--ignore-scripts', archive);
+    installPacked(project, ROOT);
     const loggingSsh = `#!/bin/sh\necho "$@" >>${project.path}/ssh.log\nexec /usr/bin/ssh "$@"\n`;
     writeFileSync(join(project.path, 'node_modules/.bin/ssh'), loggingSsh, { mode: 0o755 });
-    // The desk has no route out, so npm must find all in the cache that this install has filled.
-    const setting = (name: string): string => project.run('npm', 'config', 'get', name).trim();
-    env = {
-      PATH: `${project.path}/node_modules/.bin:${process.env.PATH}`,
-      npm_config_offline: 'true',
-      npm_config_cache: `${machines.dir}/npm`,
-      npm_config_registry: setting('registry'),
-    };
-    // Other tests install meanwhile, so the cache's `tmp` changes. npm writes content before its index entry.
-    const [cache, copy] = [`${setting('cache')}/_cacache`, `${machines.dir}/npm/_cacache`];
-    project.shell(`mkdir -p ${copy} && cp -a ${cache}/index-v5 ${cache}/content-v2 ${copy}/`);
+    env = envOfDesk(project, machines);
     await machines.start();
     for (const n of [1, 2, 3, 4, 5]) await machines.add(n);
   });

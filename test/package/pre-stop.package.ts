@@ -88,7 +88,8 @@ class Pods {
 
   /** The output of a command of flowbus in a pod. */
   async flowbus(pod: number, words: string): Promise<string> {
-    const run = this.exec(pod, ['sh', '-c', `FLOWBUS_TOKEN=$(flowbus token me) flowbus ${words}`]);
+    const token = 'flowbus token me --admin --send-capability work';
+    const run = this.exec(pod, ['sh', '-c', `FLOWBUS_TOKEN=$(${token}) flowbus ${words}`]);
     assert.equal(await run.ended, 0, run.err);
     return run.out;
   }

@@ -5,9 +5,10 @@
  */
 import { once, setMaxListeners } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
-import { type AddressInfo, isIPv6 } from 'node:net';
+import { type AddressInfo, isIPv6, type Socket } from 'node:net';
 import { isLoopback } from '../../../lib/config/loopback.js';
 import { describe, FlowbusError } from '../../../lib/errors.js';
+import { OTHER_USER, userOf } from '../../../lib/security/local-user.js';
 import { capabilityProblem, HTTP_SENDER } from '../../../lib/topics/topic.js';
 import { answerEmpty, answerJson, type HttpCall } from '../../../shards/connections/http/answer.js';
 import { Gate } from '../../../shards/connections/http/gate.js';
@@ -97,6 +98,7 @@ class Bridge {
   readonly #issuers: readonly string[] | undefined;
   readonly #gate: Gate;
   readonly #bodies: Bodies;
+  readonly #users = new WeakMap<Socket, string>();
 
   constructor(broker: HttpClient, options: BridgeOptions, secured: boolean) {
     const { host, publicUrl, allowedOrigins = [], maxBody } = options;
@@ -182,6 +184,9 @@ class Bridge {
         'FORBIDDEN',
         'The broker has stopped requiring tokens, so the bridge serves nobody. Let the broker require them again, or restart the bridge.',
       );
+    // The broker sees only the bridge's user.
+    if (who.ownUserOnly && this.#users.getOrInsertComputed(req.socket, userOf) !== 'own')
+      throw new FlowbusError('FORBIDDEN', OTHER_USER);
     // All such tokens would see each other's tasks.
     if (who.needsToken && who.name === HTTP_SENDER)
       throw new FlowbusError(

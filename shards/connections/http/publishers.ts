@@ -35,8 +35,8 @@ export interface HttpPublishOptions extends Partial<ReplyAddress> {
 }
 
 /**
- * The senders of a shard's HTTP API. A token with rights publishes as its agent, and all others as `http`.
- * A slow subscriber can hold a whole session, so each client with rights has its own.
+ * The senders of a shard's HTTP API. A token publishes as its agent, and a client without a subject as `http`.
+ * A slow subscriber can hold a whole session, so each name has its own.
  */
 export class HttpPublishers {
   readonly #context: ConnectionContext;
@@ -53,12 +53,9 @@ export class HttpPublishers {
   }
 
   /** Use the result in the same turn. Throws LIMIT_REACHED. */
-  of({ identity: { name, grant, needsGrant }, sources }: Rights): HttpPublisher {
-    if (sources.length === 0 || name === HTTP_SENDER) return this.#shared;
-    const from = grant === null && !needsGrant ? HTTP_SENDER : name;
-    const key = `${name} as ${from}`;
-    const publisher = this.#named.get(key) ?? new HttpPublisher(this.#context, from);
-    this.#named.set(key, publisher);
+  of({ identity: { name } }: Rights): HttpPublisher {
+    if (name === HTTP_SENDER) return this.#shared;
+    const publisher = this.#named.getOrInsertComputed(name, () => new HttpPublisher(this.#context, name));
     this.#closeIdleSoon();
     return publisher;
   }
@@ -85,8 +82,8 @@ export class HttpPublishers {
   }
 
   *#closeIdle(): Steps {
-    for (const [key, publisher] of this.#named) {
-      if (publisher.closeIfIdle()) this.#named.delete(key);
+    for (const [name, publisher] of this.#named) {
+      if (publisher.closeIfIdle()) this.#named.delete(name);
       yield;
     }
   }

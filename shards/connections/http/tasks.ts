@@ -12,7 +12,7 @@ import {
 import { utf8 } from '../../../lib/wire/text.js';
 import { bodyAsJson, stepsAsJson } from '../../payloads/json-content.js';
 import { hasEnded } from '../../tasks/life.js';
-import { askerOfRequest } from '../client-of.js';
+import { clientOfRequest } from '../client-of.js';
 import { reserve, taskBodyOf } from '../uploads.js';
 import { type AuthorisedCall, answer, answerEmpty, answerJson, statusOf } from './answer.js';
 import type { HttpApi } from './api.js';
@@ -167,7 +167,7 @@ async function outcomeOf(caller: TaskCaller, first: ReadCall, until: number): Pr
 /** A large body stays in the pool until `free`, or until the request has ended. */
 export async function bodyOf(call: AuthorisedCall, { bodies, context }: HttpApi) {
   const signature = signatureOf(call);
-  const client = askerOfRequest(call.rights);
+  const client = clientOfRequest(call.rights);
   const posted = await bodies.read(call, {
     small: context.maxPayload - TASK_MARGIN,
     limit: context.maxMessage,

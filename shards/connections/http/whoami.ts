@@ -13,6 +13,8 @@ export interface Whoami {
   /** The node has a mesh port, so `GET /v1/cluster` works. */
   readonly clustered: boolean;
   readonly needsToken: boolean;
+  /** The node serves only the user who runs it, and root. A proxy on its machine must do the same. */
+  readonly ownUserOnly: boolean;
   /** `topics` are dead letters and mailboxes, perhaps only of some topics. `bus` is everything else. */
   readonly may: Readonly<Record<'readBus' | 'readTopics' | 'changeTopics', boolean>>;
   /** Only with `explain=true`. */
@@ -45,6 +47,7 @@ export async function whoami(call: RouteCall, api: HttpApi): Promise<Whoami> {
     node: context.node,
     clustered: context.cluster.exists,
     needsToken: context.authorise !== null,
+    ownUserOnly: context.ownUserOnly,
     may,
     token: flagOf(query, 'explain') ? await reportOn(call, api) : undefined,
   };

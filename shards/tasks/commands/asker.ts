@@ -13,6 +13,7 @@ import { PAST_DEADLINE } from '../failures.js';
 import { answerOf } from '../forward.js';
 import { firstRecordOf, isOpenQuestion, type Refusal, refusalOf, type TaskEvent } from '../life.js';
 import { inputOf } from '../messages.js';
+import { checkNotPlain } from '../plain-input.js';
 import { reserveWorker } from '../reservations.js';
 import { untilSafe, whenSafe } from '../safe-wait.js';
 import { catchUp } from '../settling.js';
@@ -97,6 +98,7 @@ export const tellHandler: Command<AddingCall> = (index, query, reply, parts) => 
   const event = { kind, from: query.caller.name, body, token, question };
   checkStepCount(task);
   checkTaken(task, event);
+  checkNotPlain(task, kind, body);
   if (kind === 'answer' && question === undefined) checkFirstQuestion(task);
   if (fetchesPayloadFirst(index, task, query, reply, parts)) return;
   index.addStep(task, event);

@@ -73,7 +73,7 @@ describe('common mistakes', () => {
     const authSecret = 'x'.repeat(32);
     const secured = await startBroker({ shards: 1, authSecret });
     try {
-      const token = await issueToken(authSecret, 'ann@example.com');
+      const token = await issueToken(authSecret, 'ann@example.com', { grant: { admin: 'read' } });
       await assert.rejects(join(secured.url, { token, agentId: 'ann' }), {
         code: 'UNAUTHORIZED',
         message: /agentId ann@example-com~/,

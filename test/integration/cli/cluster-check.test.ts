@@ -30,12 +30,13 @@ describe('flowbus cluster check', function () {
     const { files } = authority.issue('DNS:localhost', -1);
     const start = async (name: string, ...flags: string[]): Promise<Member> => {
       const common = ['--shards=1', '--mesh-port=0', '--stop-delay=0', `--auth-secret-file=${name}.secret`];
+      common.push(`--mesh-secret=${'m'.repeat(40)}`);
       const member = new Member(dir, runs, name, `--data-dir=${name}`, ...common, ...flags);
       await member.start();
       return member;
     };
     const a = await start('a', '--mailbox-size=32MiB');
-    const token = await issueToken(secret, 'operator');
+    const token = await issueToken(secret, 'operator', { grant: { admin: true } });
     const check = (...flags: string[]) =>
       new Command(['cluster', 'check', '--token', token, ...flags], a.url);
     const finds = async (...expected: string[]): Promise<void> => {

@@ -33,7 +33,12 @@ describe('a request over HTTP', () => {
 
   before(async () => {
     node = await startSecured({ meshPort: 0 }, { mesh: MESH_WORKER });
-    other = await startBroker({ node: 'other', authSecret: SECRET, join: [node.meshAddresses[0]] });
+    other = await startBroker({
+      node: 'other',
+      authSecret: SECRET,
+      meshSecret: SECRET,
+      join: [node.meshAddresses[0]],
+    });
     token = await tokenFor('admin');
   });
   after(async () => {
@@ -54,7 +59,7 @@ describe('a request over HTTP', () => {
             text = await response.text();
             return response.status !== 404;
           });
-          assert.equal(text, `${agentId} http ${n}`);
+          assert.equal(text, `${agentId} admin ${n}`);
         }),
       ),
     );

@@ -207,7 +207,7 @@ describe('rights', () => {
     assert.equal(await outcomeOf(asker.request({ capability: 'pay' }, 1)), 'FORBIDDEN_TOPIC');
   });
 
-  it('name the true sender over HTTP: the subject of a token with the claim, and http otherwise', async () => {
+  it('name the true sender over HTTP: the subject of the token, or http if it has none', async () => {
     const from: string[] = [];
     await (await joinWith(node, 'reader')).subscribe('open.who', (message) => void from.push(message.from));
     const tokens = [
@@ -220,7 +220,7 @@ describe('rights', () => {
       assert.equal((await call(node, await token, 'POST /v1/publish/open.who', 'x')).status, 202);
       await until('the message', () => from.length > index);
     }
-    assert.deepEqual(from, ['cron', 'http', 'http', 'http']);
+    assert.deepEqual(from, ['cron', 'cron', 'filed-cron', 'http']);
     for (const [index, sub] of ['flowbus', 'ann@example.com'].entries()) {
       await call(node, await tokenFor(sub, GRANT), 'POST /v1/publish/open.who', 'x');
       await until('the message', () => from.length > tokens.length + index);

@@ -17,12 +17,16 @@ export interface Bus {
   readonly url: string;
 }
 
-/** Starts a node with four shards that accepts the tokens of `tokenFor`. The caller must stop it. */
+/**
+ * Starts a node with four shards that accepts the tokens of `tokenFor`. The caller must stop it. A token without rights
+ * is an admin here, so that a test can act and inspect with one token. defaults.test.ts covers the default.
+ */
 export function startSecured(
   config: Partial<BrokerConfig> = {},
   options: StartOptions = {},
 ): Promise<RunningNode> {
-  return startBroker({ shards: 4, authSecret: SECRET, ...config }, options);
+  const secured = { authSecret: SECRET, meshSecret: SECRET, adminNeedsClaim: false };
+  return startBroker({ shards: 4, ...secured, ...config }, options);
 }
 
 /** Without `grant` the token has no claim. */

@@ -145,8 +145,8 @@ describe('the deployment files', () => {
       assert.equal(config.node, name);
       assert.ok(Number.parseInt(service.stop_grace_period, 10) * 1000 > stopTimeOf(config));
       assert.deepEqual(
-        ports.map((port) => Number(port.split(':')[1])),
-        [config.port],
+        ports.map((port) => port.replace(/:\d+:/, ' ')),
+        [`127.0.0.1 ${config.port}`],
       );
       assert.deepEqual(volumes, [`${name}:${config.dataDir}`]);
       assert.ok(name in compose.volumes);

@@ -181,9 +181,24 @@ describe('configuration', () => {
   });
 
   it('treats an empty variable as unset', () => {
-    const env = { FLOWBUS_PORT: '', FLOWBUS_CONFIG: '', FLOWBUS_COLOUR: '', FLOWBUS_AUTH_SECRET: '' };
+    const env = { FLOWBUS_PORT: '', FLOWBUS_CONFIG: '', FLOWBUS_COLOUR: '', FLOWBUS_OLD_AUTH_SECRET: '' };
     assert.equal(loadConfig({ env }).port, 8081);
     assert.equal(loadConfig({ env, file: file('port: 1\n') }).port, 1);
+  });
+
+  it('refuses an empty variable that would turn a protection off', () => {
+    for (const name of ['AUTH_SECRET', 'JWKS_URL', 'MESH_SECRET_FILE', 'TLS_KEY_FILE', 'RIGHTS_FILE'])
+      assert.match(refused({ env: { [`FLOWBUS_${name}`]: '' } }), new RegExp(`^FLOWBUS_${name}: is empty`));
+    const env = { FLOWBUS_AUTH_SECRET: '', FLOWBUS_JWKS_FILE: 'keys.pem' };
+    assert.equal(loadConfig({ env }).authSecret, undefined);
+  });
+
+  it('needs a secret for the mesh of a node with tokens, also on loopback', () => {
+    for (const tokens of [{ authSecret: 's'.repeat(32) }, { jwksFile: 'keys.pem' }]) {
+      const flags = { ...tokens, meshPort: 0 };
+      assert.match(refused({ flags }), /^the mesh has no secret.*--mesh-secret-file/);
+      assert.equal(loadConfig({ flags: { ...flags, meshSecret: 'm'.repeat(32) } }).meshPort, 0);
+    }
   });
 
   it('reports every problem from every source', () => {

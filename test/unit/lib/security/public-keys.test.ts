@@ -89,6 +89,13 @@ describe('public keys', () => {
     for (let end = 1; end < token.length; end += 7) await refused(token.slice(0, end), /malformed|signature/);
   });
 
+  it('refuse a token with an audience if the broker has none', async () => {
+    for (const claims of [{ aud: 'mail' }, { aud: ['mail'] }, { client_id: 'mail' }])
+      await refused(await signed({ alg: 'EdDSA' }, PAIRS.EdDSA.privateKey, claims), /set tokenAudience$/, {
+        keys,
+      });
+  });
+
   it('refuse the tokens of another audience or issuer', async () => {
     const trust = { keys, audience: 'bus', issuer: 'https://id.example' };
     const token = (claims: object) => signed({ alg: 'EdDSA' }, PAIRS.EdDSA.privateKey, claims);
