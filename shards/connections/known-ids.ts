@@ -34,7 +34,7 @@ export async function checkSameInput(
   const read = { call: 'read', task: address, createdAt, after: 0, input: true, history: true } as const;
   try {
     const { input } = await callTaskOnce(context, client, read);
-    // A chosen id keeps its input. But 0.4.0 dropped some, and so does a cancel on a full disk.
+    // A chosen id keeps its input. But 0.4.0 has dropped some, and so may damage, or a cancel on a full disk.
     if (input === undefined) return;
     const compare = async (): Promise<void> =>
       check(task, await load(context, client, input, task.to), await load(context, client, ask.body));

@@ -4,6 +4,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join as pathOf } from 'node:path';
 import type { Agent, RunningTask } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
+import { generatedId } from '../../lib/wire/task-ids.js';
 import { Database } from '../../shards/archive/database.js';
 import { currentArchive } from '../../shards/archive/files.js';
 import { usedBytes } from '../../shards/archive/lookups.js';
@@ -36,10 +37,10 @@ describe('the record of a task', () => {
     return names.filter((name) => name.endsWith('.journal')).map((name) => pathOf(dataDir, name));
   }
 
-  async function assertWhole(agent: Agent, state: string): Promise<void> {
+  async function assertWhole(agent: Agent, state: string, options = OPTIONS): Promise<void> {
     const { tasks } = await agent.tasks({ to, labels: OPTIONS.labels });
     const found = tasks.map(({ id, labels, conversation, state }) => ({ id, labels, conversation, state }));
-    assert.deepEqual(found, [{ ...OPTIONS, state }]);
+    assert.deepEqual(found, [{ ...options, state }]);
   }
 
   async function threeSteps(task: RunningTask): Promise<string> {
@@ -156,12 +157,18 @@ describe('the record of a task', () => {
   it('stays in a full archive when the large input that had it gives way (long)', async () => {
     const agent = await start({ archiveSize: 1024 * 1024 });
     await agent.work('review', () => 'the-result');
-    await agent.task(to, 'x'.repeat(60_000), OPTIONS);
-    for (let n = 0; n < 30; n++) await agent.task(to, 'x'.repeat(60_000));
+    // A chosen id keeps its input, so that another input is refused.
+    await agent.task(to, 'x'.repeat(60_000), { id: 'chosen' });
+    const options = { ...OPTIONS, id: generatedId() };
+    await agent.task(to, 'x'.repeat(60_000), options);
+    for (let n = 0; n < 29; n++) await agent.task(to, 'x'.repeat(60_000));
     await until('the archive', async () => (await metric(node!, 'flowbus_archive_tasks')) === 31);
 
     const restarted = await start({ archiveSize: 1024 * 1024 });
-    await assertWhole(restarted, 'done');
-    assert.equal((await (await restarted.task(to, '', OPTIONS)).result()).text(), 'the-result');
+    await assertWhole(restarted, 'done', options);
+    const task = await restarted.task(to, '', options);
+    await assert.rejects(task.input(), { code: 'PAYLOAD_GONE' });
+    assert.equal((await task.result()).text(), 'the-result');
+    await assert.rejects(restarted.task(to, 'other', { id: 'chosen' }), { code: 'TASK_ID_TAKEN' });
   });
 });
