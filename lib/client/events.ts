@@ -59,13 +59,13 @@ export interface ReconnectFailure {
 export interface Warning {
   /**
    * The kind of mistake.
+   * - `DATED_PROMPT`: an unnamed request to a model holds today's date, so a replay on another day may stop.
    * - `HANDLER_HANGS`: a handler has not ended within `warnAfter`.
    * - `FOREIGN_WILDCARD`: a pattern uses a wildcard of NATS or MQTT.
-   * - `REPLAY_MISSED`: a durable handler has sent a new request to a model, although stored answers are unused.
    * - `TOKEN_EXPIRING`: the token expires within a minute. It is a fixed string, or its renewal has failed.
    * - `UNCOUNTED_CALL`: a request through `task.fetch` looks like a model call, but its answer has no known format.
    */
-  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'REPLAY_MISSED' | 'TOKEN_EXPIRING' | 'UNCOUNTED_CALL';
+  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'DATED_PROMPT' | 'TOKEN_EXPIRING' | 'UNCOUNTED_CALL';
   /** One line for a log. */
   message: string;
   /** For `HANDLER_HANGS`: the pattern of the subscription, or `message` for a listener of that event. */

@@ -14,7 +14,7 @@ import { type Handler, isPromise, type Message } from './message.js';
 import type { SendOptions } from './message-options.js';
 import type { CallWatcher, OpenTelemetryApi, Span, SpanContext, Tracer } from './open-telemetry.js';
 import { providerOf } from './providers.js';
-import type { RunningTask } from './tasks/running-task.js';
+import type { RunningTask, StepOptions, ToolOptions } from './tasks/running-task.js';
 import type { TaskHandler } from './tasks/typed-handler.js';
 
 type Attributes = Record<string, string | number | undefined>;
@@ -99,9 +99,19 @@ function traceRun(task: RunningTask, span: Span, spans: Spans): void {
     typeof fn === 'function'
       ? (((...given: unknown[]) => spans.inner(name, attributes, () => fn(...given))) as F)
       : fn;
-  task.step = (name, fn, options) =>
-    step.call(task, name, inSpan('step', { 'flowbus.step.name': name }, fn), options) as never;
-  task.tool = (name, input, fn, options) =>
+  task.step = (name: string, fn: (signal: never) => unknown, options?: StepOptions) =>
+    step.call(
+      task,
+      name,
+      inSpan('step', { 'flowbus.step.name': name }, fn as () => unknown),
+      options,
+    ) as never;
+  task.tool = (
+    name: string,
+    input: unknown,
+    fn: (key: string, signal: never) => unknown,
+    options?: ToolOptions,
+  ) =>
     tool.call(
       task,
       name,
@@ -109,7 +119,7 @@ function traceRun(task: RunningTask, span: Span, spans: Spans): void {
       inSpan(
         `execute_tool ${name}`,
         { 'gen_ai.operation.name': 'execute_tool', 'gen_ai.tool.name': name },
-        fn,
+        fn as () => unknown,
       ),
       options,
     ) as never;

@@ -11,6 +11,8 @@ export interface Call {
   tool?: string | undefined;
   /** The model that is asked if the first has an outage. */
   fallback?: string | undefined;
+  /** It asks for a stream, and leaves that after the first event. */
+  leaves?: boolean | undefined;
 }
 
 /** Does something in the world with `input`. Steps are named by their `id`, and tools and subtasks by `name`. */
@@ -21,11 +23,16 @@ export interface Action {
   input: string;
 }
 
-/** `wrap` is a step around its moves, `try` catches their error, and `all` runs them in parallel. */
+/**
+ * `wrap` is a step around its moves, `try` catches their error, and `all` runs them in parallel. If the first move of a
+ * `saga` fails, the second undoes it.
+ */
 export interface Block {
-  kind: 'sequence' | 'all' | 'wrap' | 'try';
+  kind: 'sequence' | 'all' | 'wrap' | 'try' | 'saga';
   id: string;
   moves: Move[];
+  /** A `wrap` has the option `retry`, and a `saga` throws the error again, so that the task is retried. */
+  retries?: boolean;
   /** Repeats the moves for each of these. `unroll` does that, so no interpreter sees a loop. */
   documents?: string[];
 }
@@ -46,6 +53,7 @@ export const DEPLOYS = [
   'move',
   'add',
   'remove',
+  'data',
 ] as const;
 export type Deploy = (typeof DEPLOYS)[number];
 
@@ -64,15 +72,13 @@ export function unroll(move: Move): Move {
 
 export class Inventor {
   /** Whether different places of the handler call one tool, and give subtasks to one capability. */
-  readonly sharesNames: boolean;
-  /** Whether a call goes on without the result of a step that has failed. */
-  hasOptionalData = false;
+  readonly #sharesNames: boolean;
   readonly #random: Random;
   #count = 0;
 
   constructor(random: Random) {
     this.#random = random;
-    this.sharesNames = random.chance(0.3);
+    this.#sharesNames = random.chance(0.3);
   }
 
   handler(): Block {
@@ -136,8 +142,18 @@ export class Inventor {
       case 'remove': {
         // The actions that need the call's answer go with it.
         let job = parent;
-        while (job.id.startsWith('wrap')) job = parentOf(job);
+        while (job.id.startsWith('wrap') || (job.kind === 'try' && job.moves[0].kind === 'call'))
+          job = parentOf(job);
         job.moves = [];
+        break;
+      }
+      case 'data': {
+        // The same instructions about another document are another call, with an id of its own.
+        call.system = call.system && `${call.system}\n${this.#words(1)}`;
+        if (call.system === '') call.user += ` ${this.#words(1)}`;
+        const text = JSON.stringify(handler);
+        const id = this.#id('call', document);
+        return JSON.parse(text.replaceAll(`"${call.id}"`, `"${id}"`).replaceAll(`{${call.id}}`, `{${id}}`));
       }
     }
     return handler;
@@ -145,12 +161,19 @@ export class Inventor {
 
   #part(): Move {
     const random = this.#random;
-    const job = (document: string): Move =>
-      random.chance(0.5) ? this.#block('try', document, [this.#job(document)]) : this.#job(document);
+    const job = (document: string): Move => {
+      if (random.chance(0.15)) return this.#saga(document);
+      return random.chance(0.45) ? this.#block('try', document, [this.#job(document)]) : this.#job(document);
+    };
     if (random.chance(0.4)) return job('');
     if (random.chance(0.3)) return this.#block('all', '', [job(''), job('')]);
     const loop = this.#block(random.pick(['sequence', 'sequence', 'all']), '', [job('#')]);
     return { ...loop, documents: DOCUMENTS.slice(random.below(2)) };
+  }
+
+  #saga(document: string): Block {
+    const undo = this.#action(this.#random.pick(['step', 'tool', 'subtask']), document);
+    return this.#block('saga', document, [this.#block('sequence', document, [this.#job(document)]), undo]);
   }
 
   /** Loads something, asks the LLM about it, and acts on the answers. */
@@ -160,14 +183,14 @@ export class Inventor {
     let data = document;
     if (random.chance(0.6)) {
       const load = this.#action(random.pick(['step', 'step', 'step', 'tool', 'subtask']), document);
-      const isOptional = random.chance(0.1);
-      this.hasOptionalData ||= isOptional;
-      moves.push(isOptional ? this.#block('try', document, [load]) : load);
+      moves.push(random.chance(0.1) ? this.#block('try', document, [load]) : load);
       data += ` {${load.id}}`;
     }
     do {
       const call = this.#call(document, data);
-      moves.push(random.chance(0.15) ? this.#block('wrap', document, [call]) : call);
+      moves.push(
+        random.chance(0.25) ? this.#block(random.pick(['wrap', 'wrap', 'try']), document, [call]) : call,
+      );
       const kinds = ['step', 'step', 'tool', 'tool', 'tool', 'subtask', 'question'] as const;
       moves.push(...this.#some(0, 2, () => this.#action(random.pick(kinds), document, `{${call.id}}`)));
       data = `${document} {${call.id}}`;
@@ -180,13 +203,15 @@ export class Inventor {
     const id = this.#id('call', document);
     const rules = this.#words(16) + (random.chance(0.1) ? ' It is {time}.' : '');
     const isInSystem = random.chance(0.4);
+    const leaves = random.chance(0.1);
     return {
       kind: 'call',
       id,
       system: isInSystem ? `${rules}\n${data}` : rules,
       user: isInSystem ? 'What now?' : `Look at this. ${data}`,
       model: 'main',
-      tool: random.chance(0.2) ? this.#name('tool') : undefined,
+      leaves,
+      tool: !leaves && random.chance(0.2) ? this.#name('tool') : undefined,
       fallback: random.chance(0.15) ? 'spare' : undefined,
     };
   }
@@ -197,7 +222,7 @@ export class Inventor {
   }
 
   #block(kind: Block['kind'], document: string, moves: Move[]): Block {
-    return { kind, id: this.#id(kind, document), moves };
+    return { kind, id: this.#id(kind, document), moves, retries: this.#random.chance(0.4) };
   }
 
   #id(kind: string, document: string): string {
@@ -205,7 +230,7 @@ export class Inventor {
   }
 
   #name(kind: string): string {
-    return `${kind}-${this.sharesNames ? 0 : this.#count}`;
+    return `${kind}-${this.#sharesNames ? 0 : this.#count}`;
   }
 
   /** Invented words, so that the instructions of two calls have none in common. */

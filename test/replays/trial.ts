@@ -1,13 +1,11 @@
 /** Takes the task of one seed to its end, as its asker, its subtasks' workers and an operator would. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Agent, connect, type Task } from '../../lib/client/index.js';
-import { excuseLastStop, excuseStop } from './exceptions.js';
-import type { Deploy } from './handlers.js';
-import { type StartWorker, World } from './world.js';
+import { type StartWorker, type Style, World } from './world.js';
 
-/** The guide allows these changes. Without this list, an SDK that always stops would pass. */
-const HARMLESS: readonly Deploy[] = ['pad', 'edit', 'model'];
 const MAX_RETRIES = 12;
+/** A task whose saga has undone something may fail for good. It is retried so many times. */
+const SAGA_RETRIES = 3;
 const TIME_LIMIT = 120_000;
 const POLL_PAUSE = 250;
 /** A question inside a step never suspends its task, so it is answered after so many polls. */
@@ -19,10 +17,12 @@ export class Trial {
   stops = 0;
   /** Whether the operator will first retry a stopped task without a rollback. */
   #triesSameCode: boolean;
+  /** How many entries of the log are of the SDK of an earlier release. */
+  #oldEntries = 0;
 
-  constructor(seed: number) {
+  constructor(seed: number, styles: readonly Style[]) {
     this.seed = seed;
-    this.world = new World(seed);
+    this.world = new World(seed, styles);
     this.#triesSameCode = this.world.random.chance(0.3);
   }
 
@@ -33,10 +33,16 @@ export class Trial {
     const retry = world.random.chance(0.6) && { base: 1, cap: 1, maxAttempts: 3 };
     const names = new Set(world.moves.flatMap((move) => (move.kind === 'subtask' ? move.name : [])));
     const helpers = await Promise.all([...names].map((name) => this.#serveSubtasks(url, `${id}-${name}`)));
-    world.isUpgraded = startFirst !== startWorker;
-    let worker = startFirst(id, (event) => {
-      if (event.kind !== 'begin' || world.log.length === 0 || !world.isUpgraded) return world.tell(event);
-      return new Promise(() => world.onCrash());
+    const isUpgraded = startFirst !== startWorker;
+    let worker = startFirst(id, async (event) => {
+      if (!isUpgraded) return world.tell(event);
+      if (event.kind === 'begin' && world.log.length > 0) return new Promise(() => world.onCrash());
+      const told = world.tell(event);
+      this.#oldEntries = world.log.length;
+      // The deploy of the new SDK gives the calls their names.
+      return event.kind === 'begin' && world.style === 'named'
+        ? { ...(await told), style: 'careless' }
+        : told;
     });
     world.onCrash = () => {
       worker = worker.then((end) => end()).then(() => startWorker(id, world.tell));
@@ -64,13 +70,17 @@ export class Trial {
     const { world } = this;
     const end = Date.now() + TIME_LIMIT;
     for (let retries = 0, polls = 0; task.state !== 'done'; await task.refresh()) {
-      if (Date.now() > end || retries > MAX_RETRIES) return world.breach('the task does not end');
+      if (Date.now() > end || retries > MAX_RETRIES)
+        return world.breach('no end: the task neither finishes nor stops');
       if (task.state === 'failed') {
         const message = await task
           .result()
           .then(String, (error) => error.message.replace(/.*?has failed: /, ''));
         world.log.push(`FAILS: ${message}`);
-        if (message.includes('REPLAY_DIVERGED') && !this.#remedy(message)) return;
+        if (
+          message.includes('REPLAY_DIVERGED') ? !this.#remedy() : world.hasUndone && retries >= SAGA_RETRIES
+        )
+          return;
         retries++;
         await task.retry();
       } else if (task.question !== null && (task.suspended || ++polls > MAX_POLLS)) {
@@ -92,20 +102,30 @@ export class Trial {
   }
 
   /** Judges a stop, and prepares the retry. Returns false if nothing is left to try. */
-  #remedy(message: string): boolean {
+  #remedy(): boolean {
     const { world } = this;
-    const { deployed } = world;
     this.stops++;
     world.freeze();
-    if ([...deployed].every((change) => HARMLESS.includes(change)))
-      world.breach(`the task has stopped after ${[...deployed].join() || 'no deploy'}`, excuseStop(world));
-    // The operator reads the error, and would not retry the deployed code against this warning.
-    const isDecided = message.includes('A retry takes it for');
-    if (this.#triesSameCode && !isDecided) this.#triesSameCode = false;
-    else if (!world.rollBack() && !isDecided) {
-      world.breach('the earlier code stops too', excuseLastStop(world));
+    if (world.isHarmless && this.#isRepeatable)
+      world.breach(`needless stop: after ${[...world.deployed].join() || 'no deploy'}`);
+    if (this.#triesSameCode) this.#triesSameCode = false;
+    else if (!world.rollBack()) {
+      // For what the deployed code has stored, the rollback is a deploy like any other.
+      if (this.#isRepeatable && !world.hasActedSinceDeploy) world.breach('needless stop: after a rollback');
       return false;
     }
     return true;
+  }
+
+  /** Whether each run of unchanged code makes the requests that the task has stored. */
+  get #isRepeatable(): boolean {
+    const { log, moves, style, deployed } = this.world;
+    const oldLog = log.slice(0, this.#oldEntries);
+    // Release 0.4.0 has stored no stream that was left, and its answers have no names.
+    const left = moves.filter((move) => move.kind === 'call' && move.leaves);
+    if (left.some(({ id }) => oldLog.some((entry) => entry.startsWith(`${id} gets`)))) return false;
+    if (oldLog.length > 0 && [...deployed].some((change) => change !== 'pad')) return false;
+    const isOldTask = oldLog.some((entry) => /^call\w+ gets/.test(entry));
+    return style !== 'careless' || isOldTask || !JSON.stringify(moves).includes('{time}');
   }
 }

@@ -6,7 +6,7 @@
  *
  * A `text` is one call and a step, a `loop` is three calls and three tools, and the name that follows these words must get
  * an answer of its own, the same in every run. A `flaky` step fails once. A `slow` tool outlasts the patience of a stop.
- * With `rejects`, the handler throws as soon as it has the answer.
+ * `name` names a conversation, and `fields` go into its requests.
  */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -54,7 +54,6 @@ class Stage {
       else {
         const name = move.text ?? move.loop;
         const answer = await this.talk(task, move);
-        if (move.rejects) throw new Error('This is no JSON.');
         if (move.tool) await task.tool('send', answer, () => this.tools.push(name));
         if (move.subtask)
           await (await task.subtask({ capability: 'check' }, `${move.subtask} ${answer}`)).result();
@@ -70,19 +69,25 @@ class Stage {
     throw new Error('503');
   }
 
-  async embed(task: RunningTask, { embed, byPosition }: Json): Promise<void> {
+  async embed(task: RunningTask, { embed, name }: Json): Promise<void> {
     const init = { method: 'POST', body: JSON.stringify({ ...embed, input: 'Otters.' }) };
-    await (await task.fetchWith({ byPosition })(`${this.model.url}/embeddings`, init)).json();
+    await (await task.fetchWith({ name })(`${this.model.url}/embeddings`, init)).json();
   }
 
   async talk(task: RunningTask, move: Json): Promise<string> {
     const { loop, system, more = '', user = 'My parcel is broken.', path = 'chat/completions' } = move;
-    const fetch = task.fetchWith({ byPosition: move.byPosition });
+    const fetch = task.fetchWith({ name: move.name, byPosition: move.byPosition });
     const tools = loop && (move.tools ?? ['refund']).map((name: string) => ({ name }));
     const messages: Json[] = [{ role: 'user', content: user }];
     if (system) messages.unshift({ role: 'system', content: prompts[system] + more });
     for (;;) {
-      const body = JSON.stringify({ model: move.model ?? 'm', messages, tools, stream: move.stream });
+      const body = JSON.stringify({
+        model: move.model ?? 'm',
+        messages,
+        tools,
+        stream: move.stream,
+        ...move.fields,
+      });
       const { url } = move.down ? this.#unreliable : this.model;
       const response = await fetch(`${url}/${path}`, { method: 'POST', body });
       const text = await response.text();
@@ -133,15 +138,13 @@ describe('After a deploy', function () {
       task ??= await submit(title);
       if (fails.includes(at)) await assert.rejects(task.result());
       await rests(task);
-      if (task.question && moves[0].try?.[0].ask) await task.answer('yes').then(() => rests(task!));
       assert.equal(
         task.state,
         failures.includes(at) ? 'failed' : 'asking',
         `deploy ${at}: ${task.error?.message}`,
       );
       if (!task.error || fails.includes(at)) continue;
-      assert.match(task.error.message, new RegExp(`^REPLAY_DIVERGED: .*${says}`, 'i'));
-      assert.equal(task.error.message.includes('byPosition'), says.includes('position'), task.error.message);
+      await assert.rejects(task.result(), new RegExp(`REPLAY_DIVERGED: .*${says}`, 'i'));
     }
     assert.deepEqual(stage.tools, [...new Set(stage.tools)]);
     for (const part of [0, 1])
@@ -170,11 +173,13 @@ describe('After a deploy', function () {
 
   for (const { title } of scenes) it(title, () => ends.get(title));
 
-  it('the timeline shows the answers that were reused, and each tool by its name', async () => {
-    const { address } = await ends.get(scenes[0].title)!;
+  it('the timeline shows the answers that went by position, and each tool by its name', async () => {
+    const { address } = await ends.get(
+      scenes.find(({ title }: Json) => title.endsWith('by position')).title,
+    )!;
     const show = new Run(['task', 'show', address, '--url', node.url]);
     assert.equal(await show.exit(), 0, show.err);
-    assert.equal(show.out.match(/changed requests reused the answers of LLM calls 1, 2, 3\n/g)?.length, 2);
+    assert.equal(show.out.match(/a changed request reused the answer of LLM call \d\n/g)?.length, 3);
     assert.equal(show.out.match(/ refund, /g)?.length, 3, show.out);
   });
 
@@ -182,7 +187,9 @@ describe('After a deploy', function () {
     const stage = new Stage(server);
     const answers: string[] = [];
     handlers.set('bad', async (task) => {
-      answers.push(await stage.talk(task, { system: task.attempt === 1 ? 'digest' : 'longer digest' }));
+      answers.push(
+        await stage.talk(task, { name: 'a', system: task.attempt === 1 ? 'digest' : 'longer digest' }),
+      );
       if (task.attempt === 1) throw new Error('This is no JSON.');
     });
     const task = await submit('bad');
@@ -198,7 +205,7 @@ describe('After a deploy', function () {
     handlers.set('chat', async (task) => {
       for await (const note of task.notes) {
         if (note.text() === 'Bye.') return task.step('close', () => {});
-        await stage.talk(task, { system, user: note.text() });
+        await stage.talk(task, { name: `reply to ${note.n}`, system, user: note.text() });
       }
     });
     const task = await submit('chat');
@@ -219,7 +226,7 @@ describe('After a deploy', function () {
     const stage = new Stage(server);
     handlers.set('inside', async (task) => {
       const isFirst = task.attempt === 1;
-      await stage.talk(task, { system: isFirst ? 'digest' : 'longer digest' });
+      await stage.talk(task, { name: 'a', system: isFirst ? 'digest' : 'longer digest' });
       return task.step('approve', async () => {
         const verdict = await task.ask('Send it?');
         return isFirst ? task.fail('As good as a crash.') : verdict;
@@ -233,31 +240,15 @@ describe('After a deploy', function () {
     assert.deepEqual([(await task.result()).text(), stage.model.paid], ['yes', 1]);
   });
 
-  it('a task stops if its framework no longer runs the tool that a person has approved', async () => {
-    const stage = new Stage(server);
-    handlers.set('schema', async (task) => {
-      const tool = task.tool.bind(task);
-      task.tool = (...args) => task.ask('Refund?').then(() => tool(...args));
-      await stage.talk(task, { loop: 'a', system: 'desk' });
-    });
-    const task = await submit('schema');
-    await rests(task);
-    handlers.set('schema', async (task) => {
-      task.tool = () => Promise.resolve('The input does not fit the schema.' as never);
-      await stage.talk(task, { loop: 'a', system: 'friendly desk' });
-    });
-    await task.answer('yes');
-    await assert.rejects(task.result(), /REPLAY_DIVERGED.*Its tools were not run/);
-    assert.equal(stage.model.paid, 1);
-  });
-
   it('a call that a crash has interrupted does not get the answer of its parallel look-alike', async () => {
     const stage = new Stage(server);
     const answers: string[] = [];
     handlers.set('swap', async (task) => {
       const model = `model ${task.attempt}`;
       const systems = task.attempt === 1 ? ['contra'] : ['pro', 'contra'];
-      answers.push(...(await Promise.all(systems.map((system) => stage.talk(task, { system, model })))));
+      answers.push(
+        ...(await Promise.all(systems.map((system) => stage.talk(task, { name: system, system, model })))),
+      );
       await task.step('log', () => {});
       assert.ok(task.attempt > 1);
     });
@@ -280,25 +271,13 @@ describe('After a deploy', function () {
     assert.deepEqual([stage.tools.length, task.attempts], [2, 2]);
   });
 
-  it('the next attempt runs a tool again whose error has ended the attempt, although another branch has acted since', async () => {
-    const stage = new Stage(server);
-    handlers.set('branch', async (task) => {
-      const refund = task.tool('refund', 17, () => assert.ok(task.attempt > 1));
-      await refund.catch(() => undefined);
-      await stage.play(task, [{ text: 'a', tool: true }]);
-      await refund;
-    });
-    const retry = { base: 1, maxAttempts: 2 };
-    await (await agent.task({ capability: 'desk' }, '', { id: 'branch', retry })).result();
-  });
-
   it('unchanged code does not stop at the answers that its onQuestion has had', async () => {
     const stage = new Stage(server);
-    handlers.set('child', async (task) => [
-      await task.ask('One?'),
-      await task.sleep('pause', 500),
-      await task.ask('Two?'),
-    ]);
+    handlers.set('child', async (task) => {
+      await task.ask('One?');
+      await task.sleep('pause', 500);
+      await task.ask('Two?');
+    });
     handlers.set('parent', async (task) => {
       const onQuestion = (question: TaskContent) =>
         stage.talk(task, { system: 'digest', user: question.text() });

@@ -164,7 +164,7 @@ describe('A durable task', function () {
       assert.deepEqual([await textOf(submit()), calls], ['Error: Try 3 has 1,0.', ['done', 'deep', 'slow']]);
     });
 
-    it("keeps a step's error through a suspension, but not after a failed attempt", async () => {
+    it("keeps a step's error through a suspension and a failed attempt, once it has acted on it", async () => {
       const seen: unknown[] = [];
       await work(async (task) => {
         const refuse = () =>
@@ -176,7 +176,7 @@ describe('A durable task', function () {
       const task = await submit(RETRY);
       await answer(task, 'yes');
       await task.result();
-      assert.deepEqual(seen, ['No 1. 429', 'No 1. 429', 'No 2. 429']);
+      assert.deepEqual(seen, ['No 1. 429', 'No 1. 429', 'No 1. 429']);
     });
 
     it('goes on after a deploy that adds, removes and reorders steps', async () => {

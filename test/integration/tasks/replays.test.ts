@@ -140,11 +140,11 @@ describe('A durable handler', function () {
       assert.deepEqual(seen, ['awaits', 'awaits']);
     });
 
-    it('stores nothing for subtasks whose order can no longer matter', async () => {
+    it('stores no order of subtasks if that can no longer matter', async () => {
       const task = await start((task) => Promise.all([1, 2, 3].map((ms) => child(task, ms))), {
         suspendAfter: 60_000,
       });
-      for await (const { kind } of task) assert.notEqual(kind, 'checkpoint');
+      for await (const { checkpoint } of task) assert.notEqual(checkpoint?.name, '@ended');
     });
   });
 

@@ -2,8 +2,9 @@
  * What a checkpoint keeps of an error: the fields by which programs tell errors apart, its stack and its causes.
  * Of other objects in it only `response.status` is kept, because HTTP clients put headers and keys into them.
  */
-import { describe } from '../../../errors.js';
-import { isSecretName, masked } from './secrets.js';
+import { describe, FlowbusError } from '../../../errors.js';
+import { masked } from '../../masking.js';
+import { isSecretName } from './secrets.js';
 
 /** UTF-16 units of each text. A stack may have twice as many, because it begins with the message. */
 const MAX_TEXT = 2000;
@@ -14,6 +15,14 @@ const PLAIN = '$flowbusPlain';
 /** These may be getters of the class, or not enumerable. */
 const USUAL = ['name', 'message', 'stack', 'code', 'status', 'statusCode'];
 const HIDDEN = ['message', 'stack', 'cause', 'errors'];
+
+/** Other classes are not known in a replay. They live on in the `name` of the error. */
+const CLASSES = new Map<unknown, new (...args: never[]) => Error>(
+  [AggregateError, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError].map((one) => [
+    one.name,
+    one,
+  ]),
+).set('FlowbusError', FlowbusError);
 
 type Fields = Record<string, unknown>;
 
@@ -30,7 +39,7 @@ export function storedThrown(thrown: unknown): object {
     : { error: { message: describe(error) }, thrown: { value: error } };
 }
 
-export function restoreThrown({ error, thrown }: { error: Fields; thrown?: { value: unknown } }): unknown {
+export function restoreThrown({ error, thrown }: { error?: Fields; thrown?: { value: unknown } }): unknown {
   return thrown ? thrown.value : restored(error);
 }
 
@@ -45,6 +54,8 @@ function kept(thrown: unknown, budget: { left: number }): unknown {
     if (typeof value === 'boolean' || !isSecretName(name))
       fields[name] = value === null ? null : simple(value);
   }
+  if (isError && fields.name === 'Error')
+    fields.name = simple(read(read(thrown, 'constructor'), 'name')) || 'Error';
   if (typeof fields.stack === 'string') {
     const message = String(read(thrown, 'message'));
     const stack = String(read(thrown, 'stack')).replace(message, () => message.slice(0, MAX_TEXT));
@@ -79,7 +90,7 @@ function restored(stored: unknown): unknown {
   if ('cause' in fields) fields.cause = restored(fields.cause);
   if (Array.isArray(fields.errors)) fields.errors = fields.errors.map(restored);
   if (isPlain) return fields;
-  const error = new Error();
+  const error = Reflect.construct(Error, [], CLASSES.get(fields.name) ?? Error);
   for (const [name, value] of Object.entries(fields)) define(error, name, value, !HIDDEN.includes(name));
   return error;
 }

@@ -4,10 +4,11 @@
  */
 import { nameOfPrompt, type StoredPrompt } from '../../../wire/checkpoint-names.js';
 import { utf8Size } from '../../../wire/text.js';
+import { masked } from '../../masking.js';
 import { digestOf } from '../digest.js';
 import type { Durable } from '../durable/durable.js';
 import type { Host } from '../durable/host.js';
-import { isSecretName, masked } from '../durable/secrets.js';
+import { isSecretName } from '../durable/secrets.js';
 import { decodeValue } from '../durable/values.js';
 import type { Json } from './request.js';
 

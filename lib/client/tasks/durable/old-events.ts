@@ -1,0 +1,36 @@
+/** The events that release 0.4.0 or an earlier one has stored: those of the runs before the checkpoint `RULES`. */
+import { RULES, TOOL_STEP } from '../../../wire/checkpoint-names.js';
+import type { Step } from '../../../wire/task.js';
+import { type Action, scopeOf } from './actions.js';
+
+/** The times of events may be off by this much (ms). */
+const CLOCK_SLACK = 100;
+
+export class OldEvents {
+  /** Whether such a release has begun the task. */
+  isOldTask = false;
+  isMarked = false;
+  /** The number of the event behind the last of those runs. */
+  last = 0;
+  /** Calls of models that have failed, by the `keyOf` of their outlines. Only the status was stored. */
+  readonly outages = new Map<string, { readonly n: number; readonly status: number }>();
+  #lacksMark = false;
+
+  /** Takes each event in turn. The whole run of the mark is new, because a subtask may overtake the mark. */
+  note({ n, kind, checkpoint, usage }: Step): void {
+    if (this.isMarked) return;
+    if (checkpoint?.name === RULES) this.isMarked = true;
+    else if (kind === 'begin' || kind === 'resumed') [this.last, this.isOldTask] = [n, this.#lacksMark];
+    else
+      this.#lacksMark ||=
+        kind === 'suspended' || kind === 'child' || Boolean(checkpoint && (checkpoint.threw || usage));
+  }
+
+  /** Those releases did not list the actions inside a step, so the times decide. `began` is the event of `ENTERED`. */
+  isInside({ key, n, at }: Action, step: Step, began: number = step.n): boolean {
+    const scope = TOOL_STEP.exec(key)?.[2];
+    if (n >= step.n || scope === scopeOf('')) return false;
+    const { name, ms } = step.checkpoint!;
+    return scope === scopeOf(name) || n > began || at > step.at - ms - CLOCK_SLACK;
+  }
+}

@@ -1,0 +1,257 @@
+/** Runs the steps of a durable handler, or gives them the results of earlier runs. */
+import { FlowbusError } from '../../../errors.js';
+import { backoff, jittered } from '../../../repeating.js';
+import { NOW, TEXT } from '../../../wire/checkpoint-names.js';
+import { Encoding } from '../../../wire/frame.js';
+import type { Retry } from '../../../wire/retry.js';
+import type { Checkpoint, Step } from '../../../wire/task.js';
+import type { EncodedPayload } from '../../payload.js';
+import { digestOf } from '../digest.js';
+import { actionOfStep, nameOfStep } from './actions.js';
+import type { Durable } from './durable.js';
+import type { Host } from './host.js';
+import { NEW } from './order.js';
+import { Scope } from './scopes.js';
+import { asUnstorable, decodeValue, encodeError, encodeValue, isUnstorable } from './values.js';
+
+const RETRY = { maxAttempts: 5, base: 1000, cap: 30_000 };
+/** A step that waits for its next try looks this often (ms) whether its worker drains. */
+export const DRAIN_CHECK = 250;
+
+export interface StepPlan {
+  readonly name: string;
+  /** Gets a signal only with a `timeout`. */
+  fn(signal?: AbortSignal): unknown;
+  readonly retry?: Retry | undefined;
+  /** For each try (ms). */
+  readonly timeout?: number | undefined;
+  /** The end of a sleep. */
+  readonly until?: number | undefined;
+}
+
+/** Decodes the result of a step, or throws its error. Each caller gets a copy of its own. */
+type Result = () => unknown;
+
+/** A step inside another, whose next try calls it again. */
+interface Inner {
+  readonly scope: Scope;
+  readonly result: Promise<Result>;
+}
+
+export class Steps {
+  /** The last note that a replayed step had taken. */
+  lastNoteUsed = 0;
+  /** Whether the handler has called `now`. */
+  hasReadClock = false;
+  readonly #attempt: Host;
+  readonly #durable: Durable;
+  readonly #names = new Set<string>();
+  readonly #inner = new Map<string, Inner>();
+
+  constructor(attempt: Host, durable: Durable) {
+    this.#attempt = attempt;
+    this.#durable = durable;
+  }
+
+  /** May throw at once. */
+  call(plan: StepPlan): Promise<unknown> {
+    const { name } = plan;
+    const { idleness, replay, scopes } = this.#durable;
+    if (this.#names.has(name))
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `The task has a step or a sleep named ${name} already. In a loop, put an index or an id into the name.`,
+      );
+    this.#names.add(name);
+    idleness.replayCost++;
+    const stored = replay.checkpoints.get(name);
+    replay.checkpoints.delete(name);
+    const outer = scopes.steps;
+    for (const { inner } of outer) inner.push(name);
+    scopes.began(name);
+    const earlier = this.#inner.get(name);
+    const scope = earlier?.scope ?? new Scope(name);
+    if (!stored && !earlier) this.#durable.noteStart(name);
+    const result = earlier
+      ? this.#callAgain(plan, earlier)
+      : stored
+        ? this.#callStored(plan, scope, stored)
+        : this.#run(plan, scope);
+    if (outer.length > 0) this.#inner.set(name, { scope, result });
+    return result.then((decode) => decode());
+  }
+
+  /** The time of the first run. Calls are counted in each step by itself, because a replay skips finished steps. */
+  now(): Promise<unknown> {
+    this.hasReadClock = true;
+    const { scopes } = this.#durable;
+    const stem = NOW + digestOf(scopes.names.at(-1) ?? '');
+    return this.call({ name: `${stem}-${scopes.count(stem)}`, fn: () => new Date() });
+  }
+
+  async #callAgain(plan: StepPlan, { scope, result }: Inner): Promise<Result> {
+    const { replay, failures, idleness } = this.#durable;
+    replay.reach([plan.name], scope.actions);
+    const decode = await result.catch(() => undefined);
+    const error = { n: scope.storedAt, isOfEarlierTry: true };
+    if (decode && (!scope.hasFailed || (await idleness.work(() => failures.throwsAgain(error)))))
+      return decode;
+    replay.expect([plan.name, ...scope.actions]);
+    return this.#run(plan, scope);
+  }
+
+  async #callStored(plan: StepPlan, scope: Scope, stored: Step): Promise<Result> {
+    const { replay, failures, idleness } = this.#durable;
+    const { name, threw = false } = stored.checkpoint!;
+    Object.assign(scope, { storedAt: stored.n, hasFailed: threw });
+    replay.reach([name]);
+    const result = await idleness.work(async () => {
+      const { payload, encoding } = await this.#durable.fetching(this.#attempt.contentOf(stored));
+      if (threw && !(await failures.throwsAgain(stored, true))) return undefined;
+      await this.#skip(stored);
+      return () => decodeValue(payload, encoding === 'json');
+    });
+    if (result !== undefined) return result;
+    replay.expect([name]);
+    replay.entered.getOrInsert(name, 0);
+    return this.#run(plan, scope);
+  }
+
+  /** Takes the answers and notes of a step that does not run, and writes its text. */
+  async #skip(stored: Step): Promise<void> {
+    const { replay, scopes } = this.#durable;
+    const { name } = stored.checkpoint!;
+    await this.#durable.turn(stored.n);
+    // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
+    const used = replay.used.get(name);
+    if (used !== undefined) replay.dropAnswers(used.answers);
+    this.lastNoteUsed = Math.max(this.lastNoteUsed, used?.lastNote ?? 0);
+    replay.passedCheckpoint(stored.n, name);
+    const text = replay.missingText.get(name);
+    if (text === undefined || !this.#attempt.isRunning) return;
+    replay.missingText.delete(name);
+    scopes.wrote(text);
+    void this.#attempt.writer.write(text);
+  }
+
+  async #run(plan: StepPlan, scope: Scope): Promise<Result> {
+    const { name, retry } = plan;
+    const attempt = this.#attempt;
+    const durable = this.#durable;
+    const { idleness, replay, scopes } = durable;
+    const began = performance.now();
+    if (durable.races.holds(NEW)) await durable.afterRaces();
+    for (let tries = 1; ; tries++) {
+      if (durable.beginsNoStep) await durable.awaitOtherWorker(name);
+      let hasReturned = false;
+      // This is `idleness.work` inlined, because each further promise slows a checkpoint.
+      const endWork = idleness.count('working');
+      try {
+        if (idleness.back !== undefined) await idleness.back;
+        if (durable.holdsNewBack && tries === 1) await this.#beforeRun(name);
+        if (replay.isBehind) replay.passed({ for: 'worker', name });
+        attempt.end.throwIfFired();
+        for (const inner of scope.inner) this.#names.delete(inner);
+        if (scopes.refusal) throw scopes.refusal;
+        const result = await (plan.timeout === undefined
+          ? scopes.run(scope, plan.fn)
+          : this.#runTimed(plan, scope));
+        if (scope.isRefused) throw scopes.refusal;
+        hasReturned = true;
+        const value = encodeValue(name, result);
+        scopes.finish(scope);
+        const midText = scopes.isWriting || replay.missingText.size > 0 || undefined;
+        await this.#store({ name, until: plan.until, ms: msSince(began), midText }, scope, value);
+        this.#noteEnd(scope, false);
+        // Nobody can change a string, so it needs no copy.
+        if (typeof result === 'string') return () => result;
+        return () => decodeValue(value.bytes, value.encoding === Encoding.json);
+      } catch (error) {
+        const { code } = Object(error);
+        if (hasReturned && (code === 'PAYLOAD_TOO_LARGE' || code === 'TASK_FULL'))
+          asUnstorable(error as FlowbusError);
+        if (!attempt.isRunning) throw error;
+        const hasTries = retry !== undefined && tries < (retry.maxAttempts ?? RETRY.maxAttempts);
+        if (!hasTries || hasReturned || isUnstorable(error) || scopes.refusal)
+          return await this.#fail({ name, until: plan.until, ms: msSince(began), threw: true }, scope, error);
+        await this.#backOff(tries, retry);
+        // The next try is a replay of this step.
+        replay.expect(scope.actions);
+      } finally {
+        endWork();
+      }
+    }
+  }
+
+  /** A step that an earlier run has begun is no new one, and neither is a look at the clock. */
+  async #beforeRun(name: string): Promise<void> {
+    const durable = this.#durable;
+    const enteredAt = durable.replay.entered.get(name);
+    if (enteredAt === undefined)
+      return durable.beforeNew(name.startsWith(NOW) ? undefined : nameOfStep(name));
+    await Promise.all([durable.order.turn(enteredAt || NEW), durable.bookkeeping.flush()]);
+  }
+
+  /** Nothing can end a function that ignores its signal. But it begins no further step, and nobody gets its result. */
+  async #runTimed({ name, fn, timeout }: StepPlan, scope: Scope): Promise<unknown> {
+    const { scopes } = this.#durable;
+    const limit = new AbortController();
+    const { promise: expired, reject } = Promise.withResolvers<never>();
+    const timer = setTimeout(() => {
+      const error = new FlowbusError(
+        'TIMEOUT',
+        `The timeout of ${timeout} ms has ended ${nameOfStep(name)}.`,
+      );
+      reject(error);
+      limit.abort(error);
+    }, timeout);
+    const signal = AbortSignal.any([limit.signal, this.#attempt.end.signal, scopes.limit ?? []].flat());
+    try {
+      return await scopes.run(scope, () => Promise.race([expired, scopes.within(signal, () => fn(signal))]));
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  /** The handler gets the stored copy of the error, as in a replay. It does so even if the task has no room for that. */
+  async #fail(checkpoint: Checkpoint, scope: Scope, error: unknown): Promise<Result> {
+    const { bookkeeping, idleness } = this.#durable;
+    const stored = encodeError(error);
+    bookkeeping.markRules();
+    await idleness.work(() => this.#store(checkpoint, scope, stored)).catch(() => undefined);
+    this.#noteEnd(scope, true);
+    return () => decodeValue(stored.bytes, true);
+  }
+
+  #store(checkpoint: Checkpoint, scope: Scope, value: EncodedPayload): Promise<unknown> {
+    const durable = this.#durable;
+    const { text, inner } = scope;
+    // The stream mixes this text with some that a new attempt must drop.
+    const keepsText = (checkpoint.midText || checkpoint.threw) && text !== '';
+    if (!keepsText && !scope.hasUsed) return durable.store(checkpoint, value);
+    return Promise.all([
+      durable.storeUsed(scope),
+      keepsText && durable.bookkeeping.storeQuietly(TEXT, { text, inner }),
+      durable.store(checkpoint, value),
+    ]);
+  }
+
+  #noteEnd(scope: Scope, hasFailed: boolean): void {
+    const { order, replay } = this.#durable;
+    const name = scope.step!;
+    scope.storedAt = order.last;
+    scope.hasFailed = hasFailed;
+    if (hasFailed || name.startsWith(NOW)) return;
+    replay.ranStep();
+    if (this.#inner.has(name)) replay.actions.set(name, actionOfStep(name, order.last, Date.now()));
+  }
+
+  /** Half of the wait is random, so that steps which failed together do not try again together. */
+  async #backOff(tries: number, { base = RETRY.base, cap = RETRY.cap }: Retry): Promise<void> {
+    const end = Date.now() + jittered(backoff(tries - 1, base, cap));
+    while (Date.now() < end && !this.#durable.beginsNoStep)
+      await this.#attempt.pauseUntil(Math.min(end, Date.now() + DRAIN_CHECK));
+  }
+}
+
+const msSince = (time: number): number => Math.round(performance.now() - time);

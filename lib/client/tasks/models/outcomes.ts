@@ -1,0 +1,93 @@
+/** The stored outcomes of model calls that this run has not had, and which of them a request may get. */
+import type { Step } from '../../../wire/task.js';
+import { canStream } from './as-stream.js';
+import type { Origin } from './stored-answer.js';
+
+/** An answer, or what the handler has got of a call that has failed. */
+export interface Outcome extends Pick<Step, 'n'> {
+  /** The name of its checkpoint, as an answer would have it. */
+  readonly name: string;
+  readonly origin: Origin;
+  /** Its content type. */
+  readonly type: string;
+  readonly isOfEarlierTry?: true;
+  body(): Promise<Uint8Array>;
+}
+
+/** The requests of one name in one step, in this run. */
+interface Conversation {
+  count: number;
+  /** See `anchorOf`. */
+  readonly anchors: Set<string>;
+  isShared: boolean;
+  /** A request has had the answer to another. */
+  hasEdit: boolean;
+}
+
+type Named = Pick<Origin, 'step' | 'name'>;
+
+const keyOf = ({ step, name }: Named): string => JSON.stringify([step, name]);
+
+export function canRead(then: Origin, now: Origin): boolean {
+  const { format = now.format, shape = now.shape, status } = then;
+  return (
+    shape === now.shape &&
+    (format === now.format || (status === undefined && canStream(format!, now.format!)))
+  );
+}
+
+export class Outcomes {
+  /** By name, and in the order of their events. */
+  readonly unused = new Map<string, Outcome>();
+  /** By `keyOf`: the stored outcomes of a conversation, by their positions. */
+  readonly #turns = new Map<string, Outcome[]>();
+  /** The keys of the names that have stood for several conversations in an earlier run. */
+  readonly #shared = new Set<string>();
+  readonly #conversations = new Map<string, Conversation>();
+
+  add(outcome: Outcome): void {
+    const { name, origin } = outcome;
+    this.unused.set(name, outcome);
+    if (origin.isShared) this.#shared.add(keyOf(origin));
+    if (origin.name === undefined) return;
+    this.askAgain(origin);
+    this.#turns.getOrInsert(keyOf(origin), [])[origin.position!] = outcome;
+  }
+
+  /** A turn that is asked again ends the earlier course of its conversation. */
+  askAgain(origin: Origin): void {
+    if (origin.name !== undefined) this.#turns.get(keyOf(origin))?.splice(origin.position!);
+  }
+
+  conversationOf(named: Named): Conversation {
+    const begin = (): Conversation => ({ count: 0, anchors: new Set(), isShared: false, hasEdit: false });
+    return this.#conversations.getOrInsertComputed(keyOf(named), begin);
+  }
+
+  /** The next try of the enclosing step begins it anew. */
+  restart(named: Named): void {
+    this.#conversations.delete(keyOf(named));
+  }
+
+  /** Whether the name stands for several conversations, and so identifies none. */
+  isShared(named: Named): boolean {
+    return this.#shared.has(keyOf(named)) || this.#conversations.get(keyOf(named))?.isShared === true;
+  }
+
+  /** The unused outcome with the request's name and position. */
+  turnOf(now: Origin): Outcome | undefined {
+    if (now.name === undefined || this.isShared(now)) return undefined;
+    const turn = this.#turns.get(keyOf(now))?.[now.position!];
+    return turn && this.unused.get(turn.name) === turn ? turn : undefined;
+  }
+
+  /** The first unused outcome that the request could stand for, and for which `holds`. */
+  rivalOf(now: Origin, holds: (then: Origin) => boolean = () => true): Outcome | undefined {
+    return this.unused.values().find(({ origin }) => isRival(origin, now) && holds(origin));
+  }
+}
+
+/** Only steps and names tell calls apart. Release 0.2.0 did not store the step. */
+export function isRival(then: Origin, now: Origin): boolean {
+  return (then.step ?? now.step) === now.step && (then.name ?? now.name) === (now.name ?? then.name);
+}
