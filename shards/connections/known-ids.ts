@@ -17,9 +17,8 @@ import type { ConnectionContext } from './context.js';
 import { openDownload } from './downloads.js';
 import { callTaskOnce, type TaskClient } from './task-calls.js';
 
-/** More JSON is parsed in a thread with a heap of this size (MiB), so that it cannot block the shard or fill its heap. */
+/** More JSON is parsed in a thread, so that it cannot block the shard. */
 const MAX_PARSED = 512 * 1024;
-const THREAD_HEAP = 256;
 /** A shard holds one pair of large inputs at a time. The limits on open calls bound those that wait. */
 const loading = new Semaphore(1);
 
@@ -81,8 +80,9 @@ async function isSameInThread(first: Body, again: Body): Promise<boolean> {
   const thread = new Worker(new URL('./same-input-thread.js', import.meta.url), {
     workerData: [first, again],
     execArgv: [],
-    resourceLimits: { maxOldGenerationSizeMb: THREAD_HEAP },
   });
-  const [isSame] = await once(thread, 'message').catch(() => [false]);
+  const [isSame] = await once(thread, 'message').catch((cause: unknown) => {
+    throw new FlowbusError('OVERLOADED', 'The two inputs cannot be compared now.', { cause });
+  });
   return isSame;
 }

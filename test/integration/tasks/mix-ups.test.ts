@@ -102,6 +102,14 @@ describe('a call that could be mistaken for another', () => {
           }
         });
 
+    it('needs the same bytes if its JSON has too many values to parse', async () => {
+      await worker.work(to.capability, () => 'done');
+      const many = `[${'{},'.repeat(200_000)}1]`;
+      await submit(many);
+      assert.ok((await submit(many)).duplicate);
+      assert.equal((await submit(`${many} `)).code, TAKEN.code);
+    });
+
     it('is compared by the command line if it is encrypted, and refused without the key', async () => {
       await worker.work(to.capability, () => 'done', { accept: () => false });
       const key = ['--encryption-key-file', file('key', randomBytes(32).toString('base64'))];
