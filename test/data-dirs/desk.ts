@@ -61,13 +61,11 @@ export class Desk {
     const work = await this.#deploy('edited', { system: EDITED });
     const edited = await this.#task('edited');
     await edited.answer('yes');
-    // The answers of 0.2.0 lack the outline by which a replay recognizes an edited request.
-    if (this.#release === '0.2.0') {
-      await assert.rejects(edited.result(), /REPLAY_DIVERGED.*byPosition/);
-      await work.stop();
-      await this.#deploy('edited', { system: EDITED, byPosition: true });
-      await edited.retry();
-    }
+    await assert.rejects(edited.result(), /REPLAY_DIVERGED/);
+    await work.stop();
+    // The answers of 0.2.0 do not name their step, so none goes by its position.
+    await this.#deploy('edited', this.#release === '0.2.0' ? { system: STORED } : { system: EDITED, byPosition: true });
+    await edited.retry();
     await edited.result();
     // Only the last loop of each task is new. It takes three answers and three tools.
     assert.deepEqual([this.#model.paid, this.#refunds], [6, 6]);

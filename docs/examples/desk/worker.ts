@@ -14,7 +14,7 @@ const onChat: TaskHandler<typeof chat> = async (task) => {
     { role: 'assistant', content: result },
   ]);
   const answer = streamText({
-    model: createOpenAI({ fetch: task.fetchWith({ keepPrompts: true }) }).chat('gpt-5-mini'),
+    model: createOpenAI({ fetch: task.fetchWith({ name: 'reply', keepPrompts: true }) }).chat('gpt-5-mini'),
     system: 'You are the friendly support agent of a shop.',
     messages: [...earlier, { role: 'user', content: task.data }],
     stopWhen: stepCountIs(6),

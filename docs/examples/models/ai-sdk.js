@@ -12,7 +12,7 @@ async function search(query) {
 
 async function research(task) {
   const result = streamText({
-    model: createOpenAI({ fetch: task.fetch })('gpt-5'),
+    model: createOpenAI({ fetch: task.fetchWith({ name: 'research' }) })('gpt-5'),
     system: instructions,
     prompt: task.text(),
     stopWhen: stepCountIs(10),

@@ -11,7 +11,7 @@ async function search(query) {
 }
 
 async function research(task) {
-  const anthropic = new Anthropic({ fetch: task.fetch });
+  const anthropic = new Anthropic({ fetch: task.fetchWith({ name: 'research' }) });
   const messages = [{ role: 'user', content: task.text() }];
   for (;;) {
     const stream = anthropic.messages.stream({
