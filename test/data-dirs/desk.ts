@@ -64,7 +64,10 @@ export class Desk {
     await assert.rejects(edited.result(), /REPLAY_DIVERGED/);
     await work.stop();
     // The answers of 0.2.0 do not name their step, so none goes by its position.
-    await this.#deploy('edited', this.#release === '0.2.0' ? { system: STORED } : { system: EDITED, byPosition: true });
+    await this.#deploy(
+      'edited',
+      this.#release === '0.2.0' ? { system: STORED } : { system: EDITED, byPosition: true },
+    );
     await edited.retry();
     await edited.result();
     // Only the last loop of each task is new. It takes three answers and three tools.

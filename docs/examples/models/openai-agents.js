@@ -18,7 +18,10 @@ async function research(task) {
     execute: (input, _context, { toolCall }) =>
       task.tool('search', input, () => search(input.query), { id: toolCall.callId }),
   });
-  const model = new OpenAIResponsesModel(new OpenAI({ fetch: task.fetchWith({ name: 'research' }) }), 'gpt-5');
+  const model = new OpenAIResponsesModel(
+    new OpenAI({ fetch: task.fetchWith({ name: 'research' }) }),
+    'gpt-5',
+  );
   const result = await run(
     new Agent({ name: 'Researcher', instructions, model, tools: [searchTool] }),
     task.text(),
