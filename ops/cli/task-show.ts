@@ -155,7 +155,7 @@ function fieldsOf(task: TaskRecord): string[][] {
     address,
     state,
     suspended,
-    waiting: suspended === null ? showWaiting(task, Date.now()) : null,
+    waiting: task.waiting ? showWaiting(task, Date.now()) : null,
     to,
     asker,
     tenant,

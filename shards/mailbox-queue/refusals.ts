@@ -57,11 +57,16 @@ export class Refusals {
     this.#refusers.delete(offset);
   }
 
-  /** A waiting job, and a candidate that has room for it. */
+  /** A waiting job, and a candidate that has room for it. The candidates take turns. */
   match(now: number): { entry: MailboxEntry; consumer: Consumer } | null {
     if (!this.hasWaiting) return null;
-    for (const [consumer, [entry]] of this.#queues)
-      if (entry !== undefined && consumer.mayTake(now)) return { entry, consumer };
+    for (const [consumer, queue] of this.#queues) {
+      const [entry] = queue;
+      if (entry === undefined || !consumer.mayTake(now)) continue;
+      this.#queues.delete(consumer);
+      this.#queues.set(consumer, queue);
+      return { entry, consumer };
+    }
     return null;
   }
 

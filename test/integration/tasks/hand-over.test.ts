@@ -118,6 +118,15 @@ describe('A task that diverges', function () {
     await assert.rejects(textOf(task), /REPLAY_DIVERGED/);
   });
 
+  it('rests after a worker has declined it', async () => {
+    await deploy('new');
+    const offers: number[] = [];
+    const accept = (): boolean => runs.length > 0 && offers.push(performance.now()) > 2;
+    await (await join(node.url)).work(capability, () => 'old', { ...DURABLE, accept });
+    assert.equal(await textOf(await submit('old')), 'old');
+    assert.ok(offers[2] - offers[0] > 1000);
+  });
+
   it('can be cancelled while it waits', async () => {
     await busyOldWorker();
     await deploy('new');
