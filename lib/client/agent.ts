@@ -472,7 +472,7 @@ export class Agent {
     const { workers } = this.session;
     if (typeof first === 'function') return workers.work(undefined, first, second as WorkOptions);
     if (!isDeclared(first)) return workers.work(first, second as TaskHandler, third);
-    const handler = withCheckedInput(first, second as TaskHandler, this.session.directory);
+    const handler = withCheckedInput(first, second as TaskHandler);
     return workers.work(first.capability, handler, third, jsonSchemaOf(first));
   }
 

@@ -1,6 +1,5 @@
 /** The handler of a declared capability: its types, and the check of its input. */
 import { FlowbusError } from '../../errors.js';
-import type { DirectoryClient } from '../requests/directory.js';
 import type { Capability } from './capability.js';
 import type { RunningTask, StepOptions, ToolOptions } from './running-task.js';
 import type { EndedTurn, EndedTurnOptions, Turn, TurnOptions } from './turns.js';
@@ -56,18 +55,14 @@ type Storable<T> = T extends Date | Uint8Array | string | number | boolean | nul
       : { [Name in keyof T]: Storable<T[Name]> };
 
 /** The handler never gets a misfit. */
-export function withCheckedInput(
-  to: Capability,
-  handler: TaskHandler,
-  directory: DirectoryClient,
-): TaskHandler {
+export function withCheckedInput(to: Capability, handler: TaskHandler): TaskHandler {
   if (to.schemas.input === undefined || typeof handler !== 'function') return handler;
   return async (task) => {
     try {
       task.setData(await task.checkedInput(to));
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;
-      if (error.code === 'SCHEMA_MISMATCH') return task.refuseInput(to, error, directory);
+      if (error.code === 'SCHEMA_MISMATCH') return task.refuseInput(error);
       if (error.code === 'BAD_JSON') return task.fail(error);
       throw error;
     }

@@ -12,14 +12,13 @@ from typing import Any, Protocol, TypeVar, overload
 
 from . import _checks as check
 from ._asking import starting
-from ._attempt import Attempt, Workplace
+from ._attempt import Attempt, Workplace, failed_step
 from ._consumers import MAX_PREFETCH, Begins, Consumer, Consumers, Job
 from ._content import Content, dumps
 from ._directory import Directory
 from ._errors import FlowbusError
 from ._generics import Input, Result
 from ._line import Event
-from ._misfits import refuse_input
 from ._pieces import PieceWindow
 from ._slots import Slots
 from ._task import BlockingTask, Task
@@ -334,7 +333,9 @@ class _Worker:
                 task._checked = await attempt.checked("input", declared._input, content)
             except FlowbusError as error:
                 if error.code == "SCHEMA_MISMATCH":
-                    await refuse_input(task, declared.name, error, self._owner.directory)
+                    # The input may fit the schema of another worker, so the broker lets those try first.
+                    last = failed_step(error, self._line.keys) | {"final": True, "misfit": True}
+                    attempt.stop(error, last)
                 raise
         if attempt.durable is not None:
             attempt.durable.idleness.after_turn = self._handler.after_turn

@@ -1,7 +1,6 @@
 """Capabilities with declared types, against a real broker. mypy checks their types in tests/typed.py."""
 
 import datetime
-import types
 import typing
 import uuid
 
@@ -12,7 +11,6 @@ from test_durable import DURABLE, answer, suspended
 
 import flowbus
 from flowbus import FlowbusError, capability
-from flowbus._misfits import pause_for
 
 
 class Order(pydantic.BaseModel):
@@ -179,13 +177,3 @@ async def test_a_misfit_goes_to_a_newer_worker_and_fails_if_it_fits_nobody(url, 
             assert ((await handle.result()).data, handle.record.attempts) == ("new", 1)
         with pytest.raises(FlowbusError, match=r"TASK_FAILED.*SCHEMA_MISMATCH"):
             await (await old.task(capability(name), "fax")).result()
-
-
-@pytest.mark.parametrize(("schema", "bound"), [("same", 10_000), ("other", 300_000)])
-def test_a_misfit_waits_only_so_long_for_a_worker(schema, bound):
-    workers = [
-        types.SimpleNamespace(agent_id=id, since=0, offers={"job": {"input": shown}})
-        for id, shown in (("old", "same"), ("busy", schema))
-    ]
-    assert pause_for("job", [("old", 0), ("old", bound - 1)], workers)
-    assert pause_for("job", [("old", 0), ("old", bound)], workers) is None

@@ -1,5 +1,6 @@
 /** Old and new code run side by side, and a stopped task keeps its key. chaos/stopped.test.ts has restarts and clusters. */
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../../lib/client/index.js';
 import { showWaiting } from '../../../lib/telemetry/waits.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
@@ -67,6 +68,7 @@ describe('A task that diverges', function () {
   });
   afterEach(async () => {
     release();
+    mock.restoreAll();
     await closeAgents();
   });
 
@@ -77,6 +79,28 @@ describe('A task that diverges', function () {
     assert.deepEqual(await Promise.all(tasks.map(textOf)), versions);
     assert.deepEqual([new Set(tasks.map(({ attempts }) => attempts)), opened], [new Set([1]), 0]);
     for (const [run, all] of Map.groupBy(runs, (one) => one)) assert.ok(all.length <= 3, run);
+  });
+
+  it('goes on with the old code after a deploy has changed the input of its tool, and logs no failure', async () => {
+    const paid: number[] = [];
+    const serve = async (euros: number): Promise<unknown> => {
+      const pay = async (task: RunningTask): Promise<string> => {
+        runs.push(`${euros}`);
+        await task.tool('pay', { euros }, () => void paid.push(euros));
+        await task.ask('Close the case?');
+        return `${euros}`;
+      };
+      return (await join(node.url)).work(capability, pay, DURABLE);
+    };
+    await serve(1);
+    const tasks = await Promise.all([1, 2, 3, 4, 5, 6].map(() => submit('')));
+    for (const task of tasks)
+      await until('the suspension', async () => (await task.refresh()).suspended !== undefined);
+    await Promise.all([serve(2), serve(3)]);
+    const log = mock.method(console, 'warn');
+    for (const task of tasks) await task.answer('yes');
+    assert.deepEqual(new Set(await Promise.all(tasks.map(textOf))), new Set(['1']));
+    assert.deepEqual([paid, runs.includes('2'), log.mock.callCount()], [[1, 1, 1, 1, 1, 1], true, 0]);
   });
 
   it('stops when each worker has tried it once, and opens no breaker', async () => {
