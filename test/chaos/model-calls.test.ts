@@ -141,7 +141,7 @@ describe('A model call', function () {
       model.faults = [null, { status: 500 }];
       await twice(async (task, round) => {
         seen.push(await task.step('first', () => call(task)));
-        if (round === 1) assert.equal((await post(task)).status, 500);
+        assert.equal((await post(task)).status, 500);
         seen.push(await call(task));
         if (round === 2) seen.push(await call(task));
       });
@@ -176,10 +176,10 @@ describe('A model call', function () {
       }));
 
     for (const changes of [false, true])
-      it(`gives followers the text once after ${changes ? 'a changed' : 'the same'} request`, async () => {
+      it(`gives followers the text once after ${changes ? 'an edited' : 'the same'} request`, async () => {
         const task = await twice(async (task, round) => {
           for (const name of ['a', 'b']) {
-            seen.push(await call(task, { ...STREAM, seed: changes && round }));
+            seen.push(await call({ fetch: task.fetchWith({ name }) }, { ...STREAM, seed: changes && round }));
             task.write(seen.at(-1)!);
             await task.step(name, () => task.write(name));
           }

@@ -26,6 +26,9 @@ interface Conversation {
 
 type Named = Pick<Origin, 'step' | 'name'>;
 
+/** No client tries a request more often. */
+const MAX_REPEATS = 100;
+
 const keyOf = ({ step, name }: Named): string => JSON.stringify([step, name]);
 
 export function canRead(then: Origin, now: Origin): boolean {
@@ -43,15 +46,32 @@ export class Outcomes {
   readonly #turns = new Map<string, Outcome[]>();
   /** The keys of the names that have stood for several conversations in an earlier run. */
   readonly #shared = new Set<string>();
+  /** The events of the failures behind which an equal request has had an answer. */
+  readonly mended = new Set<number>();
+  /** By `keyOf` and digest: the events of the failures that this run has had since the last answer. */
+  readonly #failures = new Map<string, number[]>();
   readonly #conversations = new Map<string, Conversation>();
 
   add(outcome: Outcome): void {
     const { name, origin } = outcome;
     this.unused.set(name, outcome);
+    if (origin.status === undefined) for (const n of origin.repeats ?? []) this.mended.add(n);
     if (origin.isShared) this.#shared.add(keyOf(origin));
     if (origin.name === undefined) return;
     this.askAgain(origin);
     this.#turns.getOrInsert(keyOf(origin), [])[origin.position!] = outcome;
+  }
+
+  /** The handler has got this outcome for the request. */
+  gave({ n, origin: { status } }: Outcome, request: Origin): void {
+    const key = keyOf(request) + request.digest;
+    if (status === undefined) this.#failures.delete(key);
+    else this.#failures.set(key, [...(this.#failures.get(key) ?? []), n].slice(-MAX_REPEATS));
+  }
+
+  /** See `Origin.repeats`. */
+  repeatsOf(request: Origin): readonly number[] | undefined {
+    return this.#failures.get(keyOf(request) + request.digest);
   }
 
   /** A turn that is asked again ends the earlier course of its conversation. */
