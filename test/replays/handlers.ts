@@ -74,9 +74,12 @@ export class Inventor {
   /** Whether different places of the handler call one tool, and give subtasks to one capability. */
   readonly #sharesNames: boolean;
   readonly #random: Random;
+  readonly #isForOld: boolean;
   #count = 0;
 
-  constructor(random: Random) {
+  /** With `isForOld`, a handler leaves no stream, and no step has `retry`. Release 0.4.0 has repeated effects after both. */
+  constructor(random: Random, isForOld: boolean) {
+    this.#isForOld = isForOld;
     this.#random = random;
     this.#sharesNames = random.chance(0.3);
   }
@@ -203,7 +206,7 @@ export class Inventor {
     const id = this.#id('call', document);
     const rules = this.#words(16) + (random.chance(0.1) ? ' It is {time}.' : '');
     const isInSystem = random.chance(0.4);
-    const leaves = random.chance(0.1);
+    const leaves = random.chance(0.1) && !this.#isForOld;
     return {
       kind: 'call',
       id,
@@ -222,7 +225,8 @@ export class Inventor {
   }
 
   #block(kind: Block['kind'], document: string, moves: Move[]): Block {
-    return { kind, id: this.#id(kind, document), moves, retries: this.#random.chance(0.4) };
+    const retries = this.#random.chance(0.4) && (kind === 'saga' || (kind === 'wrap' && !this.#isForOld));
+    return { kind, id: this.#id(kind, document), moves, retries };
   }
 
   #id(kind: string, document: string): string {

@@ -20,9 +20,9 @@ export class Trial {
   /** How many entries of the log are of the SDK of an earlier release. */
   #oldEntries = 0;
 
-  constructor(seed: number, styles: readonly Style[]) {
+  constructor(seed: number, styles: readonly Style[], isUpgraded: boolean) {
     this.seed = seed;
-    this.world = new World(seed, styles);
+    this.world = new World(seed, styles, isUpgraded);
     this.#triesSameCode = this.world.random.chance(0.3);
   }
 
@@ -121,9 +121,7 @@ export class Trial {
   get #isRepeatable(): boolean {
     const { log, moves, style, deployed } = this.world;
     const oldLog = log.slice(0, this.#oldEntries);
-    // Release 0.4.0 has stored no stream that was left, and its answers have no names.
-    const left = moves.filter((move) => move.kind === 'call' && move.leaves);
-    if (left.some(({ id }) => oldLog.some((entry) => entry.startsWith(`${id} gets`)))) return false;
+    // The answers of release 0.4.0 have no names.
     if (oldLog.length > 0 && [...deployed].some((change) => change !== 'pad')) return false;
     const isOldTask = oldLog.some((entry) => /^call\w+ gets/.test(entry));
     return style !== 'careless' || isOldTask || !JSON.stringify(moves).includes('{time}');
