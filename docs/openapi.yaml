@@ -2670,7 +2670,7 @@ components:
       required: [encoding, data, base64, cut]
       properties:
         encoding: { type: string, enum: [bytes, text, json, avro], description: As the publisher declared it. }
-        data: { type: string, description: The first 1024 bytes. JSON stays text. }
+        data: { type: string, description: The first 1024 bytes. JSON stays text. Empty for a large or compressed payload. }
         base64: { type: boolean, description: 'Whether `data` is base64, because the payload is not text.' }
         cut: { type: boolean, description: Whether the payload is longer than `data`. }
     TapGoaway:

@@ -26,7 +26,7 @@ export interface TapFilter {
 export interface TappedPayload {
   /** As the publisher declared it. */
   readonly encoding: 'bytes' | 'text' | 'json' | 'avro';
-  /** The first `TAP_PAYLOAD_BYTES` bytes. JSON stays text, because a part of it cannot be parsed. */
+  /** The first `TAP_PAYLOAD_BYTES` bytes. JSON stays text, because a part of it cannot be parsed. Empty for a large or packed payload. */
   readonly data: string;
   /** `data` is base64, because the payload is not UTF-8 text. */
   readonly base64: boolean;

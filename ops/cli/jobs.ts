@@ -75,6 +75,7 @@ export function parseOffset(value: string): number {
 
 function previewOf({ payload }: JobSummary): string {
   if (payload === null) return '(hidden)';
+  if (payload.cut && payload.data === '') return '(large)';
   const characters = [...(payload.base64 ? `base64:${payload.data}` : payload.data)];
   return characters.slice(0, PREVIEW).join('') + (characters.length > PREVIEW ? '…' : '');
 }

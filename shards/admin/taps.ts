@@ -21,6 +21,7 @@ import {
   OFFSET_TOTAL,
   readU32,
 } from '../../lib/wire/frame.js';
+import { standInOf } from '../../lib/wire/stand-in.js';
 import { equals, fromHex, utf8 } from '../../lib/wire/text.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { Answer, Query } from '../control/query.js';
@@ -258,7 +259,7 @@ function messageOf(exchange: Exchange, run: Run, topic: string, start: number): 
     from: run.from.text,
     lane: LANES[run.lane],
     assured: (run.flags & Flag.assured) !== 0,
-    size,
+    size: standInOf(bytes, start, end)?.size ?? size,
     node: exchange.settings.node,
     time: exchange.clock,
     correlation: extensions.correlationHex,
