@@ -9,6 +9,14 @@ export const OPS_ROUTES: readonly AddedRoute[] = [
     methods: ['GET'],
     module: new URL('dashboard/serve.js', import.meta.url).href,
   },
+  {
+    path: '/v1/links/:link',
+    needs: 'nothing',
+    cors: true,
+    isLink: true,
+    methods: ['GET'],
+    module: new URL('dashboard/serve-link.js', import.meta.url).href,
+  },
 ];
 
 /** The address of the dashboard of the node that listens on `url`. */

@@ -157,6 +157,9 @@ function isFailedCleanUp({ state, deadlineAt, createdAt }: TaskRecord, parent: T
   );
 }
 
+/** With this id, two operators who retry the same failure cause one attempt. `steps` is that of the failed task. */
+export const idOfRetry = (steps: number): string => `bulk-${steps}`;
+
 /** Resolves with false if the task is no longer the one that was counted. */
 async function change(
   api: TaskApi,
@@ -166,17 +169,17 @@ async function change(
 ): Promise<boolean> {
   const current = await recordOf(api, address);
   if (current?.createdAt !== createdAt || (action === 'retry' && current.steps !== steps)) return false;
-  // With this id, two operators who retry the same failure cause one attempt.
-  const parameters = { ...options, id: action === 'retry' ? `bulk-${steps}` : [] };
+  const parameters = { ...options, id: action === 'retry' ? idOfRetry(steps) : [] };
   const { task } = await api<{ task: TaskRecord }>('POST', taskPath(address, `/${action}`), parameters);
   return action === 'retry' || task.state === 'cancelled';
 }
 
-/** Each request gets the `options` as parameters. */
+/** Each request gets the `options` as parameters. `onProgress` gets the number of targets that have had their turn. */
 export async function runBulk(
   plainApi: TaskApi,
   { action, targets }: BulkPlan,
   options: TaskParameters = {},
+  onProgress?: (count: number) => void,
 ): Promise<BulkResult> {
   const api = withRetries(plainApi);
   const result: BulkResult = { changed: 0, skipped: 0, errors: [] };
@@ -184,11 +187,13 @@ export async function runBulk(
   for (const depth of [...new Set(targets.map((task) => task.depth))].sort((a, b) => a - b)) {
     const queue = targets.filter((task) => task.depth === depth).values();
     const work = async (): Promise<void> => {
-      for (const task of queue)
+      for (const task of queue) {
         await change(api, action, task, options).then(
           (isChanged) => result[isChanged ? 'changed' : 'skipped']++,
           ({ message }: Error) => result.errors.push({ address: task.address, message }),
         );
+        onProgress?.(result.changed + result.skipped + result.errors.length);
+      }
     };
     await Promise.all(Array.from({ length: CONCURRENCY }, work));
   }

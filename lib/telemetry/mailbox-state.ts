@@ -3,7 +3,7 @@ import type { MailboxPage, MailboxSummary } from '../mailbox.js';
 import type { HeldJobs } from './activity.js';
 
 /** Worst first. */
-export const MAILBOX_STATES = ['stuck consumer', 'no consumer', 'behind', 'ok'] as const;
+export const MAILBOX_STATES = ['stuck consumer', 'no consumer', 'paused', 'behind', 'ok'] as const;
 export type MailboxState = (typeof MAILBOX_STATES)[number];
 
 /** A mailbox is behind if a message has been due this long (ms). */
@@ -46,8 +46,16 @@ export function judgeMailboxes(
   now: number,
 ): JudgedMailbox[] {
   const stuck = new Set(held.map(({ mailbox }) => mailbox));
-  const stateOf = ({ name, waiting, delayed = 0, consumers, oldest }: MailboxSummary): MailboxState => {
+  const stateOf = ({
+    name,
+    waiting,
+    delayed = 0,
+    consumers,
+    oldest,
+    paused,
+  }: MailboxSummary): MailboxState => {
     if (stuck.has(name)) return 'stuck consumer';
+    if (paused) return 'paused';
     if (waiting > delayed && consumers === 0) return 'no consumer';
     return oldest !== null && now - oldest > BEHIND ? 'behind' : 'ok';
   };

@@ -11,6 +11,7 @@ import {
 } from '../wire/task.js';
 import { isBookkeeping, isTool, isWake, labelOf } from './checkpoint-labels.js';
 import { counted, exactly, showDuration } from './format.js';
+import { withSleeps } from './sleeps.js';
 import { showWaiting } from './waits.js';
 
 export type RunStep = Pick<Step, 'n' | 'kind' | 'at' | 'attempt' | 'checkpoint' | 'usage'> & {
@@ -99,7 +100,8 @@ const timeOf = (steps: readonly RunStep[], i: number): number =>
 function spansOf(record: TaskRecord, known: readonly RunStep[] | undefined, now: number): Span[] {
   const { createdAt, startedAt, endedAt, attempts } = record;
   const steps =
-    known ?? (startedAt === null ? [] : [{ kind: 'begin', at: startedAt, n: 0, attempt: attempts } as const]);
+    (known && withSleeps(known, now)) ??
+    (startedAt === null ? [] : [{ kind: 'begin', at: startedAt, n: 0, attempt: attempts } as const]);
   const spans: Span[] = [];
   let open: Omit<Span, 'to'> = { phase: 'waiting', from: createdAt, isQueued: true };
   let base = open.phase;

@@ -1,4 +1,4 @@
-/** Runs after tsc. Bundles page/ with its libraries, and writes the module that bundle.d.ts declares. */
+/** Runs after tsc. Bundles page/ and link/ with their libraries, and writes the module that bundle.d.ts declares. */
 import { readFileSync } from 'node:fs';
 import { build } from 'esbuild';
 import { replaceFile } from '../replace-file.js';
@@ -15,17 +15,21 @@ const licence = (name) =>
 const withoutDecode = ({ onResolve }) =>
   onResolve({ filter: /^\.\/decode\.js$/ }, () => ({ external: true, sideEffects: false }));
 
-const { outputFiles } = await build({
-  entryPoints: ['ops/dashboard/page/main.tsx', 'ops/dashboard/page/style.css'],
-  outdir: 'dist',
-  write: false,
-  bundle: true,
-  minify: true,
-  format: 'esm',
-  target: ['chrome120', 'firefox124', 'safari17.5'],
-  banner: { js: LIBRARIES.map(licence).join('\n') },
-  plugins: [{ name: 'without-decode', setup: withoutDecode }],
-});
-const literal = (ending) => JSON.stringify(outputFiles.find(({ path }) => path.endsWith(ending)).text);
+async function bundle(folder, libraries) {
+  const { outputFiles } = await build({
+    entryPoints: [`ops/dashboard/${folder}/main.tsx`, `ops/dashboard/${folder}/style.css`],
+    outdir: 'dist',
+    write: false,
+    bundle: true,
+    minify: true,
+    format: 'esm',
+    target: ['chrome120', 'firefox124', 'safari17.5'],
+    banner: { js: libraries.map(licence).join('\n') },
+    plugins: [{ name: 'without-decode', setup: withoutDecode }],
+  });
+  const textOf = (ending) => outputFiles.find(({ path }) => path.endsWith(ending)).text;
+  return JSON.stringify({ script: textOf('.js'), style: textOf('.css') });
+}
 
-replaceFile(TARGET, `export const SCRIPT = ${literal('.js')};\nexport const STYLE = ${literal('.css')};\n`);
+const [dashboard, link] = await Promise.all([bundle('page', LIBRARIES), bundle('link', ['preact'])]);
+replaceFile(TARGET, `export const DASHBOARD = ${dashboard};\nexport const LINK = ${link};\n`);

@@ -1,3 +1,8 @@
-/** ops/dashboard/build.js writes this module from the sources in page/. */
-export const SCRIPT: string;
-export const STYLE: string;
+/** ops/dashboard/build.js writes this module from the sources in page/ and link/. */
+export interface Bundle {
+  readonly script: string;
+  readonly style: string;
+}
+
+export const DASHBOARD: Bundle;
+export const LINK: Bundle;

@@ -229,7 +229,7 @@ export class MailboxAnswers {
     if (consumers.length === 0)
       throw new FlowbusError('NOT_FOUND', `Agent ${agentId} does not consume from the mailbox ${name}.`);
     const released = consumers.reduce((sum, consumer) => sum + this.#mailboxes.takeAway(home, consumer), 0);
-    const others = home.mailbox.consumers.filter((other) => other.name !== agentId).length;
+    const others = home.mailbox.consumers.filter((other) => other.name !== agentId && other.isServing).length;
     return { op: 'released', release: { mailbox: name, agentId, released, others } };
   }
 

@@ -296,6 +296,7 @@ describe("the dashboard's tasks", function () {
       assert.equal(await panel(tab, 'Question').locator('.question').innerText(), shown);
       assert.equal(await tab.page.evaluate(() => document.documentElement.scrollWidth), PHONE.viewport.width);
       await tab.picture(`phone-odd-question-${i}`);
+      await tab.page.getByLabel('Your answer').fill('yes');
       await tab.button('Answer').click();
     }
     await tab.sees('2.00 MiB. The dashboard cannot show it.', panel(tab, 'Question'));

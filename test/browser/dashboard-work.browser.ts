@@ -1,4 +1,8 @@
 import assert from 'node:assert/strict';
+import type { MailboxSummary } from '../../lib/mailbox.js';
+import type { ClusterNode } from '../../lib/mesh.js';
+import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import { MESH_WORKER } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
@@ -62,6 +66,53 @@ describe("the dashboard's first page", () => {
     } finally {
       await closeAgents();
       await hasty.kill();
+    }
+  });
+
+  it('names a dead node, and says that its work is safe once other nodes serve it', async function () {
+    this.timeout(180_000);
+    const nodes: RunningNode[] = [];
+    try {
+      for (const name of ['a', 'b', 'c']) {
+        const config = {
+          node: name,
+          shards: 1,
+          replicas: 2,
+          meshPort: 0,
+          join: nodes[0]?.meshAddresses ?? [],
+        };
+        nodes.push(
+          await startBroker({ ...config, dataDir: tempDir(name) }, { routes: OPS_ROUTES, mesh: MESH_WORKER }),
+        );
+      }
+      const read = async (path: string) =>
+        (await fetch(`http://127.0.0.1:${nodes[0].address.port}/v1/${path}`)).json();
+      const isSettled = async (): Promise<boolean> => {
+        const rows: ClusterNode[] = (await read('cluster')).nodes;
+        return rows.length === 3 && findingsOfCluster(rows).length === 0;
+      };
+      await until('the cluster', isSettled, { limit: 60_000 });
+      const agent = await join(nodes[0].url, 'planner');
+      await agent.task({ capability: 'archive' }, '', { waitForWorker: true });
+      await until('the copy', isSettled, { limit: 60_000 });
+      const { mailboxes } = await read('mailboxes');
+      const { node: home } = mailboxes.find(({ kind }: MailboxSummary) => kind === 'capability');
+      await closeAgents();
+      const [dead] = nodes.splice('abc'.indexOf(home), 1);
+      await dead.kill();
+      const tab = await open(`http://127.0.0.1:${nodes[0].address.port}/`);
+      await tab.sees(new RegExp(`${home} is (suspect|dead)`));
+      await eventually(() => tab.sees('The stored work is safe.'));
+      await tab.sees(/Waiting\s*1/);
+      await tab.go('Agents');
+      await tab.sees('The agents and dead letters there are missing');
+      await tab.sees(/^Backlog1$/);
+      await tab.picture('failover');
+      await tab.go('Mailboxes');
+      await tab.rows('Mailboxes', 'capability:archive').waitFor();
+      await untilCount(tab.page.getByText('This is incomplete'), 0);
+    } finally {
+      await Promise.all(nodes.map((one) => one.kill()));
     }
   });
 

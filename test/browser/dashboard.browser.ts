@@ -84,11 +84,11 @@ describe('the dashboard of a cluster with tokens', function () {
   }
 
   /** An agent that holds one task of `group` until it is released. */
-  async function stuckAgent(agentId: string, group: string, options = {}): Promise<Agent> {
+  async function stuckAgent(agentId: string, group: string, options = {}, prefetch?: number): Promise<Agent> {
     const agent = await joinWith(node, agentId, undefined, { warnAfter: 2000, ...options });
     agent.on('warning', () => {});
     const hang = ({ signal }: Message) => new Promise((resolve) => signal.addEventListener('abort', resolve));
-    await agent.subscribe(`${group}.*`, hang, { group, lease: 600_000 });
+    await agent.subscribe(`${group}.*`, hang, { group, prefetch, lease: 600_000 });
     await agent.publish(`${group}.task`, 'task', { assured: true });
     return agent;
   }
@@ -224,6 +224,19 @@ describe('the dashboard of a cluster with tokens', function () {
     assert.equal(await tab.page.locator('main:focus').count(), 1);
   });
 
+  it('names stuck agents on the first page, and counts on none of them to take over', async () => {
+    await stuckAgent('first-idler', 'idle', {}, 1);
+    await stuckAgent('second-idler', 'idle', {}, 1);
+    const tab = await visit('');
+    await tab.sees(/first-idler.*second-idler/, tab.page.getByRole('region', { name: 'Stuck agents' }));
+    await tab.picture('work-stuck');
+    await tab.page.getByRole('link', { name: 'See agents' }).click();
+    const card = tab.page.getByRole('article', { name: 'first-idler' });
+    await tab.sees('1 other consumer (1 stuck)', card);
+    await tab.button(RELEASE, card).click();
+    await tab.sees('Took 1 job from first-idler. No other consumer can take over yet.');
+  });
+
   it('routes around an agent and resets it from its dialog, and undoes the first', async () => {
     const agent = await joinWith(nodes[1], 'doubtful');
     const back = new Promise((resolve) => agent.on('reconnect', resolve));
@@ -256,6 +269,8 @@ describe('the dashboard of a cluster with tokens', function () {
     await agent.publish('rest.now', 'job', { assured: true });
     await tab.sees(/^waiting$/, tab.rows('Jobs of group:rest:rest.*'));
     assert.equal(got.length, 0);
+    await tab.go('Mailboxes');
+    await tab.sees(/^paused$/, tab.rows('Mailboxes', 'group:rest:rest.*'));
     await tab.button('Undo').click();
     await until('the job', () => got.length === 1);
   });
@@ -524,7 +539,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await tab.search('Topic pattern', 'news.*');
     await tab.search('Agent', 'ann');
     await tab.page.getByLabel('Lane', { exact: true }).selectOption('low');
-    await tab.tapping('?pattern=news.*&agent=ann&lane=low');
+    await tab.tapping('?pattern=news.*&agent=ann&lane=low', '?agent=ann');
     await tab.tapped(tab.rows('Live messages', 'news.wanted'), () => {
       bob.publish('news.other-agent', 1, { priority: 'low' });
       ann.publish('news.other-lane', 1);
@@ -575,6 +590,46 @@ describe('the dashboard of a cluster with tokens', function () {
         'planner → book.done message{"chapters":1}',
       ],
     );
+  });
+
+  it('follows a request to the reply that the topic pattern hides', async () => {
+    const [planner, writer] = await Promise.all([joinWith(node, 'planner'), joinWith(node, 'writer')]);
+    writer.on('message', () => 'a draft');
+    const tab = await open(`${address}#messages?pattern=_agent.writer`);
+    await tab.signIn(root);
+    // The taps are samples, so each attempt has a new conversation.
+    await eventually(async () => {
+      await tab.page.reload();
+      await tab.tapping('?pattern=_agent.writer', '');
+      await planner.request('writer', 'chapter 1');
+      await tab.button('_agent.writer', tab.rows('Live messages')).click({ timeout: 5000 });
+      await tab.button('Follow this conversation').click();
+      await tab.page.getByText('a draft').waitFor({ timeout: 2000 });
+      assert.equal(await tab.page.getByRole('main').getByRole('listitem').count(), 2);
+    });
+  });
+
+  it('shows the size of a large message, and no stand-in as its payload', async () => {
+    const [sender, reader] = await Promise.all([joinWith(node, 'sender'), joinWith(node, 'reader')]);
+    await reader.subscribe('scans.*', () => {});
+    const tab = await visit('messages');
+    await tab.tapping();
+    const rows = tab.rows('Live messages', '200 KiB');
+    await tab.tapped(rows, () => sender.publish('scans.new', randomBytes(200 * 1024)));
+    await rows.first().getByRole('button').click();
+    await tab.sees('The payload of 200 KiB is large or compressed', tab.dialog);
+    assert.equal(await tab.dialog.locator('pre').count(), 0);
+  });
+
+  it("labels a chart's last values with their time", async () => {
+    const tab = await open(`${address}#charts`, { timezoneId: 'UTC' });
+    const { body } = await call(node, root, 'GET /v1/stats/history?window=1h');
+    const at = Array.from({ length: 30 }, (_, minute) => minute * 60_000);
+    const early = at.map((_, minute) => (minute === 3 ? 7 : null));
+    const series = Object.fromEntries(Object.keys(body.series as object).map((name) => [name, early]));
+    await tab.page.route('**/v1/stats/history*', (route) => route.fulfill({ json: { ...body, at, series } }));
+    await tab.signIn(root);
+    await tab.sees(/Time\s*00:03\s*P50\s*7/, tab.page.getByRole('region', { name: 'Live latency' }));
   });
 
   it("shows users' text as text, also on a phone", async () => {

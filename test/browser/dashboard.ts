@@ -1,6 +1,7 @@
 /** Opens the dashboard in Chromium, and finds things on it by their roles and names, as a person does. */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type Browser, type BrowserContextOptions, chromium, type Locator, type Page } from 'playwright-core';
 import { until } from '../support/until.js';
 import { CHROMIUM, FLAGS } from './chromium.js';
@@ -28,6 +29,8 @@ export class Tab {
   readonly page: Page;
   /** The URL of each request so far. */
   readonly requests: string[] = [];
+  /** The URL of each request so far that may change something. */
+  readonly #changes: string[] = [];
   /** The URLs of the taps that are open now. */
   readonly taps = new Map<object, string>();
 
@@ -35,6 +38,7 @@ export class Tab {
     this.page = page;
     page.on('request', (request) => {
       this.requests.push(request.url());
+      if (!['GET', 'HEAD'].includes(request.method())) this.#changes.push(request.url());
       if (request.url().includes('/v1/tap')) this.taps.set(request, request.url());
     });
     page.on('requestfailed', (request) => this.taps.delete(request));
@@ -87,9 +91,15 @@ export class Tab {
     await this.page.keyboard.press('Enter');
   }
 
-  /** Resolves when the list of messages is live, and its tap is the only one and ends with `query`. */
-  async tapping(query = ''): Promise<void> {
-    await until('the tap', () => this.taps.size === 1 && [...this.taps.values()][0].endsWith(`/tap${query}`));
+  /** Resolves when the list of messages is live, and the page has only the taps with these queries. */
+  async tapping(...queries: string[]): Promise<void> {
+    const wanted = (queries.length > 0 ? queries : ['']).sort().join();
+    const open = (): string =>
+      [...this.taps.values()]
+        .map((url) => new URL(url).search)
+        .sort()
+        .join();
+    await until('the taps', () => this.taps.size > 0 && open() === wanted);
     await this.sees(/^(live|following)$/, this.page.locator('header'));
   }
 
@@ -100,7 +110,53 @@ export class Tab {
       assert.ok(presses < 100, `the keyboard does not reach ${target}`);
       await this.page.keyboard.press('Tab');
     }
-    await target.press('Enter');
+    await target.and(this.page.locator(':not([aria-disabled=true])')).press('Enter');
+  }
+
+  /**
+   * Clicks the middle of `target` twice, `gap` ms apart. The second click waits for `between` too. Each event carries
+   * its planned time, so a loaded machine cannot stretch the gap.
+   */
+  async clickTwice(target: Locator, gap: number, between?: () => Promise<unknown>): Promise<void> {
+    const click = await this.aimAt(target);
+    const began = Date.now();
+    await click(began);
+    await Promise.all([sleep(gap), between?.()]);
+    await click(began + gap);
+  }
+
+  /** Resolves with a function that clicks the place where `target` is now, whatever is there by then. */
+  async aimAt(target: Locator): Promise<(time: number) => Promise<void>> {
+    await target.click({ trial: true });
+    const { x, y, width, height } = (await target.boundingBox())!;
+    const session = await this.page.context().newCDPSession(this.page);
+    const event = { x: x + width / 2, y: y + height / 2, button: 'left', clickCount: 1 } as const;
+    return async (time) => {
+      for (const type of ['mousePressed', 'mouseReleased'] as const)
+        await session.send('Input.dispatchMouseEvent', { ...event, type, timestamp: time / 1000 });
+    };
+  }
+
+  /** The last word in the path of each request for a change, such as `answer`, up to this moment. */
+  async changes(): Promise<string[]> {
+    const marker = this.page.waitForRequest('**/healthz');
+    await this.page.evaluate(() => void fetch('/healthz').catch(() => {}));
+    await marker;
+    return this.#changes.map((url) => new URL(url).pathname.split('/').at(-1)!);
+  }
+
+  /** Opens the same address in another tab of this browser. */
+  async duplicate(): Promise<Tab> {
+    const tab = new Tab(await this.page.context().newPage());
+    await tab.page.goto(this.page.url());
+    return tab;
+  }
+
+  /** Holds back the requests that match, until the returned function is called. */
+  async hold(url: RegExp): Promise<() => void> {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    await this.page.route(url, (route) => promise.then(() => route.continue()).catch(() => {}));
+    return resolve;
   }
 
   /** Saves a screenshot if DASHBOARD_PICTURES names a folder. */

@@ -5,7 +5,7 @@ import { Encoding } from '../../lib/wire/frame.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { ROOT, read, UserProject } from '../manual/project.js';
 import { until } from '../support/until.js';
-import { FAR_HOST, PHONE, Tab, useBrowser } from './dashboard.js';
+import { FAR_HOST, PHONE, type Tab, useBrowser } from './dashboard.js';
 
 const EXAMPLE = 'docs/examples/web/share.js';
 
@@ -13,8 +13,7 @@ const EXAMPLE = 'docs/examples/web/share.js';
 async function lastOfManyTabs(first: Tab, text: string): Promise<Tab> {
   let tab = first;
   for (let i = 0; i < 6; i++) {
-    tab = new Tab(await first.page.context().newPage());
-    await tab.page.goto(first.page.url());
+    tab = await first.duplicate();
     await tab.sees(text);
   }
   return tab;
@@ -62,6 +61,73 @@ describe('a shared task in a browser', function () {
     await tab.lacks('Yes');
     for (const link of [readOnly, tab.page.url()])
       assert.ok(!(broker.out + broker.err).includes(/[0-9a-f]{32}/.exec(link)![0]), 'the log has a secret');
+  });
+
+  it('shows a question as fields with marks, and its buttons on the first screen of a phone', async () => {
+    const agent = await join(project.url!);
+    await agent.work('pay', async (task) => {
+      await task.write('The invoice was checked line by line. '.repeat(200));
+      return { approved: await task.ask({ pay: 900, iban: 'DE89\u202e0031' }) };
+    });
+    const tab = await open(
+      await (await agent.task({ capability: 'pay' }, '')).share({ answer: true }),
+      PHONE,
+    );
+    await tab.sees('line by line');
+    await tab.button('Yes').waitFor();
+    assert.deepEqual(await tab.page.locator('dt, dd').allInnerTexts(), [
+      'pay',
+      '900',
+      'iban',
+      'DE89U+202E0031',
+    ]);
+    const { y, height } = (await tab.button('Send').boundingBox())!;
+    assert.ok(y + height < PHONE.viewport.height);
+    await tab.picture('link-fields');
+    await tab.page.getByLabel('Another answer').fill('only 40');
+    await tab.button('Send').click();
+    await tab.sees('only 40', tab.page.getByRole('region', { name: 'Result' }));
+    await tab.page.emulateMedia({ colorScheme: 'dark' });
+    await tab.picture('link-result');
+  });
+
+  it('answers once at a double click, refuses a second tab, and shows no old answer at the next question', async () => {
+    const agent = await join(project.url!);
+    await agent.work('twice', async (task) => [
+      await task.ask('Send the mail?'),
+      await task.ask('Delete it all?'),
+    ]);
+    const task = await agent.task({ capability: 'twice' }, '');
+    const tab = await open(await task.share({ answer: true }));
+    const stale = await tab.duplicate();
+    await stale.sees('Send the mail?');
+    await stale.hold(/\/events/);
+    await tab.clickTwice(tab.button('Yes'), 150, () => tab.sees('Delete it all?'));
+    assert.deepEqual(await tab.changes(), ['answer']);
+    assert.equal(await tab.page.getByText('You answered').count(), 0);
+    await stale.button('No').click();
+    await stale.sees('Your answer was refused.');
+    await tab.picture('link-next-question');
+  });
+
+  it('goes on when its failed task runs again', async () => {
+    const agent = await join(project.url!);
+    agent.on('error', () => {});
+    await agent.work('print', async (task) => {
+      await task.write(`Attempt ${task.attempt}.`);
+      if (task.attempt === 1) throw new Error('jam');
+      return 'Printed.';
+    });
+    const task = await agent.task({ capability: 'print' }, '', { retry: false });
+    const tab = await open(await task.share());
+    await tab.sees('Failed');
+    await until('the look at the ended task', () => tab.requests.some((url) => /after=[1-9]/.test(url)));
+    await task.retry();
+    await tab.sees('Printed.');
+    assert.match(
+      await tab.page.locator('main').innerText(),
+      /^Shared task\s+Done\s+Printed\.\s+Attempt 2\.$/,
+    );
   });
 
   it('streams into the example on another origin, survives a reload, and takes an approval', async () => {

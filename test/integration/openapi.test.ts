@@ -48,7 +48,10 @@ describe('docs/openapi.yaml', function () {
   const { call, find } = client;
 
   before(async () => {
-    node = await startBroker({ dataDir: tempDir('openapi'), shards: 1, history: ['past.*'] });
+    node = await startBroker(
+      { dataDir: tempDir('openapi'), shards: 1, history: ['past.*'] },
+      { routes: OPS_ROUTES },
+    );
     const worker = await join(node.url, 'worker');
     worker.on('error', () => {});
     await worker.work('echo', (task) => task.json());

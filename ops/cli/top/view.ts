@@ -272,7 +272,10 @@ class View {
     const troubled = this.#table<JudgedMailbox>({
       columns: [
         { head: 'MAILBOX', cell: ({ name }) => name },
-        { head: 'TROUBLE', cell: ({ state }) => this.#in(state === 'behind' ? 'yellow' : 'red', state) },
+        {
+          head: 'TROUBLE',
+          cell: ({ state }) => this.#in(state === 'behind' || state === 'paused' ? 'yellow' : 'red', state),
+        },
         number('WAITING', ({ waiting }) => showCount(waiting)),
         number('OLDEST', ({ oldest }) => showDuration(oldest && Math.max(0, at - oldest))),
         number('CONSUMERS', ({ consumers }) => showCount(consumers)),

@@ -108,16 +108,13 @@ function ActionDialog({ action, title, on, onClose }: ActionProps & { title: str
   const page = usePageState();
   const { forms, isDrastic } = ACTIONS[action];
   const [choice, choose] = useState(on ? LABELS[on[0]] : '');
-  /** Null while the request is on its way. */
-  const [refusal, setRefusal] = useState<Error | null>();
+  const [refusal, setRefusal] = useState<Error>();
   const choices = forms.map(({ needs }) => LABELS[needs[0]]);
   const { effect, needs, defaults } = forms[Math.max(0, choices.indexOf(choice))];
 
-  const submit = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault();
-    if (refusal === null) return;
-    setRefusal(null);
-    const data = new FormData(event.currentTarget as HTMLFormElement);
+  const submit = async (form: HTMLFormElement | null): Promise<void> => {
+    setRefusal(undefined);
+    const data = new FormData(form!);
     if (on) data.set(...on);
     const posted = post(
       action,
@@ -141,7 +138,7 @@ function ActionDialog({ action, title, on, onClose }: ActionProps & { title: str
 
   return (
     <Dialog title={on ? `${title}: ${on[1]}` : title} onClose={onClose}>
-      <form onSubmit={submit}>
+      <form>
         {forms.length > 1 && !on && (
           <Choice label="Applies to" value={choice || choices[0]} onChange={choose} options={choices} />
         )}
@@ -159,14 +156,14 @@ function ActionDialog({ action, title, on, onClose }: ActionProps & { title: str
         {Object.entries({ ...defaults, why: 'optional, for the record' }).map(([name, text]) =>
           field(name as Field, text),
         )}
-        <Problem error={refusal ?? undefined} />
-        <button
+        <Problem error={refusal} />
+        <ChangeButton
           type="submit"
           class={isDrastic ? 'primary danger last' : 'primary last'}
-          aria-busy={refusal === null}
+          onClick={submit}
         >
           {title}
-        </button>
+        </ChangeButton>
       </form>
     </Dialog>
   );

@@ -94,6 +94,7 @@ export function Entry({ entry, isBrief }: { entry: ShownEntry; isBrief?: boolean
   const button = (name: string, verb: string, look?: string) => (
     <ChangeButton
       key={name}
+      mayReplace
       class={look}
       describedBy={description}
       onClick={() => follow(page, post(`${encodeURIComponent(id)}/${verb}`))}

@@ -1,5 +1,5 @@
 /** Loads data only while somebody can see the page. */
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type Parameters, queryOf } from './api.js';
 
 /** The page waits at least this many times as long as a load took, so it asks a busy broker less often. */
@@ -26,8 +26,38 @@ export const useVisible = (): boolean => useWatched(document, 'visibilitychange'
 
 export const useDark = (): boolean => useWatched(DARK, 'change', () => DARK.matches);
 
-/** The address after `#`, such as `dead-letters?mailbox=agent:a`. */
-export const useHash = (): string => useWatched(window, 'hashchange', () => location.hash.slice(1));
+const addressQuery = (): URLSearchParams => new URLSearchParams(location.hash.replace(/^[^?]*/, ''));
+const viewName = (): string => location.hash.slice(1).split('?')[0];
+
+/** The address after `#`, such as `dead-letters?mailbox=agent:a`, as it was when the reader last followed a link. */
+export function useNavigation(): { name: string; query: URLSearchParams } {
+  const read = () => ({ name: viewName(), query: addressQuery() });
+  const [navigation, setNavigation] = useState(read);
+  useLayoutEffect(() => {
+    const update = (): void => setNavigation(read());
+    addEventListener('hashchange', update);
+    return () => removeEventListener('hashchange', update);
+  }, []);
+  return navigation;
+}
+
+/** Keeps a filter in the address, so that it survives a reload and Back. This adds no entry to the history. */
+export function storeFilter(name: string, value: string): void {
+  const query = addressQuery();
+  if (value === '') query.delete(name);
+  else query.set(name, value);
+  history.replaceState(null, '', `#${viewName()}${query.size > 0 ? `?${query}` : ''}`);
+}
+
+/** Like `useState`, for a parameter of the address. */
+export function useFilter(name: string): [string, (value: string) => void] {
+  const [value, setValue] = useState(() => addressQuery().get(name) ?? '');
+  const set = (next: string): void => {
+    setValue(next);
+    storeFilter(name, next);
+  };
+  return [value, set];
+}
 
 export const linkTo = (view: string, parameters: Parameters = {}): string => `#${view}${queryOf(parameters)}`;
 

@@ -4,7 +4,8 @@ import { type FunctionComponent, render } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { Whoami } from '../../../shards/connections/http/whoami.js';
 import { isUnauthorized, token, whoami } from './api.js';
-import { linkTo, useHash, usePoll } from './hooks.js';
+import { dropStrayClicks } from './clicks.js';
+import { linkTo, useNavigation, usePoll } from './hooks.js';
 import { PageStateContext } from './page-state.js';
 import { Badge, ChangeButton, Problem } from './parts.js';
 import { SendDialog } from './send.js';
@@ -85,8 +86,8 @@ function Navigation({ view }: { view: View }) {
 
 function Dashboard({ me, onSignOut }: { me: Whoami; onSignOut: () => void }) {
   const { may } = me;
-  const hash = useHash();
-  const [name, query] = hash.split('?');
+  const navigation = useNavigation();
+  const { name, query } = navigation;
   const view = VIEWS.find((one) => one.name === name) ?? VIEWS.find((one) => may[one.needs]) ?? VIEWS[0];
   const [changes, setChanges] = useState(0);
   const [outcome, setOutcome] = useState<Outcome | null>(null);
@@ -111,8 +112,22 @@ function Dashboard({ me, onSignOut }: { me: Whoami; onSignOut: () => void }) {
     setChanges((count) => count + 1);
   };
 
+  const status = (
+    <div class="status" role="status">
+      {outcome && (
+        <p class={outcome.failed ? 'outcome failed' : 'outcome'}>
+          <span>{outcome.text}</span>
+          <button type="button" onClick={() => setOutcome(null)}>
+            Hide
+          </button>
+        </p>
+      )}
+    </div>
+  );
   return (
-    <PageStateContext.Provider value={{ may, clustered: me.clustered, changes, change, setSubject }}>
+    <PageStateContext.Provider
+      value={{ may, clustered: me.clustered, changes, change, outcome: status, setSubject }}
+    >
       <header class="top">
         <h1>flowbus</h1>
         <Navigation view={view} />
@@ -129,7 +144,7 @@ function Dashboard({ me, onSignOut }: { me: Whoami; onSignOut: () => void }) {
       </header>
       <main tabIndex={-1}>
         {may[view.needs] ? (
-          <view.Content key={hash} query={new URLSearchParams(query)} />
+          <view.Content key={navigation} query={query} />
         ) : (
           <p class="panel empty">
             The token of {me.name} may not see this. Make one with <code>{MAKE_TOKEN} --admin read</code>.
@@ -137,16 +152,7 @@ function Dashboard({ me, onSignOut }: { me: Whoami; onSignOut: () => void }) {
         )}
       </main>
       {isSending && <SendDialog onClose={() => setSending(false)} />}
-      <div role="status">
-        {outcome && (
-          <p class={outcome.failed ? 'outcome failed' : 'outcome'}>
-            <span>{outcome.text}</span>
-            <button type="button" onClick={() => setOutcome(null)}>
-              Hide
-            </button>
-          </p>
-        )}
-      </div>
+      {status}
     </PageStateContext.Provider>
   );
 }
@@ -171,4 +177,5 @@ function App() {
   return signIn ? <SignIn refusal={signIn.refusal} onToken={onToken} /> : <Visit onToken={onToken} />;
 }
 
+dropStrayClicks();
 render(<App />, document.body.appendChild(document.createElement('div')));

@@ -10,7 +10,7 @@ import {
   showTotal,
 } from '../../../lib/telemetry/format.js';
 import { ask } from './api.js';
-import { ClusterFaults } from './cluster-faults.js';
+import { ClusterFaults, useAllMailboxesServed } from './cluster-faults.js';
 import { linkTo, usePoll } from './hooks.js';
 import { usePageState } from './page-state.js';
 import { Facts, type Tone } from './parts.js';
@@ -22,6 +22,7 @@ export function Overview({ activity }: { activity?: ActivityPage }) {
   const { data, error } = usePoll((signal) => ask<Stats>('stats', { window: '10s' }, { signal }), INTERVAL);
   const stats = error ? undefined : data;
   const missing = stats?.missing ?? [];
+  const isServed = useAllMailboxesServed(missing.length > 0);
   const { throughput, liveLatency, reliability, stored } = stats?.cluster ?? {};
   const agents = (count: number | undefined, tone?: Tone) => (
     <span class={count ? tone : undefined}>{showTotal(count, activity?.missing ?? [])}</span>
@@ -36,7 +37,7 @@ export function Overview({ activity }: { activity?: ActivityPage }) {
     Agents: agents(activity && Object.values(activity.totals).reduce((sum, count) => sum + count)),
     Stuck: agents(activity?.totals.stuck, 'bad'),
     Slow: agents(activity?.totals.slow, 'warn'),
-    Backlog: link('mailboxes', showTotal(stored?.backlog, missing)),
+    Backlog: link('mailboxes', showTotal(stored?.backlog, isServed ? [] : missing)),
     'Dead letters': link(
       'dead-letters',
       showTotal(stored?.deadLetters, missing),
@@ -51,8 +52,8 @@ export function Overview({ activity }: { activity?: ActivityPage }) {
       {clustered && <ClusterFaults />}
       {missing.length > 0 && (
         <p class="problem" role="alert">
-          No answer from {showMissing(missing)}. The agents, mailboxes and dead letters there are missing on
-          this page.
+          No answer from {showMissing(missing)}. The agents{!isServed && ', mailboxes'} and dead letters there
+          are missing on this page.
         </p>
       )}
       <Facts class="figures" facts={facts} />

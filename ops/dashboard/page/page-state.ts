@@ -1,5 +1,5 @@
 /** The state that all views share. */
-import { createContext } from 'preact';
+import { type ComponentChildren, createContext } from 'preact';
 import { useContext } from 'preact/hooks';
 import type { Whoami } from '../../../shards/connections/http/whoami.js';
 
@@ -10,6 +10,8 @@ export interface PageState {
   readonly changes: number;
   /** Makes a change, and then shows its result or its error. */
   change(action: () => Promise<string>): Promise<void>;
+  /** The result of the last change. A dialog shows it too, because it covers the page. */
+  readonly outcome: ComponentChildren;
   /** Names what the view shows, for the title of the browser's tab. */
   setSubject(subject: string | null): void;
 }

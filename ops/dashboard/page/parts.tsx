@@ -1,8 +1,9 @@
 /** The building blocks of the views. Preact writes every string as text, never as markup. */
 
 import type { ComponentChildren } from 'preact';
-import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useId, useLayoutEffect, useRef } from 'preact/hooks';
 import { showMissing } from '../../../lib/telemetry/format.js';
+import { GuardedButton, type GuardedProps } from './clicks.js';
 import type { Polled } from './hooks.js';
 import { usePageState } from './page-state.js';
 
@@ -142,40 +143,9 @@ export function Choice({
   );
 }
 
-/** A button for a change. Only a token that may change things sees it. It ignores clicks until its change has ended. */
-export function ChangeButton(
-  props: Parent & { onClick: () => unknown; class?: string; describedBy?: string },
-) {
-  const { may } = usePageState();
-  const [isBusy, setBusy] = useState(false);
-  const button = useRef<HTMLButtonElement>(null);
-  // A change often removes its own button. The keyboard must not start again from the top of the page.
-  useLayoutEffect(() => {
-    const element = button.current;
-    return () => {
-      if (element === document.activeElement)
-        element?.closest<HTMLElement>('dialog, main')?.focus({ preventScroll: true });
-    };
-  }, [may.changeTopics]);
-  if (!may.changeTopics) return null;
-  const click = async (): Promise<void> => {
-    if (isBusy) return;
-    setBusy(true);
-    await props.onClick();
-    setBusy(false);
-  };
-  return (
-    <button
-      ref={button}
-      type="button"
-      class={props.class}
-      aria-busy={isBusy}
-      aria-describedby={props.describedBy}
-      onClick={click}
-    >
-      {props.children}
-    </button>
-  );
+/** A button for a change. Only a token that may change things sees it. */
+export function ChangeButton(props: GuardedProps) {
+  return usePageState().may.changeTopics && <GuardedButton {...props} />;
 }
 
 /**
@@ -204,6 +174,7 @@ export function Dialog({
         </button>
       </header>
       {children}
+      {usePageState().outcome}
     </dialog>
   );
 }

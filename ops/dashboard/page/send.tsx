@@ -4,7 +4,7 @@ import type { RouteReport } from '../../../lib/topics/route-report.js';
 import { LANES } from '../../../lib/wire/frame.js';
 import { ask } from './api.js';
 import type { Polled } from './hooks.js';
-import { Choice, Dialog, Note, Problem } from './parts.js';
+import { ChangeButton, Choice, Dialog, Note, Problem } from './parts.js';
 
 export const CONTENT_TYPES: Readonly<Record<string, string>> = {
   JSON: 'application/json',
@@ -32,14 +32,11 @@ export function SendDialog({ onClose }: { onClose: () => void }) {
   const assured = useRef<HTMLInputElement>(null);
   const [format, setFormat] = useState('JSON');
   const [lane, setLane] = useState('normal');
-  /** Null while a message is on its way. */
-  const [result, setResult] = useState<Polled<string> | null>({});
+  const [result, setResult] = useState<Polled<string>>({});
   useLayoutEffect(() => topic.current!.focus(), []);
 
-  const send = async (event: Event): Promise<void> => {
-    event.preventDefault();
-    if (result === null) return;
-    setResult(null);
+  const send = async (): Promise<void> => {
+    setResult({});
     const name = topic.current!.value.trim();
     // Ask first, because a receiver may leave once it has the message. The publish reports any error.
     const unheard = await ask<RouteReport>(`route/${encodeURIComponent(name)}`).then(
@@ -62,7 +59,7 @@ export function SendDialog({ onClose }: { onClose: () => void }) {
 
   return (
     <Dialog title="Send a message" onClose={onClose}>
-      <form onSubmit={send}>
+      <form>
         <label>
           Topic
           <input ref={topic} required spellcheck={false} autocapitalize="off" placeholder="orders.new" />
@@ -80,12 +77,12 @@ export function SendDialog({ onClose }: { onClose: () => void }) {
           <label class="check">
             <input ref={assured} type="checkbox" /> Assured
           </label>
-          <button type="submit" class="primary last" aria-busy={result === null}>
+          <ChangeButton type="submit" class="primary last" onClick={send}>
             Send
-          </button>
+          </ChangeButton>
         </div>
-        <Problem error={result?.error} />
-        <p role="status">{result?.data}</p>
+        <Problem error={result.error} />
+        <p role="status">{result.data}</p>
       </form>
     </Dialog>
   );

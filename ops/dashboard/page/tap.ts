@@ -6,7 +6,7 @@ import { useRepeat } from './hooks.js';
 import { readTap } from './read-tap.js';
 
 /** The page keeps this many of the latest messages. The timeline of a conversation begins with them. */
-const MAX_KEPT = 300;
+export const MAX_KEPT = 300;
 /** Milliseconds before a tap that has ended is opened again. */
 const RETRY = 2000;
 

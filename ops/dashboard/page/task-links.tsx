@@ -49,7 +49,7 @@ export function TasksOfWorker({ worker }: { worker: string }) {
       ))}
       {more > 0 && (
         <li>
-          <a href={linkTo('tasks', { worker })}>{counted(more, 'more task')}</a>
+          <a href={linkTo('tasks', { worker, subtasks: 'true' })}>{counted(more, 'more task')}</a>
         </li>
       )}
     </ul>

@@ -1,7 +1,7 @@
 /** Routes whose code lies outside shards/. The program that starts a node hands them over as plain data. */
 import type { HttpRoute } from './routes.js';
 
-export interface AddedRoute extends Pick<HttpRoute, 'path' | 'needs' | 'cors'> {
+export interface AddedRoute extends Pick<HttpRoute, 'path' | 'needs' | 'cors' | 'isLink'> {
   readonly methods: readonly ('GET' | 'POST' | 'DELETE')[];
   /** The URL of a module that exports a `Handler` under the name of each method. */
   readonly module: string;

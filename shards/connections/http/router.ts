@@ -15,7 +15,6 @@ import { ACCESS_TOKEN, checkEncoding, QueryString } from './query.js';
 import { REQUEST_PARAMETERS } from './request.js';
 import { type HttpRoute, ROUTES } from './routes.js';
 import { SCHEDULE_PARAMETERS } from './schedules.js';
-import { LINK_HEADERS } from './share-page.js';
 import { TASK_PARAMETERS } from './task-query.js';
 
 const CORS_HEADERS = [
@@ -31,6 +30,15 @@ const CORS_HEADERS = [
 ].join(', ');
 /** Seconds for which a browser may cache the answer to a preflight request. */
 const CORS_MAX_AGE = 600;
+
+/** Every response under a link has these, errors included. Its page replaces the policy. */
+const LINK_HEADERS = new Map([
+  ['Access-Control-Allow-Origin', '*'],
+  ['Cache-Control', 'no-store'],
+  ['Referrer-Policy', 'no-referrer'],
+  ['X-Frame-Options', 'DENY'],
+  ['Content-Security-Policy', "default-src 'none'; frame-ancestors 'none'"],
+]);
 
 const REQUEST_TIMEOUT = 408;
 const INTERNAL_ERROR = 500;

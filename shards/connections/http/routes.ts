@@ -46,7 +46,6 @@ import * as recovery from './recovery.js';
 import { askAgent } from './request.js';
 import { listRevocations, revoke } from './revocations.js';
 import { changeSchedule, findSchedules, setSchedule, showSchedule } from './schedules.js';
-import { sharePage } from './share-page.js';
 import { shareTask, unshareTask } from './sharing.js';
 import * as figures from './stats.js';
 import { takeReport } from './supervisors.js';
@@ -124,7 +123,6 @@ export const ROUTES: readonly HttpRoute[] = [
   },
   { path: '/v1/links/:link/events', ...BY_SHARE_LINK, GET: (call, { links }) => links.follow(call) },
   { path: '/v1/links/:link/answer', ...BY_SHARE_LINK, POST: (call, { links }) => links.answer(call) },
-  { path: '/v1/links/:link', ...BY_SHARE_LINK, GET: sharePage },
   { path: '/v1/tap', needs: 'topic-admin', GET: tap, cors: true },
   { path: '/v1/agents', needs: 'token', GET: listAgents, cors: true },
   { path: '/v1/whoami', needs: 'token', GET: whoami, cors: true },

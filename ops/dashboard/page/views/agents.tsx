@@ -14,11 +14,11 @@ import type { ShownEntry } from '../../../../lib/telemetry/recovery.js';
 import { ActionButton } from '../actions.js';
 import { ask } from '../api.js';
 import { Entry, isAbout, OpenEntries, useOpenEntries } from '../entries.js';
-import { linkTo, usePoll, useSettled } from '../hooks.js';
+import { linkTo, useFilter, usePoll, useSettled } from '../hooks.js';
 import { Overview } from '../overview.js';
 import { usePageState } from '../page-state.js';
 import { Badge, Dialog, Facts, Loaded, Note, Opener, Panel, Search, type Tone } from '../parts.js';
-import { HeldWork } from '../release.js';
+import { HeldWork, heldByStuck } from '../release.js';
 import { type Column, Table, textColumn } from '../table.js';
 import { TasksOfWorker } from '../task-links.js';
 
@@ -66,7 +66,12 @@ function entriesOf(agentId: string, entries: readonly ShownEntry[], isBrief: boo
   return own.map((entry) => <Entry key={entry.id} entry={entry} isBrief={isBrief} />);
 }
 
-function TroubleCard({ agent, onOpen, children }: RenderableProps<{ agent: Agent; onOpen?: () => void }>) {
+function TroubleCard({
+  agent,
+  agents,
+  onOpen,
+  children,
+}: RenderableProps<{ agent: Agent; agents: readonly Agent[]; onOpen?: () => void }>) {
   const { agentId, state, holds, moreHeld, handlers } = agent;
   const held = holds.map((publisher) => `${publisher.agentId} on ${publisher.topics.join(', ')}`);
   const facts = {
@@ -90,7 +95,7 @@ function TroubleCard({ agent, onOpen, children }: RenderableProps<{ agent: Agent
       <Facts facts={facts} />
       {agent.tasks.length > 0 && <TasksOfWorker worker={agentId} />}
       {agent.tasks.map((jobs) => (
-        <HeldWork key={jobs.mailbox} jobs={jobs} />
+        <HeldWork key={jobs.mailbox} jobs={jobs} allStuck={heldByStuck(agents)} />
       ))}
       {agent.tasks.length === 0 && (
         <Note>
@@ -103,8 +108,11 @@ function TroubleCard({ agent, onOpen, children }: RenderableProps<{ agent: Agent
   );
 }
 
-function AgentDialog(props: RenderableProps<{ agentId: string; agent?: Agent; onClose: () => void }>) {
-  const { agentId, agent, onClose, children } = props;
+function AgentDialog(
+  props: RenderableProps<{ agentId: string; agents: readonly Agent[]; onClose: () => void }>,
+) {
+  const { agentId, agents, onClose, children } = props;
+  const agent = agents.find((one) => one.agentId === agentId);
   const { data } = usePoll(
     (signal) => ask<{ records: AgentRecord[] }>('agents', { id: agentId }, { signal }),
     INTERVAL,
@@ -114,7 +122,7 @@ function AgentDialog(props: RenderableProps<{ agentId: string; agent?: Agent; on
   return (
     <Dialog title={agentId} onClose={onClose}>
       {agent === undefined && <Note>This agent is no longer in the list.</Note>}
-      {agent?.trouble && <TroubleCard agent={agent} />}
+      {agent?.trouble && <TroubleCard agent={agent} agents={agents} />}
       {agent && (
         <Facts
           facts={{
@@ -195,7 +203,7 @@ function columnsOf(open: (agentId: string) => void): Column<Agent>[] {
 
 export function Agents() {
   const { changes } = usePageState();
-  const [text, setText] = useState('');
+  const [text, setText] = useFilter('search');
   const search = useSettled(text);
   const [opened, open] = useState<string | null>(null);
   const last = useRef<Snapshot | null>(null);
@@ -225,7 +233,7 @@ export function Agents() {
       {troubled.length > 0 && (
         <section class={polled.error ? 'cards stale' : 'cards'} aria-label="Agents in trouble">
           {troubled.map((agent) => (
-            <TroubleCard key={agent.agentId} agent={agent} onOpen={() => open(agent.agentId)}>
+            <TroubleCard key={agent.agentId} agent={agent} agents={agents} onOpen={() => open(agent.agentId)}>
               {entriesOf(agent.agentId, entries, true)}
             </TroubleCard>
           ))}
@@ -255,11 +263,7 @@ export function Agents() {
         </Loaded>
       </Panel>
       {opened !== null && (
-        <AgentDialog
-          agentId={opened}
-          agent={agents.find(({ agentId }) => agentId === opened)}
-          onClose={() => open(null)}
-        >
+        <AgentDialog agentId={opened} agents={agents} onClose={() => open(null)}>
           {entriesOf(opened, entries, false)}
         </AgentDialog>
       )}

@@ -4,7 +4,7 @@ import UPlot from 'uplot';
 import type { MinuteFigures, StatsHistory } from '../../../../lib/telemetry/figures.js';
 import { showCount, showDuration, showPercent, showRate } from '../../../../lib/telemetry/format.js';
 import { ask } from '../api.js';
-import { useDark, usePoll } from '../hooks.js';
+import { useDark, useFilter, usePoll } from '../hooks.js';
 import { Choice, Loaded, Panel } from '../parts.js';
 
 const INTERVAL = 15_000;
@@ -63,6 +63,13 @@ function loneValues({ data }: UPlot, series: number): number[] {
   return [...data[0].keys()].filter((index) => has(index) && !has(index - 1) && !has(index + 1));
 }
 
+/** The minute that the legend shows, with its time, while no pointer is on the chart. It may be long ago. */
+function lastWithValues({ data: [times, ...lines] }: UPlot): number {
+  return (
+    [...times.keys()].findLast((index) => lines.some((line) => isNumber(line[index]))) ?? times.length - 1
+  );
+}
+
 function optionsOf({ lines, show, floor }: Plot, element: HTMLElement): UPlot.Options {
   // A canvas cannot use the variables of the style sheet.
   const style = getComputedStyle(element);
@@ -81,16 +88,17 @@ function optionsOf({ lines, show, floor }: Plot, element: HTMLElement): UPlot.Op
       { ...axis, size: 64, values: (_, values) => values.map((value) => show(value).replace('.00', '')) },
     ],
     series: [
-      { label: 'Time', value: (_, time) => (time === null ? 'latest' : clock(time)) },
+      {
+        label: 'Time',
+        value: (chart, _time, _series, at) => clock(chart.data[0][at ?? lastWithValues(chart)]),
+      },
       ...Object.values(lines).map(
         (label, index): UPlot.Series => ({
           label,
           stroke: colour(`series-${index}`),
           width: 1.5,
           points: { show: false, filter: loneValues, size: 6, fill: colour(`series-${index}`) },
-          // Without a pointer on the chart, the legend shows the latest value.
-          value: ({ data }, value, series, at) =>
-            show(at === null ? ([...data[series]].findLast(isNumber) ?? null) : value),
+          value: (chart, _value, series, at) => show(chart.data[series][at ?? lastWithValues(chart)] ?? null),
         }),
       ),
     ],
@@ -123,8 +131,9 @@ function Chart({ plot, history }: { plot: Plot; history: StatsHistory }) {
 }
 
 export function Charts() {
-  const [period, setPeriod] = useState('Last day');
-  const [node, setNode] = useState('');
+  const [chosen, setPeriod] = useFilter('period');
+  const period = chosen || 'Last day';
+  const [node, setNode] = useFilter('node');
   const [nodes, setNodes] = useState<readonly string[]>([]);
   const polled = usePoll(
     async (signal) => {
@@ -139,8 +148,14 @@ export function Charts() {
     <>
       <div class="tools">
         <Choice label="Period" value={period} onChange={setPeriod} options={Object.keys(WINDOWS)} />
-        {nodes.length > 1 && (
-          <Choice label="Node" value={node} onChange={setNode} options={nodes} none="All nodes" />
+        {(nodes.length > 1 || node) && (
+          <Choice
+            label="Node"
+            value={node}
+            onChange={setNode}
+            options={nodes.length > 0 ? nodes : [node]}
+            none="All nodes"
+          />
         )}
       </div>
       <Loaded polled={polled}>

@@ -2,9 +2,9 @@
 import { useLayoutEffect, useRef } from 'preact/hooks';
 import { counted, showDuration } from '../../../../lib/telemetry/format.js';
 import { conversationOf, type TappedMessage, timelineOf } from '../../../../lib/telemetry/tap.js';
-import { AGENT_PREFIX, REPLY_PREFIX } from '../../../../lib/topics/topic.js';
+import { AGENT_PREFIX, matches, REPLY_PREFIX } from '../../../../lib/topics/topic.js';
 import { Badge, Missing, Note, Panel, Problem } from '../parts.js';
-import { type Seen, useTap } from '../tap.js';
+import { MAX_KEPT, type Seen, useTap } from '../tap.js';
 import { showClock } from '../text.js';
 import { Payload } from './message.js';
 
@@ -18,6 +18,25 @@ export function followedFrom(message: Seen, seen: readonly Seen[]): Followed {
   // During a flood, the message itself may have left the list.
   const earlier = [...new Set([message, ...seen])];
   return { ids, earlier: earlier.filter((one) => conversationOf(one).some((id) => ids.includes(id))) };
+}
+
+/**
+ * The messages that the pattern or the lane hides, of the conversations in `listed`. A reply has passed long before the
+ * reader follows its request, so a second tap must look out for it.
+ */
+export function useRelated(
+  { pattern, agent, lane }: Readonly<Record<'pattern' | 'agent' | 'lane', string>>,
+  listed: readonly Seen[],
+  isPaused: boolean,
+): readonly Seen[] {
+  const { messages } = useTap({ agent }, isPaused || !(pattern || lane));
+  const related = useRef<readonly Seen[]>([]);
+  const ids = new Set(listed.flatMap(conversationOf));
+  const isHidden = (one: Seen) => (lane && one.lane !== lane) || (pattern && !matches(pattern, one.topic));
+  related.current = [...new Set([...related.current, ...messages])]
+    .filter((one) => conversationOf(one).some((id) => ids.has(id)) && isHidden(one))
+    .slice(-MAX_KEPT);
+  return related.current;
 }
 
 function receiverOf({ topic }: TappedMessage, timeline: readonly TappedMessage[]): string {

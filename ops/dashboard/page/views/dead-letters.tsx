@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import type { Attempt } from '../../../../lib/dead-letter.js';
 import { LETTER_KINDS, type LetterSummary } from '../../../../lib/dead-letter.js';
 import { counted, showBytes } from '../../../../lib/telemetry/format.js';
-import { usePoll, useSettled } from '../hooks.js';
+import { useFilter, usePoll, useSettled } from '../hooks.js';
 import {
   type Change,
   changeLetters,
@@ -165,23 +165,27 @@ function columnsOf(open: (id: string) => void): Column<LetterSummary>[] {
   ];
 }
 
-export function DeadLetters({ query }: { query: URLSearchParams }) {
+export function DeadLetters() {
   const { changes } = usePageState();
-  const [text, setText] = useState('');
-  const [topic, setTopic] = useState(query.get('topic') ?? '');
-  const [mailbox, setMailbox] = useState(query.get('mailbox') ?? '');
-  const [kind, setKind] = useState('');
+  const [text, setText] = useFilter('search');
+  const [topic, setTopic] = useFilter('topic');
+  const [mailbox, setMailbox] = useFilter('mailbox');
+  const [kind, setKind] = useFilter('kind');
   const [wanted, setWanted] = useState(ROWS);
   const [opened, open] = useState<string | null>(null);
   const [plan, setPlan] = useState<Plan | null>(null);
   const filter = { topic: useSettled(topic), mailbox: useSettled(mailbox), kind };
   const search = useSettled(text);
   const inputs = [search, ...Object.values(filter)];
-  const polled = usePoll((signal) => findLetters(filter, search, wanted, signal), INTERVAL, [
-    ...inputs,
-    wanted,
-    changes,
-  ]);
+  const polled = usePoll(
+    async (signal) => ({ ...(await findLetters(filter, search, wanted, signal)), inputs }),
+    INTERVAL,
+    [...inputs, wanted, changes],
+  );
+  // The previous list stays on screen until the next has come. Its selection is not the one in the fields.
+  const isCurrent = [text, topic, mailbox, kind].every(
+    (value, i) => value.trim() === polled.data?.inputs[i].trim(),
+  );
 
   const tools = (
     <>
@@ -196,7 +200,8 @@ export function DeadLetters({ query }: { query: URLSearchParams }) {
       <Loaded polled={polled}>
         {({ letters, selection, read, hasMore }) => (
           <>
-            {letters.length > 0 && !polled.error && (
+            {!isCurrent && !polled.error && <Note>Searching…</Note>}
+            {isCurrent && letters.length > 0 && !polled.error && (
               <div class="tools bar">
                 <span class="dim">
                   {hasMore && 'The newest '}

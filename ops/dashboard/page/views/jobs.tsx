@@ -12,7 +12,7 @@ import {
 } from '../../../../lib/telemetry/jobs.js';
 import { ActionButton } from '../actions.js';
 import { ask } from '../api.js';
-import { linkTo } from '../hooks.js';
+import { linkTo, useFilter } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { usePages } from '../pages.js';
 import { Badge, ChangeButton, Choice, Dialog, Facts, Loaded, Opener, Panel, type Tone } from '../parts.js';
@@ -107,7 +107,11 @@ function columnsOf(open: (job: JobSummary) => void): Column<JobSummary>[] {
       title: 'Payload',
       class: 'wide',
       cell: ({ payload }) =>
-        payload?.base64 === false ? payload.data : <span class="dim">{payload ? 'binary' : 'hidden'}</span>,
+        payload?.base64 === false ? (
+          payload.data || (payload.cut && <span class="dim">large</span>)
+        ) : (
+          <span class="dim">{payload ? 'binary' : 'hidden'}</span>
+        ),
     },
   ];
 }
@@ -119,7 +123,7 @@ const BACKLOG_COLUMNS: readonly Column<[string, string, number]>[] = [
 ];
 
 export function Jobs({ mailbox }: { mailbox: string }) {
-  const [state, setState] = useState('');
+  const [state, setState] = useFilter('state');
   const [opened, open] = useState<JobSummary | null>(null);
   const { polled, buttons } = usePages<JobPage>(pathOf(mailbox), { state });
   const tools = (

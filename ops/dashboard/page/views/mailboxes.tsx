@@ -1,6 +1,5 @@
 /** The mailboxes, with those in trouble on top. */
-import { useState } from 'preact/hooks';
-import type { ActivityPage, HeldJobs } from '../../../../lib/telemetry/activity.js';
+import type { ActivityPage } from '../../../../lib/telemetry/activity.js';
 import { exactly, showBytes } from '../../../../lib/telemetry/format.js';
 import {
   type JudgedMailbox,
@@ -9,11 +8,12 @@ import {
   readMailboxes,
 } from '../../../../lib/telemetry/mailbox-state.js';
 import { ask, brokerTime } from '../api.js';
+import { useAllMailboxesServed } from '../cluster-faults.js';
 import { OpenEntries, useOpenEntries } from '../entries.js';
-import { linkTo, usePoll } from '../hooks.js';
+import { linkTo, useFilter, usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { Badge, Loaded, Note, Panel, Search, type Tone } from '../parts.js';
-import { HeldWork } from '../release.js';
+import { HeldWork, heldByStuck } from '../release.js';
 import { type Column, numberColumn, Table, textColumn } from '../table.js';
 import { contains, showAge } from '../text.js';
 import { Jobs } from './jobs.js';
@@ -23,17 +23,13 @@ const INTERVAL = 3000;
 const TONES: Readonly<Record<MailboxState, Tone>> = {
   'stuck consumer': 'bad',
   'no consumer': 'bad',
+  paused: 'warn',
   behind: 'warn',
   ok: 'good',
 };
 
-async function heldByStuckAgents(signal: AbortSignal): Promise<HeldJobs[]> {
-  const { agents } = await ask<ActivityPage>('activity', {}, { signal });
-  return agents.flatMap(({ state, tasks }) => (state === 'stuck' ? tasks : []));
-}
-
 async function load(seesAgents: boolean, signal: AbortSignal) {
-  const held = seesAgents ? await heldByStuckAgents(signal) : [];
+  const held = seesAgents ? heldByStuck((await ask<ActivityPage>('activity', {}, { signal })).agents) : [];
   const { mailboxes, missing, cursor } = await readMailboxes((query) => ask('mailboxes', query, { signal }));
   return {
     mailboxes: judgeMailboxes(mailboxes, held, brokerTime()),
@@ -85,8 +81,10 @@ export function Mailboxes({ query }: { query: URLSearchParams }) {
 
 function AllMailboxes() {
   const { may, changes } = usePageState();
-  const [search, setSearch] = useState('');
+  const [search, setSearch] = useFilter('search');
   const polled = usePoll((signal) => load(may.readBus, signal), INTERVAL, [may.readBus, changes]);
+  // After a failover, a dead node has no mailboxes that the list could lack.
+  const isServed = useAllMailboxesServed(Boolean(polled.data?.missing.length));
   const held = polled.data?.held ?? [];
   const found = polled.data?.mailboxes.filter(({ name }) => contains(name, search.trim())) ?? [];
   return (
@@ -94,12 +92,12 @@ function AllMailboxes() {
       {held.length > 0 && (
         <Panel title="Work that stuck agents hold">
           {held.map((jobs) => (
-            <HeldWork key={`${jobs.agentId} ${jobs.mailbox}`} jobs={jobs} />
+            <HeldWork key={`${jobs.agentId} ${jobs.mailbox}`} jobs={jobs} allStuck={held} />
           ))}
         </Panel>
       )}
       <Panel title="Mailboxes" tools={<Search label="Search by name" value={search} onChange={setSearch} />}>
-        <Loaded polled={polled}>
+        <Loaded polled={isServed ? { ...polled, data: { ...polled.data!, missing: [] } } : polled}>
           {({ mailboxes, isComplete }) => (
             <>
               <Table

@@ -13,6 +13,8 @@ export function Payload({
 }) {
   if (payload === null) return <HiddenPayload topic={topic} />;
   if (size === 0) return <Note>The payload is empty.</Note>;
+  if (payload.data === '')
+    return <Note>The payload of {showBytes(size)} is large or compressed, so it has no preview.</Note>;
   return (
     <>
       <pre>{payload.data}</pre>

@@ -3,12 +3,13 @@ import { useRef, useState } from 'preact/hooks';
 import { showBytes, showCount, showPercent } from '../../../../lib/telemetry/format.js';
 import { REPLY_PREFIX } from '../../../../lib/topics/topic.js';
 import { LANES } from '../../../../lib/wire/frame.js';
-import { useSettled } from '../hooks.js';
+import { GuardedButton } from '../clicks.js';
+import { useFilter, useSettled } from '../hooks.js';
 import { Badge, Choice, Missing, Note, Opener, Panel, Problem, Search } from '../parts.js';
 import { type Column, Table } from '../table.js';
 import { type Seen, useTap } from '../tap.js';
 import { showClock } from '../text.js';
-import { Conversation, type Followed, followedFrom } from './conversation.js';
+import { Conversation, type Followed, followedFrom, useRelated } from './conversation.js';
 import { MessageDialog } from './message.js';
 
 const MAX_ROWS = 50;
@@ -57,15 +58,16 @@ function columnsOf(open: (message: Seen) => void): Column<Seen>[] {
 
 const patternOf = ({ topic }: Seen): string => (topic.startsWith(REPLY_PREFIX) ? `${REPLY_PREFIX}**` : topic);
 
-export function Messages({ query }: { query: URLSearchParams }) {
-  const [pattern, setPattern] = useState(query.get('pattern') ?? '');
-  const [agent, setAgent] = useState(query.get('agent') ?? '');
-  const [lane, setLane] = useState('');
+export function Messages() {
+  const [pattern, setPattern] = useFilter('pattern');
+  const [agent, setAgent] = useFilter('agent');
+  const [lane, setLane] = useFilter('lane');
   const [isPaused, setPaused] = useState(false);
   const [opened, open] = useState<Seen | null>(null);
   const [followed, follow] = useState<Followed | null>(null);
   const filter = { pattern: useSettled(pattern), agent: useSettled(agent), lane };
-  const tapped = useTap(filter, isPaused || followed !== null);
+  const isIdle = isPaused || followed !== null;
+  const tapped = useTap(filter, isIdle);
 
   // Nobody can hit a moving row. So the rows stand still under the pointer, the keyboard's focus or a dialog.
   const list = useRef<HTMLDivElement>(null);
@@ -73,6 +75,7 @@ export function Messages({ query }: { query: URLSearchParams }) {
   const isHeld = opened !== null || !!list.current?.querySelector(HELD);
   if (!isHeld || tapped.messages.length === 0) shown.current = tapped.messages;
   const [, redraw] = useState({});
+  const related = useRelated(filter, [...shown.current, ...tapped.messages], isIdle);
 
   if (followed !== null) return <Conversation followed={followed} onLeave={() => follow(null)} />;
 
@@ -83,9 +86,7 @@ export function Messages({ query }: { query: URLSearchParams }) {
       <Search label="Topic pattern" value={pattern} onChange={setPattern} />
       <Search label="Agent" value={agent} onChange={setAgent} />
       <Choice label="Lane" value={lane} onChange={setLane} options={LANES} none="All lanes" />
-      <button type="button" onClick={() => setPaused(!isPaused)}>
-        {isPaused ? 'Resume' : 'Pause'}
-      </button>
+      <GuardedButton onClick={() => setPaused(!isPaused)}>{isPaused ? 'Resume' : 'Pause'}</GuardedButton>
     </>
   );
   const messages = shown.current;
@@ -117,7 +118,7 @@ export function Messages({ query }: { query: URLSearchParams }) {
           message={opened}
           onClose={() => open(null)}
           onFollow={() => {
-            follow(followedFrom(opened, [...messages, ...tapped.messages]));
+            follow(followedFrom(opened, [...messages, ...tapped.messages, ...related]));
             open(null);
           }}
         />

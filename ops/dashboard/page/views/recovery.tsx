@@ -1,9 +1,8 @@
 /** The five actions, the agents that keep failing, and the record of recovery, newest first. */
-import { useState } from 'preact/hooks';
 import type { FailurePattern, RecoveryMode, RecoveryPage } from '../../../../lib/telemetry/recovery.js';
 import { ActionButton } from '../actions.js';
 import { Entry } from '../entries.js';
-import { useSettled } from '../hooks.js';
+import { useFilter, useSettled } from '../hooks.js';
 import { usePages } from '../pages.js';
 import { Loaded, Opener, Panel, Search } from '../parts.js';
 import { type Column, Table } from '../table.js';
@@ -25,9 +24,9 @@ function columnsOf(show: (agentId: string) => void): Column<FailurePattern>[] {
 }
 
 export function Recovery() {
-  const [agent, setAgent] = useState('');
-  const [isOnlyOpen, setOnlyOpen] = useState(false);
-  const filter = { agent: useSettled(agent), open: isOnlyOpen ? 'true' : null };
+  const [agent, setAgent] = useFilter('agent');
+  const [open, setOpen] = useFilter('open');
+  const filter = { agent: useSettled(agent), open };
   const { polled, buttons } = usePages<RecoveryPage>('recovery', filter);
   const { mode, patterns = [] } = polled.data ?? {};
   const actions = (['route-around', 'reset', 'restart', 'scale', 'emergency'] as const).map((action) => (
@@ -36,7 +35,7 @@ export function Recovery() {
   const tools = (
     <>
       <Search label="Agent id" value={agent} onChange={setAgent} />
-      <button type="button" aria-pressed={isOnlyOpen} onClick={() => setOnlyOpen(!isOnlyOpen)}>
+      <button type="button" aria-pressed={open === 'true'} onClick={() => setOpen(open ? '' : 'true')}>
         Only open
       </button>
       {buttons}

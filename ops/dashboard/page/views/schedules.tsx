@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { showRunState, showSkip, showTiming } from '../../../../lib/telemetry/schedules.js';
 import type { SchedulePage, ScheduleRecord, ScheduleRun } from '../../../../lib/wire/schedule.js';
 import { ask } from '../api.js';
-import { linkTo, useSettled } from '../hooks.js';
+import { linkTo, useFilter, useSettled } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { usePages } from '../pages.js';
 import { Badge, ChangeButton, Dialog, Facts, Loaded, Note, Panel, Search } from '../parts.js';
@@ -140,8 +140,9 @@ function OneSchedule({ query }: { query: URLSearchParams }) {
 }
 
 function AllSchedules() {
-  const [name, setName] = useState('');
-  const [owner, setOwner] = useState('');
+  // The parameter `name` opens one schedule.
+  const [name, setName] = useFilter('search');
+  const [owner, setOwner] = useFilter('owner');
   const filter = { name: useSettled(name), owner: useSettled(owner) };
   const { polled, buttons } = usePages<SchedulePage>('schedules', filter);
   const tools = (

@@ -1,4 +1,5 @@
 /** Retries or cancels all tasks that match the list's filters, after a confirmed count. */
+import { useState } from 'preact/hooks';
 import {
   type BulkAction,
   type BulkPlan,
@@ -7,7 +8,7 @@ import {
   showPlan,
   showResult,
 } from '../../../../lib/telemetry/bulk.js';
-import { counted } from '../../../../lib/telemetry/format.js';
+import { counted, exactly } from '../../../../lib/telemetry/format.js';
 import type { TaskParameters } from '../../../../lib/telemetry/task-api.js';
 import { useOnce } from '../hooks.js';
 import { usePageState } from '../page-state.js';
@@ -24,8 +25,10 @@ export interface BulkChoice {
 export function BulkDialog({ action, filter, onClose }: BulkChoice & { onClose(): void }) {
   const { change } = usePageState();
   const polled = useOnce((signal) => planBulk(taskApi(signal), action, filter));
+  const [progress, setProgress] = useState<number | null>(null);
   const run = async (plan: BulkPlan): Promise<string> => {
-    const result = await runBulk(taskApi(), plan);
+    setProgress(0);
+    const result = await runBulk(taskApi(), plan, {}, setProgress);
     if (result.errors.length > 0) throw new Error(showResult(action, result));
     return showResult(action, result);
   };
@@ -41,6 +44,12 @@ export function BulkDialog({ action, filter, onClose }: BulkChoice & { onClose()
       <Loaded polled={polled}>{(plan) => <p>{showPlan(plan)}</p>}</Loaded>
       {polled.data && polled.data.targets.length > 0 && (
         <div class="tools">
+          {progress !== null && (
+            <span>
+              <progress value={progress} max={polled.data.targets.length} /> {exactly(progress)} of{' '}
+              {exactly(polled.data.targets.length)}. Keep this tab open.
+            </span>
+          )}
           <ChangeButton
             class={action === 'cancel' ? 'primary danger last' : 'primary last'}
             onClick={() => change(() => run(polled.data!)).then(onClose)}

@@ -20,10 +20,7 @@ const SWITCHES = { subtasks: 'Subtasks', history: 'Whole history' };
 
 export function filtersOf(query: URLSearchParams): Filters {
   const names = ['state', ...Object.keys({ ...USUAL, ...FURTHER, ...TIMES, ...SWITCHES })];
-  const filters = Object.fromEntries(names.map((name) => [name, query.getAll(name).join(', ')]));
-  // A link to a worker or a capability means all its tasks, and those may all be subtasks.
-  const isAll = query.has('worker') || query.has('capability');
-  return { ...filters, subtasks: filters.subtasks || (isAll ? 'true' : '') };
+  return Object.fromEntries(names.map((name) => [name, query.getAll(name).join(', ')]));
 }
 
 /** Until the reader chooses, only the list of all states leaves subtasks out. A state lists what its button counts. */

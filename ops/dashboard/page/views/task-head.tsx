@@ -1,5 +1,6 @@
 /** The title of a task's page, with the buttons that change the task. */
 import { useId, useState } from 'preact/hooks';
+import { idOfRetry } from '../../../../lib/telemetry/bulk.js';
 import { showWaiting } from '../../../../lib/telemetry/waits.js';
 import { isStopped } from '../../../../lib/wire/stops.js';
 import { canRunAgain, hasEnded, splitTarget, type TaskRecord } from '../../../../lib/wire/task.js';
@@ -27,9 +28,12 @@ function doubledBudgetOf({ error, budget = {} }: TaskRecord): Record<string, num
 }
 
 async function runAgain(task: TaskRecord): Promise<string> {
-  const { address, id } = task;
-  await ask(pathOf(address, '/retry'), doubledBudgetOf(task) ?? {}, { method: 'POST' });
-  return `${id} will run again.`;
+  const { address, id, steps } = task;
+  const parameters = { ...doubledBudgetOf(task), id: idOfRetry(steps) };
+  const { duplicate } = await ask<{ duplicate?: boolean }>(pathOf(address, '/retry'), parameters, {
+    method: 'POST',
+  });
+  return duplicate ? `${id} was already retried after this failure.` : `${id} will run again.`;
 }
 
 export function RunAgain({ task }: { task: TaskRecord }) {
@@ -57,19 +61,25 @@ function effectOfWake({ suspended }: TaskRecord): { hint: string; warning: strin
     : null;
 }
 
-async function wake({ address, id }: TaskRecord): Promise<string> {
-  await ask(pathOf(address, '/wake'), {}, { method: 'POST' });
+async function wake({ address, id, suspended }: TaskRecord): Promise<string> {
+  // The page may be behind, and the broker would skip whichever wait is on.
+  const { task } = await ask<{ task: TaskRecord }>(pathOf(address));
+  if (task.suspended?.until !== suspended!.until)
+    throw new Error(`That wait of ${id} has already ended, so nothing was skipped.`);
+  // With this id, two operators skip one wait.
+  await ask(pathOf(address, '/wake'), { id: `wake-${task.steps}` }, { method: 'POST' });
   return `Skipped the wait of ${id}.`;
 }
 
 export function TaskHead({ task }: { task: TaskRecord }) {
   const { change, may } = usePageState();
   const hint = useId();
-  const [asked, setAsked] = useState<'cancel' | 'wake' | null>(null);
+  const [asked, setAsked] = useState<'cancel' | number | null>(null);
   const close = (): void => setAsked(null);
   const effect = effectOfWake(task);
-  // A wait that ends by itself closes the dialog, or the click could skip the next one.
-  if (asked === 'wake' && effect === null) close();
+  // The dialog belongs to one wait, which the time of its end names. It must not skip the next one.
+  const until = effect && task.suspended!.until;
+  const isWaking = asked !== null && asked === until;
   const about = [splitTarget(task.to).name, task.tenant, showWaiting(task, brokerTime())].filter(Boolean);
   return (
     <section class="task-head" aria-label={`Task ${task.id}`}>
@@ -86,7 +96,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
             <span id={hint} class="dim">
               {effect.hint}
             </span>
-            <ChangeButton describedBy={hint} onClick={() => setAsked('wake')}>
+            <ChangeButton describedBy={hint} onClick={() => setAsked(until)}>
               Skip the wait
             </ChangeButton>
           </>
@@ -98,7 +108,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
           </ChangeButton>
         )}
       </div>
-      {asked === 'wake' && (
+      {isWaking && (
         <Dialog title={`Skip the wait of ${task.id}?`} onClose={close}>
           <p>{effect?.warning} This has no undo.</p>
           <div class="tools">

@@ -45,7 +45,8 @@ function Parent({ address }: { address: string }) {
   );
 }
 
-function Question({ task, step, isHidden }: { task: TaskRecord; step: JsonStep; isHidden: boolean }) {
+function Question(props: { task: TaskRecord; step: JsonStep; isHidden: boolean; isNew: boolean }) {
+  const { task, step, isHidden, isNew } = props;
   const { change, may } = usePageState();
   const field = useRef<HTMLTextAreaElement>(null);
   const [format, setFormat] = useState('text');
@@ -61,10 +62,10 @@ function Question({ task, step, isHidden }: { task: TaskRecord; step: JsonStep; 
       <div class="inside">
         {step.source ? <QuestionText step={step} /> : <Body body={step} isHidden={isHidden} />}
         {may.changeTopics && (
-          <>
+          <form>
             <label>
               Your answer
-              <textarea ref={field} rows={2} />
+              <textarea ref={field} rows={2} required />
             </label>
             <div class="tools">
               <Choice
@@ -73,11 +74,16 @@ function Question({ task, step, isHidden }: { task: TaskRecord; step: JsonStep; 
                 onChange={setFormat}
                 options={Object.keys(CONTENT_TYPES)}
               />
-              <ChangeButton class="primary last" onClick={() => change(answer)}>
+              <ChangeButton
+                type="submit"
+                class="primary last"
+                mayReplace={isNew}
+                onClick={() => change(answer)}
+              >
                 Answer
               </ChangeButton>
             </div>
-          </>
+          </form>
         )}
       </div>
     </Panel>
@@ -92,7 +98,9 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     To: <a href={linkTo('mailboxes', { name: task.to })}>{task.to}</a>,
     Asker: task.asker,
     Tenant: task.tenant ?? null,
-    Worker: task.worker && <a href={linkTo('tasks', { worker: task.worker })}>{task.worker}</a>,
+    Worker: task.worker && (
+      <a href={linkTo('tasks', { worker: task.worker, subtasks: 'true' })}>{task.worker}</a>
+    ),
     Parent: task.parent && <Parent address={task.parent} />,
     Conversation: task.conversation,
     Labels: showLabels(task.labels),
@@ -119,9 +127,16 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
 
 function OpenQuestion({ followed: { task, story, hidden } }: { followed: FollowedTask }) {
   const { question } = story;
+  const [first] = useState(task.question);
   return (
     question?.n === task.question && (
-      <Question key={question.n} task={task} step={question} isHidden={hidden === true} />
+      <Question
+        key={question.n}
+        task={task}
+        step={question}
+        isHidden={hidden === true}
+        isNew={question.n !== first}
+      />
     )
   );
 }
@@ -203,7 +218,7 @@ function Preview({
 }
 
 function Details({ followed }: { followed: FollowedTask }) {
-  const { address, createdAt, id } = followed.task;
+  const { address, id } = followed.task;
   const { setSubject } = usePageState();
   useEffect(() => {
     setSubject(id);
@@ -216,7 +231,7 @@ function Details({ followed }: { followed: FollowedTask }) {
       <TaskHead task={followed.task} />
       <OpenQuestion followed={followed} />
       <FailurePanel followed={followed} />
-      <RunPanel key={createdAt} address={address} onOpen={setOpened} onStep={setStep} />
+      <RunPanel address={address} onOpen={setOpened} onStep={setStep} />
       <div class="halves">
         <div>
           <Payloads followed={followed} />
@@ -234,5 +249,9 @@ function Details({ followed }: { followed: FollowedTask }) {
 
 /** `name` is an address or an id. */
 export function Task({ name }: { name: string }) {
-  return <Loaded polled={useTask(name)}>{(followed) => <Details followed={followed} />}</Loaded>;
+  return (
+    <Loaded polled={useTask(name)}>
+      {(followed) => <Details key={followed.task.createdAt} followed={followed} />}
+    </Loaded>
+  );
 }

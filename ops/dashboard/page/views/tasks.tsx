@@ -8,7 +8,7 @@ import { showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
 import { splitTarget, TASK_STATES, type TaskPage, type TaskRecord } from '../../../../lib/wire/task.js';
 import { ApiError, ask, brokerTime } from '../api.js';
-import { usePoll, useSettled } from '../hooks.js';
+import { storeFilter, usePoll, useSettled } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { usePages } from '../pages.js';
 import { ChangeButton, Loaded, Note, Panel } from '../parts.js';
@@ -108,7 +108,10 @@ export function Tasks({ query }: { query: URLSearchParams }) {
 function AllTasks({ query }: { query: URLSearchParams }) {
   const [filters, setFilters] = useState(() => filtersOf(query));
   const [bulk, setBulk] = useState<BulkChoice | null>(null);
-  const set = (name: string, value: string): void => setFilters((last) => ({ ...last, [name]: value }));
+  const set = (name: string, value: string): void => {
+    setFilters((last) => ({ ...last, [name]: value }));
+    storeFilter(name, value);
+  };
   const { state } = filters;
   const settled: Filters = { ...JSON.parse(useSettled(JSON.stringify(filters))), state };
   const filter = parametersOf(settled);

@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
 import { showDuration } from '../../../../lib/telemetry/format.js';
+import { withSleeps } from '../../../../lib/telemetry/sleeps.js';
 import type { Step, TaskRecord } from '../../../../lib/wire/task.js';
 import { workTimeOf } from '../../../../shards/tasks/work-clock.js';
 import { ask, brokerTime } from '../api.js';
@@ -12,13 +13,13 @@ import { pathOf } from '../tasks.js';
 const RETRY = 3000;
 /** `workTimeOf` knows only attempts that end with `done`. */
 const OTHER_ENDS = ['interrupted', 'later', 'failed', 'cancelled'];
-const KINDS = 'begin,suspended,resumed,question,answer,interrupted,later';
+const KINDS = 'begin,suspended,resumed,question,answer,interrupted,later,checkpoint,usage';
 
 /** A browser has six connections to a host, and a page of tasks must leave some for the user's clicks. */
 const reads = new Semaphore(2);
 
 interface Read {
-  readonly steps: readonly Pick<Step, 'kind' | 'at'>[];
+  readonly steps: readonly Pick<Step, 'kind' | 'at' | 'from' | 'checkpoint' | 'usage'>[];
   readonly after: number;
 }
 
@@ -26,6 +27,8 @@ export function WorkTime({ task }: { task: TaskRecord }) {
   const { address, createdAt, startedAt, endedAt } = task;
   const [{ steps, after }, setRead] = useState<Read>({ steps: [], after: 0 });
   const [hasFailed, setFailed] = useState(false);
+  // Steps come in pages, and a time from only the first of them would be wrong.
+  const [wanted] = useState(task.steps);
   // A task that has only begun and ended cannot have waited, and costs no request.
   const isBehind = task.steps > Math.max(after, endedAt === null ? 1 : 2);
   useRepeat(
@@ -36,9 +39,12 @@ export function WorkTime({ task }: { task: TaskRecord }) {
         .catch(() => null);
       if (signal.aborted) return 0;
       setFailed(page === null);
-      const added = page?.steps.map(({ kind, at }) => ({
+      const added = page?.steps.map(({ kind, at, from, checkpoint, usage }) => ({
         kind: OTHER_ENDS.includes(kind) ? 'done' : kind,
         at,
+        from,
+        checkpoint,
+        usage,
       }));
       if (page) setRead({ steps: [...steps, ...added!], after: page.after });
       return RETRY;
@@ -46,9 +52,9 @@ export function WorkTime({ task }: { task: TaskRecord }) {
     [after],
     isBehind,
   );
-  if (isBehind && (hasFailed || after === 0)) return hasFailed ? '?' : '…';
+  if (isBehind && (hasFailed || after < wanted || after === 0)) return hasFailed ? '?' : '…';
   const at = Math.max(endedAt ?? brokerTime(), steps.at(-1)?.at ?? 0, startedAt!);
-  const worked = workTimeOf([...steps, { kind: 'done', at }], startedAt!);
+  const worked = workTimeOf([...withSleeps(steps, at), { kind: 'done', at }], startedAt!);
   // The broker's clock is known only to a second.
   return task.state === 'working' && worked < 10_000
     ? `${Math.round(worked / 1000)} s`

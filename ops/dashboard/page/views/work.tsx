@@ -1,5 +1,6 @@
 /** The first page: the tasks of each capability, what holds them up, and their most frequent errors. */
 
+import { type ActivityPage, describeTrouble } from '../../../../lib/telemetry/activity.js';
 import { exactly, sentence, showCount, showDuration, showTotal } from '../../../../lib/telemetry/format.js';
 import { showReason } from '../../../../lib/telemetry/waits.js';
 import { type ErrorGroup, isInTrouble, type WorkPage, type WorkRow } from '../../../../lib/telemetry/work.js';
@@ -17,6 +18,7 @@ const INTERVAL = 2000;
 /** The status of NO_JOURNAL. */
 const NOT_IMPLEMENTED = 501;
 const MAX_ERRORS = 10;
+const MAX_STUCK = 3;
 
 const STATES: readonly { state: TaskState; title: string; tone?: string; look?: string }[] = [
   { state: 'working', title: 'Running' },
@@ -202,6 +204,31 @@ function TaskSummary() {
   return <Loaded polled={polled}>{(page) => <Summary {...page} />}</Loaded>;
 }
 
+function StuckAgents() {
+  const { data } = usePoll(
+    (signal) => ask<ActivityPage>('activity', { limit: MAX_STUCK }, { signal }),
+    INTERVAL,
+  );
+  const stuck = data?.agents.filter(({ state }) => state === 'stuck') ?? [];
+  if (stuck.length === 0) return null;
+  const more = data!.totals.stuck - stuck.length;
+  return (
+    <Panel
+      title="Stuck agents"
+      tools={<a href={linkTo('agents')}>See {more > 0 && `${exactly(more)} more `}agents</a>}
+    >
+      <ul class="troubles">
+        {stuck.map((agent) => (
+          <li key={agent.agentId}>
+            <strong class="bad">{agent.agentId}</strong>
+            <div>It {describeTrouble(agent)}.</div>
+          </li>
+        ))}
+      </ul>
+    </Panel>
+  );
+}
+
 /** Emergency mode, and plans that wait for an approval, must be seen without a click. */
 function OpenRecovery() {
   return <OpenEntries entries={useOpenEntries()} />;
@@ -212,6 +239,7 @@ export function Work() {
   return (
     <>
       {may.readBus && clustered && <ClusterFaults />}
+      {may.readBus && <StuckAgents />}
       {may.readBus && <OpenRecovery />}
       <TaskSummary />
     </>

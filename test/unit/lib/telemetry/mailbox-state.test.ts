@@ -11,12 +11,21 @@ describe('the state of mailboxes', () => {
       { name: 'late', waiting: 1, consumers: 1, oldest: 69_999 },
       { name: 'left', waiting: 1, consumers: 0, oldest: 1 },
       { name: 'early', waiting: 2, delayed: 2, consumers: 0, oldest: null },
+      { name: 'resting', waiting: 0, consumers: 1, oldest: null, paused: true },
       { name: 'held', waiting: 0, consumers: 1, oldest: null },
     ] as MailboxSummary[];
     const judged = judgeMailboxes(mailboxes, [{ mailbox: 'held' } as HeldJobs], 100_000);
     assert.deepEqual(
       judged.map(({ name, state }) => `${name}: ${state}`),
-      ['held: stuck consumer', 'left: no consumer', 'late: behind', 'unused: ok', 'busy: ok', 'early: ok'],
+      [
+        'held: stuck consumer',
+        'left: no consumer',
+        'resting: paused',
+        'late: behind',
+        'unused: ok',
+        'busy: ok',
+        'early: ok',
+      ],
     );
   });
 });

@@ -37,6 +37,22 @@ describe('the waterfall of a run', () => {
     );
   });
 
+  it('counts a sleep as waiting from its start, except for work beside it', () => {
+    const sleep = { kind: 'checkpoint', at: 100, checkpoint: { name: 'nap', ms: 0, until: 3100 } };
+    const beside = { kind: 'checkpoint', at: 2100, checkpoint: { name: 'fetch', ms: 1500 } };
+    const record = { id: 'root', address: 'root', to: 'capability:read', createdAt: 0 } as TaskRecord;
+    for (const [later, now, times] of [
+      [[], 2100, ['2.0 s', '100 ms']],
+      [[], 3300, ['3.0 s', '300 ms']],
+      [[{ kind: 'suspended', at: 1100 }], 5100, ['5.0 s', '100 ms']],
+      [[beside], 2100, ['500 ms', '1.6 s']],
+    ] as const) {
+      const steps = [{ kind: 'begin', at: 0 }, sleep, ...later] as RunStep[];
+      const run = { root: 'root', records: new Map([['root', record]]), steps: new Map([['root', steps]]) };
+      assert.deepEqual(timesOf(waterfallOf(run, () => undefined, now).rows[0]), times);
+    }
+  });
+
   it('counts the subtasks without a row, and those without a record as unknown', () => {
     const linkTo = (id: string) => ({ id, address: id, to: 'capability:read' });
     const steps = ['gone', 'failed', 'done'].map(

@@ -1,0 +1,110 @@
+/** The page that a link opens. */
+import { render } from 'preact';
+import { useEffect, useRef, useState } from 'preact/hooks';
+import { dropStrayClicks, GuardedButton } from '../page/clicks.js';
+import { Fields } from '../page/fields.js';
+import { excuseOf, type Followed, type LinkStep, textOf, useLink } from './follow.js';
+
+const TITLES: Readonly<Record<Followed['state'], string>> = {
+  connecting: 'Connecting…',
+  invalid: 'This link is not valid',
+  waiting: 'Waiting',
+  working: 'Working',
+  asking: 'Needs an answer',
+  done: 'Done',
+  failed: 'Failed',
+  cancelled: 'Cancelled',
+};
+
+interface Outcome {
+  readonly text: string;
+  /** The number of the question, if it has taken the answer. */
+  readonly answered?: number;
+}
+
+async function answer(question: number, body: string): Promise<Outcome> {
+  try {
+    const response = await fetch(`${location.pathname}/answer?question=${question}`, {
+      method: 'POST',
+      body,
+    });
+    if (response.ok) return { text: `You answered: ${body}`, answered: question };
+    return { text: `Your answer was refused. ${(await response.json()).message}` };
+  } catch {
+    return { text: 'Your answer was not confirmed. Send it again.' };
+  }
+}
+
+function Content({ step }: { step: LinkStep }) {
+  return excuseOf(step) ?? <Fields json={step.source} />;
+}
+
+function Reply({ isNew, onAnswer }: { isNew: boolean; onAnswer: (body: string) => Promise<void> }) {
+  const field = useRef<HTMLInputElement>(null);
+  return (
+    <>
+      <div class="row">
+        <GuardedButton class="primary" mayReplace={isNew} onClick={() => onAnswer('yes')}>
+          Yes
+        </GuardedButton>
+        <GuardedButton mayReplace={isNew} onClick={() => onAnswer('no')}>
+          No
+        </GuardedButton>
+      </div>
+      <form class="row">
+        <input ref={field} aria-label="Another answer" placeholder="Another answer" required />
+        <GuardedButton type="submit" onClick={() => onAnswer(field.current!.value)}>
+          Send
+        </GuardedButton>
+      </form>
+    </>
+  );
+}
+
+function SharedTask() {
+  const { state, question, canAnswer, text, progress, asked, result } = useLink();
+  const [outcome, setOutcome] = useState<Outcome>({ text: '' });
+  /** The question that was open when the page came, or null. */
+  const first = useRef(question);
+  if (first.current === undefined) first.current = question;
+  const open = asked?.n === question && outcome.answered !== question ? asked : undefined;
+  const isPast = outcome.answered !== undefined && outcome.answered !== asked?.n;
+  useEffect(() => {
+    document.title = TITLES[state];
+  }, [state]);
+  // The question stands above the text, which the reader may have followed far down.
+  useEffect(() => {
+    if (open) scrollTo(0, 0);
+  }, [open?.n]);
+  return (
+    <main>
+      <small>Shared task</small>
+      <h1 aria-live="polite">{TITLES[state]}</h1>
+      {state === 'invalid' && <p>It may have expired or been withdrawn. Ask its sender for a new one.</p>}
+      {progress && <p class="note">{textOf(progress)}</p>}
+      {open && (
+        <section key={open.n} aria-label="Question">
+          <Content step={open} />
+          {canAnswer ? (
+            <Reply
+              isNew={open.n !== first.current}
+              onAnswer={(body) => answer(open.n, body).then(setOutcome)}
+            />
+          ) : (
+            <small>This link cannot answer this question.</small>
+          )}
+        </section>
+      )}
+      <p role="status">{isPast ? '' : outcome.text}</p>
+      {result && textOf(result) !== text && textOf(result) !== '' && (
+        <section aria-label="Result">
+          {typeof result.data === 'string' ? <p>{textOf(result)}</p> : <Content step={result} />}
+        </section>
+      )}
+      <p>{text}</p>
+    </main>
+  );
+}
+
+dropStrayClicks();
+render(<SharedTask />, document.body.appendChild(document.createElement('div')));
