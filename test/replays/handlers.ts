@@ -77,7 +77,7 @@ export class Inventor {
   readonly #isForOld: boolean;
   #count = 0;
 
-  /** With `isForOld`, a handler leaves no stream, and no step has `retry`. Release 0.4.0 has repeated effects after both. */
+  /** With `isForOld`, a handler has no saga, left stream or step with `retry`, which release 0.4.0 gets wrong. */
   constructor(random: Random, isForOld: boolean) {
     this.#isForOld = isForOld;
     this.#random = random;
@@ -165,7 +165,7 @@ export class Inventor {
   #part(): Move {
     const random = this.#random;
     const job = (document: string): Move => {
-      if (random.chance(0.15)) return this.#saga(document);
+      if (random.chance(0.15) && !this.#isForOld) return this.#saga(document);
       return random.chance(0.45) ? this.#block('try', document, [this.#job(document)]) : this.#job(document);
     };
     if (random.chance(0.4)) return job('');
@@ -225,7 +225,7 @@ export class Inventor {
   }
 
   #block(kind: Block['kind'], document: string, moves: Move[]): Block {
-    const retries = this.#random.chance(0.4) && (kind === 'saga' || (kind === 'wrap' && !this.#isForOld));
+    const retries = this.#random.chance(0.4) && (kind === 'saga' || kind === 'wrap') && !this.#isForOld;
     return { kind, id: this.#id(kind, document), moves, retries };
   }
 

@@ -4,8 +4,8 @@ import { type Agent, connect, type Task } from '../../lib/client/index.js';
 import { type StartWorker, type Style, World } from './world.js';
 
 const MAX_RETRIES = 12;
-/** A task whose saga has undone something may fail for good. It is retried so many times. */
-const SAGA_RETRIES = 3;
+/** An error stands if a saga has acted on it, or a deploy has removed what followed. Such a task gets so many retries. */
+const VAIN_RETRIES = 4;
 const TIME_LIMIT = 120_000;
 const POLL_PAUSE = 250;
 /** A question inside a step never suspends its task, so it is answered after so many polls. */

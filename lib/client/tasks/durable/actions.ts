@@ -25,6 +25,8 @@ export const keyOfQuestion = (n: number): string => `${QUESTION} ${n}`;
 /** The name of a tool's step has this digest of the enclosing step. */
 export const scopeOf = (step: string): string => digestOf(step).slice(0, 4);
 
+export const isToolIn = (key: string, step: string): boolean => TOOL_STEP.exec(key)?.[2] === scopeOf(step);
+
 export function actionOfStep(key: string, n: number, at: number): Action {
   return { key, n, at, effect: TOOL_STEP.test(key) ? A_TOOL : undefined };
 }

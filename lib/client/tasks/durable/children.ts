@@ -2,9 +2,9 @@
 import { isStopped } from '../../../wire/stops.js';
 import { ADDRESS_DIGITS, canRunAgain, hasEnded, type TaskRecord } from '../../../wire/task.js';
 import { type ChildKind, effectOfChild, keyOfChild } from './actions.js';
-import type { Durable } from './durable.js';
 import type { Host } from './host.js';
 import type { OpenWait } from './idleness.js';
+import type { Run } from './run.js';
 import { Scope } from './scopes.js';
 
 /** A subtask that has failed before a manual retry. To submit it would run it again. */
@@ -16,15 +16,15 @@ export interface FailedChild {
 
 export class Children {
   readonly #attempt: Host;
-  readonly #durable: Durable;
+  readonly #run: Run;
   /** By the stem of an id: the highest count that this run has given out, and those that a step's next try takes again. */
   readonly #counts = new Map<string, { last: number; readonly free: number[] }>();
   /** By key: the records of the subtasks inside steps. */
   readonly #inSteps = new Map<string, TaskRecord>();
 
-  constructor(attempt: Host, durable: Durable) {
+  constructor(attempt: Host, run: Run) {
     this.#attempt = attempt;
-    this.#durable = durable;
+    this.#run = run;
   }
 
   /**
@@ -32,7 +32,7 @@ export class Children {
    * The children of a skipped step keep their numbers.
    */
   idOf(kind: ChildKind, stems: readonly string[]): string {
-    const { replay, scopes } = this.#durable;
+    const { replay, scopes } = this.#run;
     const counts = this.#counts.getOrInsertComputed(stems[0], () => ({ last: 0, free: [] }));
     const idFor = (count: number): string =>
       stems.map((stem) => `${stem}-${count}`).find((id) => replay.children[kind].has(id)) ??
@@ -51,22 +51,22 @@ export class Children {
 
   /** `submit` finds a subtask or a clean-up of an earlier run at once. For a new one it may have to wait long. */
   async add<T>(kind: ChildKind, to: string, id: string, submit: () => Promise<T>): Promise<T> {
-    const durable = this.#durable;
-    const { replay, idleness, guard, scopes } = durable;
+    const run = this.#run;
+    const { replay, idleness, guard, scopes } = run;
     const [key, effect] = [keyOfChild(kind, id), effectOfChild(kind, to)];
     scopes.began(key);
     replay.reach([key]);
-    if (replay.children[kind].has(id)) return durable.fetching(idleness.work(submit));
-    durable.noteStart(key);
+    if (replay.children[kind].has(id)) return run.fetching(idleness.work(submit));
+    run.noteStart(key);
     if (guard.unmet.size > 0) await idleness.work(() => guard.beforeEffect(effect));
-    await durable.beforeNew(effect);
-    durable.bookkeeping.markRules();
+    await run.beforeNew(effect);
+    run.bookkeeping.markRules();
     return idleness.work(submit);
   }
 
   /** The handler has the handle of a subtask. One inside a step is an action for the step's next try. */
   noteSubtask(child: TaskRecord, hasHook: boolean): void {
-    const { replay, idleness, order, scopes } = this.#durable;
+    const { replay, idleness, order, scopes } = this.#run;
     const key = keyOfChild('subtask', child.id);
     if (hasHook) idleness.listening.getOrInsert(child, 0);
     idleness.replayCost++;
@@ -85,7 +85,7 @@ export class Children {
 
   /** Undefined if the subtask can simply be submitted. */
   async failed(id: string): Promise<FailedChild | undefined> {
-    const { replay, failures, idleness } = this.#durable;
+    const { replay, failures, idleness } = this.#run;
     const child = replay.actions.get(keyOfChild('subtask', id));
     if (child === undefined || child.n > replay.retriedAt || child.n < replay.freshAt) return undefined;
     const record = await this.#attempt.readChild(child.subtask!).catch(() => null);
@@ -100,32 +100,25 @@ export class Children {
   }
 
   async await<T>(child: TaskRecord, result: Promise<T>): Promise<T> {
-    const durable = this.#durable;
+    const run = this.#run;
     const wait: OpenWait = { for: 'subtask', name: child.address, child };
-    const value = await durable.idleness.wait(
-      wait,
-      hasEnded(child.state) ? durable.fetching(result) : result,
-    );
-    const began = durable.replay.children.subtask.get(child.id);
-    if (child.state === 'failed' && began !== undefined) durable.failures.rethrew(began);
+    const value = await run.idleness.wait(wait, hasEnded(child.state) ? run.fetching(result) : result);
+    const began = run.replay.children.subtask.get(child.id);
+    if (child.state === 'failed' && began !== undefined) run.failures.rethrew(began);
     // A subtask that is run again ends a second time.
-    await durable.ended(
-      wait,
-      `${child.address.slice(0, ADDRESS_DIGITS)} ${child.endedAt}`,
-      child.endedAt ?? 0,
-    );
+    await run.ended(wait, `${child.address.slice(0, ADDRESS_DIGITS)} ${child.endedAt}`, child.endedAt ?? 0);
     return value;
   }
 
   /** Runs the `onQuestion` of a subtask. */
   async answer(child: TaskRecord, question: number, onQuestion: () => unknown): Promise<unknown> {
-    const durable = this.#durable;
-    durable.idleness.listening.set(child, question);
-    const end = durable.idleness.count('answering');
+    const run = this.#run;
+    run.idleness.listening.set(child, question);
+    const end = run.idleness.count('answering');
     try {
       const scope = new Scope(null);
-      const answer = await durable.scopes.run(scope, onQuestion);
-      await durable.storeUsed(scope);
+      const answer = await run.scopes.run(scope, onQuestion);
+      await run.storeUsed(scope);
       return answer;
     } finally {
       end();

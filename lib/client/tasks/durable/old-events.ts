@@ -1,7 +1,7 @@
 /** The events that release 0.4.0 or an earlier one has stored: those of the runs before the checkpoint `RULES`. */
-import { RULES, TOOL_STEP } from '../../../wire/checkpoint-names.js';
+import { RULES } from '../../../wire/checkpoint-names.js';
 import type { Step } from '../../../wire/task.js';
-import { type Action, scopeOf } from './actions.js';
+import { type Action, isToolIn } from './actions.js';
 
 /** The times of events may be off by this much (ms). */
 const CLOCK_SLACK = 100;
@@ -28,9 +28,8 @@ export class OldEvents {
 
   /** Those releases did not list the actions inside a step, so the times decide. `began` is the event of `ENTERED`. */
   isInside({ key, n, at }: Action, step: Step, began: number = step.n): boolean {
-    const scope = TOOL_STEP.exec(key)?.[2];
-    if (n >= step.n || scope === scopeOf('')) return false;
+    if (n >= step.n || isToolIn(key, '')) return false;
     const { name, ms } = step.checkpoint!;
-    return scope === scopeOf(name) || n > began || at > step.at - ms - CLOCK_SLACK;
+    return isToolIn(key, name) || n > began || at > step.at - ms - CLOCK_SLACK;
   }
 }

@@ -8,15 +8,13 @@ import type { Checkpoint, Step } from '../../../wire/task.js';
 import type { EncodedPayload } from '../../payload.js';
 import { digestOf } from '../digest.js';
 import { actionOfStep, nameOfStep } from './actions.js';
-import type { Durable } from './durable.js';
 import type { Host } from './host.js';
 import { NEW } from './order.js';
+import { DRAIN_CHECK, type Run } from './run.js';
 import { Scope } from './scopes.js';
 import { asUnstorable, decodeValue, encodeError, encodeValue, isUnstorable } from './values.js';
 
 const RETRY = { maxAttempts: 5, base: 1000, cap: 30_000 };
-/** A step that waits for its next try looks this often (ms) whether its worker drains. */
-export const DRAIN_CHECK = 250;
 
 export interface StepPlan {
   readonly name: string;
@@ -44,19 +42,19 @@ export class Steps {
   /** Whether the handler has called `now`. */
   hasReadClock = false;
   readonly #attempt: Host;
-  readonly #durable: Durable;
+  readonly #run: Run;
   readonly #names = new Set<string>();
   readonly #inner = new Map<string, Inner>();
 
-  constructor(attempt: Host, durable: Durable) {
+  constructor(attempt: Host, run: Run) {
     this.#attempt = attempt;
-    this.#durable = durable;
+    this.#run = run;
   }
 
   /** May throw at once. */
   call(plan: StepPlan): Promise<unknown> {
     const { name } = plan;
-    const { idleness, replay, scopes } = this.#durable;
+    const { idleness, replay, scopes } = this.#run;
     if (this.#names.has(name))
       throw new FlowbusError(
         'BAD_OPTION',
@@ -71,12 +69,12 @@ export class Steps {
     scopes.began(name);
     const earlier = this.#inner.get(name);
     const scope = earlier?.scope ?? new Scope(name);
-    if (!stored && !earlier) this.#durable.noteStart(name);
+    if (!stored && !earlier) this.#run.noteStart(name);
     const result = earlier
       ? this.#callAgain(plan, earlier)
       : stored
         ? this.#callStored(plan, scope, stored)
-        : this.#run(plan, scope);
+        : this.#execute(plan, scope);
     if (outer.length > 0) this.#inner.set(name, { scope, result });
     return result.then((decode) => decode());
   }
@@ -84,29 +82,29 @@ export class Steps {
   /** The time of the first run. Calls are counted in each step by itself, because a replay skips finished steps. */
   now(): Promise<unknown> {
     this.hasReadClock = true;
-    const { scopes } = this.#durable;
+    const { scopes } = this.#run;
     const stem = NOW + digestOf(scopes.names.at(-1) ?? '');
     return this.call({ name: `${stem}-${scopes.count(stem)}`, fn: () => new Date() });
   }
 
   async #callAgain(plan: StepPlan, { scope, result }: Inner): Promise<Result> {
-    const { replay, failures, idleness } = this.#durable;
+    const { replay, failures, idleness } = this.#run;
     replay.reach([plan.name], scope.actions);
     const decode = await result.catch(() => undefined);
     const error = { n: scope.storedAt, isOfEarlierTry: true };
     if (decode && (!scope.hasFailed || (await idleness.work(() => failures.throwsAgain(error)))))
       return decode;
     replay.expect([plan.name, ...scope.actions]);
-    return this.#run(plan, scope);
+    return this.#execute(plan, scope);
   }
 
   async #callStored(plan: StepPlan, scope: Scope, stored: Step): Promise<Result> {
-    const { replay, failures, idleness } = this.#durable;
+    const { replay, failures, idleness } = this.#run;
     const { name, threw = false } = stored.checkpoint!;
     Object.assign(scope, { storedAt: stored.n, hasFailed: threw });
     replay.reach([name]);
     const result = await idleness.work(async () => {
-      const { payload, encoding } = await this.#durable.fetching(this.#attempt.contentOf(stored));
+      const { payload, encoding } = await this.#run.fetching(this.#attempt.contentOf(stored));
       if (threw && !(await failures.throwsAgain(stored, true))) return undefined;
       await this.#skip(stored);
       return () => decodeValue(payload, encoding === 'json');
@@ -114,14 +112,14 @@ export class Steps {
     if (result !== undefined) return result;
     replay.expect([name]);
     replay.entered.getOrInsert(name, 0);
-    return this.#run(plan, scope);
+    return this.#execute(plan, scope);
   }
 
   /** Takes the answers and notes of a step that does not run, and writes its text. */
   async #skip(stored: Step): Promise<void> {
-    const { replay, scopes } = this.#durable;
+    const { replay, scopes } = this.#run;
     const { name } = stored.checkpoint!;
-    await this.#durable.turn(stored.n);
+    await this.#run.turn(stored.n);
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
     const used = replay.used.get(name);
     if (used !== undefined) replay.dropAnswers(used.answers);
@@ -134,28 +132,28 @@ export class Steps {
     void this.#attempt.writer.write(text);
   }
 
-  async #run(plan: StepPlan, scope: Scope): Promise<Result> {
+  async #execute(plan: StepPlan, scope: Scope): Promise<Result> {
     const { name, retry } = plan;
     const attempt = this.#attempt;
-    const durable = this.#durable;
-    const { idleness, replay, scopes } = durable;
+    const run = this.#run;
+    const { idleness, replay, scopes } = run;
     const began = performance.now();
-    if (durable.races.holds(NEW)) await durable.afterRaces();
+    if (run.races.holds(NEW)) await run.afterRaces();
     for (let tries = 1; ; tries++) {
-      if (durable.beginsNoStep) await durable.awaitOtherWorker(name);
+      if (run.beginsNoStep) await run.awaitOtherWorker(name);
       let hasReturned = false;
       // This is `idleness.work` inlined, because each further promise slows a checkpoint.
       const endWork = idleness.count('working');
       try {
         if (idleness.back !== undefined) await idleness.back;
-        if (durable.holdsNewBack && tries === 1) await this.#beforeRun(name);
+        if (run.holdsNewBack && tries === 1) await this.#beforeRun(name);
         if (replay.isBehind) replay.passed({ for: 'worker', name });
         attempt.end.throwIfFired();
         for (const inner of scope.inner) this.#names.delete(inner);
         if (scopes.refusal) throw scopes.refusal;
         const result = await (plan.timeout === undefined
           ? scopes.run(scope, plan.fn)
-          : this.#runTimed(plan, scope));
+          : this.#executeTimed(plan, scope));
         if (scope.isRefused) throw scopes.refusal;
         hasReturned = true;
         const value = encodeValue(name, result);
@@ -185,16 +183,15 @@ export class Steps {
 
   /** A step that an earlier run has begun is no new one, and neither is a look at the clock. */
   async #beforeRun(name: string): Promise<void> {
-    const durable = this.#durable;
-    const enteredAt = durable.replay.entered.get(name);
-    if (enteredAt === undefined)
-      return durable.beforeNew(name.startsWith(NOW) ? undefined : nameOfStep(name));
-    await Promise.all([durable.order.turn(enteredAt || NEW), durable.bookkeeping.flush()]);
+    const run = this.#run;
+    const enteredAt = run.replay.entered.get(name);
+    if (enteredAt === undefined) return run.beforeNew(name.startsWith(NOW) ? undefined : nameOfStep(name));
+    await Promise.all([run.order.turn(enteredAt || NEW), run.bookkeeping.flush()]);
   }
 
   /** Nothing can end a function that ignores its signal. But it begins no further step, and nobody gets its result. */
-  async #runTimed({ name, fn, timeout }: StepPlan, scope: Scope): Promise<unknown> {
-    const { scopes } = this.#durable;
+  async #executeTimed({ name, fn, timeout }: StepPlan, scope: Scope): Promise<unknown> {
+    const { scopes } = this.#run;
     const limit = new AbortController();
     const { promise: expired, reject } = Promise.withResolvers<never>();
     const timer = setTimeout(() => {
@@ -215,7 +212,7 @@ export class Steps {
 
   /** The handler gets the stored copy of the error, as in a replay. It does so even if the task has no room for that. */
   async #fail(checkpoint: Checkpoint, scope: Scope, error: unknown): Promise<Result> {
-    const { bookkeeping, idleness } = this.#durable;
+    const { bookkeeping, idleness } = this.#run;
     const stored = encodeError(error);
     bookkeeping.markRules();
     await idleness.work(() => this.#store(checkpoint, scope, stored)).catch(() => undefined);
@@ -224,20 +221,20 @@ export class Steps {
   }
 
   #store(checkpoint: Checkpoint, scope: Scope, value: EncodedPayload): Promise<unknown> {
-    const durable = this.#durable;
+    const run = this.#run;
     const { text, inner } = scope;
     // The stream mixes this text with some that a new attempt must drop.
     const keepsText = (checkpoint.midText || checkpoint.threw) && text !== '';
-    if (!keepsText && !scope.hasUsed) return durable.store(checkpoint, value);
+    if (!keepsText && !scope.hasUsed) return run.store(checkpoint, value);
     return Promise.all([
-      durable.storeUsed(scope),
-      keepsText && durable.bookkeeping.storeQuietly(TEXT, { text, inner }),
-      durable.store(checkpoint, value),
+      run.storeUsed(scope),
+      keepsText && run.bookkeeping.storeQuietly(TEXT, { text, inner }),
+      run.store(checkpoint, value),
     ]);
   }
 
   #noteEnd(scope: Scope, hasFailed: boolean): void {
-    const { order, replay } = this.#durable;
+    const { order, replay } = this.#run;
     const name = scope.step!;
     scope.storedAt = order.last;
     scope.hasFailed = hasFailed;
@@ -249,7 +246,7 @@ export class Steps {
   /** Half of the wait is random, so that steps which failed together do not try again together. */
   async #backOff(tries: number, { base = RETRY.base, cap = RETRY.cap }: Retry): Promise<void> {
     const end = Date.now() + jittered(backoff(tries - 1, base, cap));
-    while (Date.now() < end && !this.#durable.beginsNoStep)
+    while (Date.now() < end && !this.#run.beginsNoStep)
       await this.#attempt.pauseUntil(Math.min(end, Date.now() + DRAIN_CHECK));
   }
 }
