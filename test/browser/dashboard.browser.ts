@@ -179,7 +179,7 @@ describe('the dashboard of a cluster with tokens', function () {
     answerer.on('message', () => 'an answer');
     for (const [topic, shown] of [
       ['_agent.w2', 'a question'],
-      ['_reply.', 'Only a token without rights sees replies: flowbus token me --auth-secret-file'],
+      ['_reply.', 'no right covers replies'],
     ]) {
       await tab.page.mouse.move(0, 0);
       const rows = tab.rows('Live messages', topic);

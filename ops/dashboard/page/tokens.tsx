@@ -2,7 +2,7 @@
 import { AGENT_PREFIX, CAPABILITY_PREFIX, REPLY_PREFIX } from '../../../lib/topics/topic.js';
 import { Note } from './parts.js';
 
-/** Makes a token without rights, which nothing limits. */
+/** The flags of its rights follow. */
 export const MAKE_TOKEN = 'flowbus token me --auth-secret-file secret';
 
 /** `**` covers no address, so direct messages need rights of their own. */
@@ -10,11 +10,7 @@ export const MAKE_ADMIN_TOKEN = `${MAKE_TOKEN} --admin --publish '**' --send-age
 
 export function HiddenPayload({ topic }: { topic: string }) {
   if (topic.startsWith(REPLY_PREFIX))
-    return (
-      <Note>
-        The payload is hidden. Only a token without rights sees replies: <code>{MAKE_TOKEN}</code>
-      </Note>
-    );
+    return <Note>The payload is hidden, because no right covers replies.</Note>;
   const prefix = [AGENT_PREFIX, CAPABILITY_PREFIX].find((one) => topic.startsWith(one));
   return (
     <Note>
