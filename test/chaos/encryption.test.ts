@@ -214,6 +214,23 @@ describe('encryption through a broker', () => {
     assert.equal((await task.result()).data, 'yes');
   });
 
+  it('keeps a plain answer on which an earlier run has acted', async () => {
+    const handler = async (task: RunningTask) => [await task.ask('One?'), await task.ask('Two?')];
+    const options = { durable: true, suspendAfter: 0 };
+    const lenient = await join(url, { encryptionKey: ['plain', encryptionKey] });
+    await lenient.work('twice', handler, options);
+    const task = await clinic.task({ capability: 'twice' }, SECRET, { id: 'twice' });
+    const waitsAfter = (n: number) =>
+      until('a question', () => task.refresh().then(() => Boolean(task.suspended) && task.question! > n));
+    await waitsAfter(0);
+    await post(task.id, 'answer', 'plain');
+    await waitsAfter(task.question!);
+    await lenient.close();
+    await lab.work('twice', handler, options);
+    await task.answer('sealed');
+    assert.deepEqual((await task.result()).data, ['plain', 'sealed']);
+  });
+
   it('fails an encrypted task at its worker if the broker has let a plain answer pass', async () => {
     const task = await asking('pay-bytes', SECRET);
     // The broker cannot tell whether large bytes are encrypted.
