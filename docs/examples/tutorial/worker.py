@@ -11,8 +11,8 @@ MODEL_URL = os.getenv("MODEL_URL", "http://127.0.0.1:8090/v1")
 QUOTA = flowbus.Quota("llm", requests=60, concurrency=2)  # for all workers together
 
 
-async def llm(task: flowbus.Task, prompt: str) -> str:
-    http = task.http_client(httpx, quota=QUOTA)
+async def llm(task: flowbus.Task, name: str, prompt: str) -> str:
+    http = task.http_client(httpx, name=name, quota=QUOTA)
     openai = AsyncOpenAI(base_url=MODEL_URL, api_key=os.getenv("MODEL_KEY", "mock"), http_client=http)
     completion = await openai.chat.completions.create(
         model="gpt-5-mini", messages=[{"role": "user", "content": prompt}]
@@ -22,13 +22,13 @@ async def llm(task: flowbus.Task, prompt: str) -> str:
 
 async def section(task: flowbus.Task) -> str:
     topic, heading = task.data["topic"], task.data["heading"]
-    text = await llm(task, f"Write a paragraph on {topic}: {heading}")
+    text = await llm(task, "paragraph", f"Write a paragraph on {topic}: {heading}")
     return f"## {heading}\n\n{text}\n"
 
 
 async def briefing(task: flowbus.Task) -> str:
     topic = task.text()
-    outline = await llm(task, f"List six headings on {topic}, one per line.")
+    outline = await llm(task, "outline", f"List six headings on {topic}, one per line.")
     subtasks = [
         await task.subtask(flowbus.capability("section"), {"topic": topic, "heading": h}, id=f"section-{i}")
         for i, h in enumerate(filter(None, outline.splitlines()), start=1)

@@ -23,9 +23,9 @@ _DELTAS = {
 }
 
 
-def can_stream(stored: str, wanted: str) -> bool:
+def can_stream(stored: str | None, wanted: str | None) -> bool:
     """Both are values of `ModelRequest.format`."""
-    return _STREAM_OF.get(stored) == wanted
+    return stored in _STREAM_OF and _STREAM_OF[stored] == wanted
 
 
 def as_stream(wanted: str, body: bytes) -> tuple[str, bytes]:

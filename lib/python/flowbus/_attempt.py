@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._checkpoints import is_unstorable
+from ._children import Submit
 from ._consumers import Job, clipped
 from ._content import Content, encode
 from ._durable import Durable
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
 from ._handles import ENDS, Scope, Step, TaskHandle, step_of
-from ._history import effect_of_child
 from ._idleness import Wait
 from ._large import receive
 from ._line import Event
@@ -115,8 +115,6 @@ class Attempt(Scope):
                 is_in_handler.set(True)
                 await self.act(self.durable.load())
             value = await self._place.handle(self, content)
-            if self.durable is not None:
-                await self.durable.stops.check_result()
             last, result = {"kind": "done"}, encode(value) if self.record else None
         except Exception as error:
             last, thrown = failed_step(error, self._line.keys), error
@@ -124,7 +122,6 @@ class Attempt(Scope):
                 last |= {"final": True}
             if self.durable is not None:
                 await self.durable.finish_steps()
-                self.durable.note_failure(error)
         if self.ended is None:
             self._end(
                 FlowbusError("TASK_LOST", "The handler has ended, so it cannot act for its task."), last
@@ -217,8 +214,7 @@ class Attempt(Scope):
     def _end(self, reason: FlowbusError, last: Event | None) -> None:
         self.ended, self.stage = reason, "ended"
         if self.durable is not None:
-            self.durable.idleness.stop()
-            self.durable.order.stop()
+            self.durable.stop()
         # The handler is cancelled first. So an `async def` gets CancelledError, and no error of its calls.
         for each in (self._life, *self._acts, self._clock, self._deadline, self._checking):
             if each is not None and each is not asyncio.current_task():
@@ -332,7 +328,7 @@ class Attempt(Scope):
         if self.ended is None:
             self._acts.add(running := self._line.loop.create_task(work))
             try:
-                return await running
+                return await self.watch(running)
             except (FlowbusError, asyncio.CancelledError) as error:
                 if isinstance(error, FlowbusError) and error.code in ("TASK_LOST", "CLOSED"):
                     self.stop(error)
@@ -348,29 +344,34 @@ class Attempt(Scope):
             call.add_done_callback(lambda _: call.cancelled() or call.exception())
         raise self.ended.copy()
 
+    async def watch(self, work: Awaitable[R]) -> R:
+        """Notes if the handler cancels its call, as a timer of its own does."""
+        try:
+            return await work
+        except asyncio.CancelledError:
+            if self.durable is not None:
+                self.durable.races.has_cancelled = True
+            raise
+
     async def work(self, work: Coroutine[Any, Any, R]) -> R:
         """Like `act`. A durable task is not suspended meanwhile."""
         if self.durable is None:
             return await self.act(work)
         with self.durable.idleness.count("working"):
-            return await self.act(work)
+            value = await self.act(work)
+        self.durable.races.note_result()
+        return value
 
     async def change(self, work: Coroutine[Any, Any, R]) -> R:
         """Like `work`, for a call that a replay repeats."""
         with self.durable.fetching() if self.durable else contextlib.nullcontext():
             return await self.work(work)
 
-    async def submit(self, kind: str, to: str, id: str, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """A subtask of an earlier run is found at once. A new one may have to wait long."""
-        if (durable := self.durable) is not None:
-            durable.check_caller("task.subtask()" if kind == "subtask" else "task.on_cancel()")
-        if durable is not None and id in durable.history.children[kind]:
-            durable.guard.reach(durable.history.children[kind][id])
-            return await self.change(work())
-        if durable is not None:
-            await durable.repeats.check(effect_of_child(kind, to))
-            await durable.before_new(f"a new {kind}")
-        return await self.work(work())
+    def number(self, kind: str, stems: list[str]) -> str:
+        return self.durable.children.id_of(kind, stems) if self.durable else super().number(kind, stems)
+
+    async def submit(self, kind: str, to: str, id: str, work: Submit) -> Event:
+        return await (self.durable.children.add(kind, to, id, work) if self.durable else self.act(work()))
 
     async def store(self, step: Event, content: Content | None = None) -> Event:
         """Sends a step of the handler."""
@@ -394,22 +395,27 @@ class Attempt(Scope):
 
     def made(self, child: TaskHandle, *, listens: bool) -> None:
         if self.durable is not None:
-            self.durable.idleness.replay_cost += 1
-            if listens:
-                self.durable.idleness.listening[child] = 0
+            self.durable.children.note_handle(child, listens=listens)
 
     async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:
-        return await (self.durable.answer(child, question, on_question) if self.durable else on_question())
+        children = self.durable and self.durable.children
+        return await (children.answer(child, question, on_question) if children else on_question())
 
     def following(self) -> contextlib.AbstractContextManager[object]:
         return self.durable.idleness.count("following") if self.durable else contextlib.nullcontext()
 
     async def wait_for(self, child: TaskHandle, work: Coroutine[Any, Any, R], *, is_end: bool) -> R:
+        try:
+            if self.durable is not None:
+                await self.durable.children.before_wait(child)
+        except BaseException:
+            work.close()
+            raise
         if self.durable is None or not is_end:
             value = await self.wait(work, lambda: child._record["state"] in ENDS)
             await self.hide_stop(child)
             return value
-        return await self.durable.await_child(child, work)
+        return await self.durable.children.wait(child, work)
 
     async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R:
         """Lends the slot during the wait. A parent follows a child's steps without one, to their end."""

@@ -61,7 +61,7 @@ class CheckedValues:
                 value = schema.check(content)
                 if _digest_of(schema, value) == stored.get("digest"):
                     return lambda: value
-            raise self._durable.stops.stop(_unstable("REPLAY_DIVERGED", schema)) from None
+            raise self._durable.guard.stop(_unstable("REPLAY_DIVERGED", schema)) from None
         # A deploy may have added a field, whose default must not change from now on.
         if _data_of(value) not in (None, stored["data"]) and _digest_of(schema, value) != stored.get(
             "digest"

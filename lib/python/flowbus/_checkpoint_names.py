@@ -4,16 +4,31 @@ import re
 
 MODEL = "@model "
 """The name of a model's answer begins with this."""
+FAILED = "@failed "
+"""Holds what the handler has got of a call without a whole answer. The name goes on like an answer's."""
+RETHROWN = "@rethrown"
+"""Lists the stored errors that this run has raised again. Its later actions may depend on them."""
+LATE = "@late"
+"""Lists the actions that the handler is about to begin after a timer or I/O of its own."""
+RULES = "@rules"
+"""The events before this may be those of release 0.4.0 or an earlier one."""
+NOW = "@now "
+"""Holds the result of `task.now()`. The name goes on with a digest of the enclosing step, and a count."""
 FORGET = "@forget"
 """Lists answers that no later run may replay."""
 REUSED = "@reused "
+"""Lists the answers that changed requests have got. The name goes on with their numbers, for timelines."""
+DIVERGED = "@diverged"
+FINDINGS = "@findings"
+"""Only earlier releases have stored these two. The findings list the model calls that have failed."""
+USED = "@reused "
 """Lists the answers that changed requests have got. The name goes on with their numbers, for timelines."""
 DIVERGED = "@diverged"
 """The task is about to fail with REPLAY_DIVERGED, for doubts about the answer with this number."""
 FINDINGS = "@findings"
 """Lists facts about model calls that later replays need. `Finding` of the TypeScript SDK describes them."""
 USED = "@used"
-"""Lists the answers and notes that a step has taken. They serve no other call."""
+"""Lists the answers, notes and actions inside a step. They serve no other call."""
 TEXT = "@text"
 """Holds the text of the next checkpoint, if that is no catch-up point."""
 ENDED = "@ended"
@@ -28,17 +43,5 @@ PROMPT = "@prompt "
 """Holds the request of a model call. The name goes on like that of the answer."""
 ON_CANCEL = "@on-cancel"
 """The broker stores a clean-up under this name."""
-BOOKKEEPING = (FORGET, REUSED, DIVERGED, FINDINGS, USED, TEXT, ENDED, ENTERED, CHECKED, PROMPT, ON_CANCEL)
-"""These are no results of the handler."""
 TOOL_STEP = re.compile(r"((?P<tool>.+) (?P<scope>[0-9a-f]{4})[0-9a-f]{16}-\d+)(?: [0-9a-f]{8})?")
 """A step of `task.tool()`: the tool, digests of its scope and input, a count, and a digest of its id."""
-
-# So many numbers fit into a name.
-_MOST_SHOWN_REUSES = 10
-
-
-def name_of_reuses(calls: list[int]) -> str:
-    more = len(calls) - _MOST_SHOWN_REUSES
-    return (
-        REUSED + ", ".join(map(str, calls[:_MOST_SHOWN_REUSES])) + (f" and {more} more" if more > 0 else "")
-    )

@@ -50,7 +50,7 @@ async def on_cancel(
         headers=headers,
     )
     # Clean-ups count apart from subtasks, so a deploy that adds one changes no subtask's id.
-    id = _text("id", id) or scope.new_id(f"{ON_CANCEL} {_mailbox(to)}", content)
+    id = _text("id", id) or scope.new_id(f"{ON_CANCEL} {_mailbox(to)}", content, "clean-up")
     op |= check.given(op="onCancel", id=id, traceparent=outgoing(traceparent), parent=scope.parent)
     if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
         check_input(to, data, content)

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime
 import math
 import time
-from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
+from ._actions import digest_of
 from ._bookkeeping import Bookkeeping
-from ._checkpoint_names import TEXT, USED
+from ._checkpoint_names import NOW, TEXT, USED
 from ._checkpoints import decode_value, encode_value
+from ._children import Children
 from ._content import Content, encode
 from ._errors import FlowbusError
+from ._failures import Failures
 from ._guard import ReplayGuard
-from ._handles import ENDS, TaskHandle
 from ._history import History
 from ._idleness import HOP, Idleness, Wait
 from ._line import Event
 from ._order import NEW, UNPLACED, Order
-from ._repeats import Repeats
-from ._replay_stops import ReplayStops
+from ._races import Races
 from ._scopes import Scope, entered_scopes, expiries, is_in_handler
 from ._step_run import StepRun
 from ._threads import R, caller_loop, shielded
@@ -32,22 +34,21 @@ if TYPE_CHECKING:
 
 # How long (s) a handler that has raised waits for its running steps.
 _LAST_STEPS_WAIT = 60
-_MOST_TOOL_ERRORS = 100
 
 
 class Durable:
     def __init__(self, attempt: Attempt, suspend_after: float, is_leaving: Callable[[], bool]) -> None:
         self.attempt = attempt
         self.running: set[Scope] = set()
-        self.guard = ReplayGuard(self.running)
-        self.history = History(attempt, self.guard)
+        self.guard = ReplayGuard(self)
+        self.failures = Failures(self)
+        self.races = Races(self)
+        self.history = History(self)
         self.idleness = Idleness(self, suspend_after, is_leaving, self._before_suspension)
         self.order = Order(lambda then: self.idleness.after_turn(then))
         self.bookkeeping = Bookkeeping(self)
-        self.stops = ReplayStops(self)
-        self.repeats = Repeats(self)
-        self.tool_errors: deque[tuple[Exception, str]] = deque(maxlen=_MOST_TOOL_ERRORS)
-        """Each with the name of its step."""
+        self.children = Children(self)
+        self.has_read_clock = False
         self.last_note_used = 0
         """The last note that a replayed step had taken."""
         self.names: set[str] = set()
@@ -61,6 +62,7 @@ class Durable:
         """The steps inside other steps, which their next try calls again."""
         # Text can overtake a checkpoint in the writer, which would make its `midText` wrong.
         self.turn = asyncio.Lock()
+        self._counts: Counter[str] = Counter()
         self._is_first_run = True
         self._has_raised = False
         self.refusal: FlowbusError | None = None
@@ -70,8 +72,16 @@ class Durable:
         self._is_first_run = self.attempt.record["steps"] <= 1
         if not self._is_first_run:
             await history.load()
-            numbers = [event["n"] for event in history.checkpoints.values()]
-            self.order.stored = sorted([*numbers, *history.answers.unused, *history.ends.places.values()])
+            numbers = [
+                each["n"] for each in (*history.checkpoints.values(), *history.answers.stored.values())
+            ]
+            self.order.stored = sorted([*numbers, *history.ends.places.values()])
+            kept = {*numbers, *self.guard.unmet}
+            self.races.restore([late for late in history.late.stored.values() if late[1].n in kept])
+
+    def stop(self) -> None:
+        for part in (self.idleness, self.order, self.failures):
+            part.stop()
 
     def refuse(self, refusal: FlowbusError) -> None:
         """Some model clients turn a spent budget into an empty answer. No step may store or act on that."""
@@ -104,8 +114,27 @@ class Durable:
             )
 
     @property
-    def step_names(self) -> list[str]:
-        return [scope.step for scope in self.steps if scope.step]
+    def step_name(self) -> str:
+        """The innermost of `steps`, or an empty text."""
+        return next((scope.step or "" for scope in reversed(self.steps)), "")
+
+    def count(self, key: str) -> int:
+        """Counts the calls with this key from 1, in this try of the innermost step, or else outside steps."""
+        counts = next((scope.counts for scope in reversed(self.steps)), self._counts)
+        counts[key] += 1
+        return counts[key]
+
+    def begin(self, key: str, *, is_new: bool) -> None:
+        """The caller begins the action with this key."""
+        self.races.note_start(key, is_new=is_new)
+        for scope in self.around:
+            scope.actions.append(key)
+
+    def before_next_try(self, reset: Callable[[], object]) -> None:
+        """Calls `reset` once, when a step around the caller begins its next try."""
+        shared = [reset]
+        for scope in self.steps:
+            scope.resets.append(shared)
 
     @property
     def is_silent(self) -> bool:
@@ -118,59 +147,56 @@ class Durable:
         is_inside = any(scope.step for scope in (self.around if caller_loop() else self.running))
         return (self._has_raised or self.idleness.is_leaving()) and not is_inside
 
-    async def ended(self, wait: Wait, key: str, at: float, began: int = 0) -> None:
+    async def result_turn(self, place: float, among_late: float | None = None) -> None:
+        """Returns when the result with this place may go to the handler. The caller counts as working."""
+        await self.races.let_pass(place if among_late is None else among_late)
+        await self.attempt.act(self.order.turn(place))
+        self.races.note_result()
+
+    async def ended(self, wait: Wait, key: str, at: float) -> None:
         """A wait has ended at this time (ms since the epoch). Returns when the handler may see that.
 
         `key` tells the wait from the others of its kind. It is stored if other things were open, because the
-        handler may then depend on which has ended first. `began` is the number of its question or subtask.
+        handler may then depend on which has ended first.
         """
-        ends, name = self.history.ends, f"{wait.kind} {key}"
-        if not self.steps and (not self._is_first_run or self._has_other_work(own_count=0)):
+        ends, late, name = self.history.ends, self.history.late, f"{wait.kind} {key}"
+        if not self.steps and (not self._is_first_run or self.has_other_work(own_count=0)):
             with self.idleness.count("working"):
-                await self.attempt.act(self.order.turn(ends.places.get(name, UNPLACED + at)))
-                if began:
-                    self.leave(began)
-                if name not in ends.places:
-                    self.guard.last_new_at = max(self.guard.last_new_at, at)
-                    if self._has_other_work(own_count=1):
-                        ends.add(name, self.order.last)
+                await self.result_turn(ends.places.get(name, UNPLACED + at), late.place_of_wait(name))
+                if name not in ends.places and self.has_other_work(own_count=1):
+                    ends.add(name, self.order.last)
+        late.note_wait_end(name)
         self.history.passed(wait)
 
     async def stored(self, n: int, *, is_slow: bool = False) -> None:
         """A new checkpoint is safe. On its way to the handler's thread, its result must not be overtaken."""
-        if self._has_other_work(own_count=1):
-            await self.attempt.act(self.order.turn(n, is_slow=is_slow))
+        if self.has_other_work(own_count=1):
+            await self.attempt.work(self.order.turn(n, is_slow=is_slow))
         else:
-            self.order.last = n
+            self.order.note(n)
 
-    def leave(self, n: int) -> None:
-        """The handler is getting the result of event `n`, which still counts as work."""
-        if not self._has_other_work(own_count=1):
-            self.guard.leave(n)
-
-    def _has_other_work(self, *, own_count: int) -> bool:
+    def has_other_work(self, *, own_count: int) -> bool:
         return self.idleness.counts["working"] > own_count or self.idleness.is_waiting
 
     async def before_new(self, action: str | None = None) -> None:
-        """The handler is about to do what no earlier run has done. That comes after all stored results.
+        """The handler is about to do what no earlier run has done. The caller counts as working.
 
-        Unless it only calls a model, it names its `action`, which a replay that is in doubt must not take.
+        It comes after all stored results. Unless it only calls a model, it names its `action`, which must not
+        take the place of what has followed a stored error.
         """
-        outer = next((scope.step for scope in self.around if scope.step), None)
-        entered = outer if action and self.has_called_model else None
-        if not self._is_first_run or self.bookkeeping.is_due or entered:
-            await self.attempt.work(self._before_new(action, entered))
+        if not self._is_first_run or self.steps:
+            await self.result_turn(NEW)
+        if action is not None:
+            reason = f"After a caught error, the handler takes another path, to {action}."
+            await self.guard.hold(self.failures.action_behind_fork, reason)
+            for scope in self.steps:
+                self.bookkeeping.enter(scope.step or "")
+        await self.flush()
 
-    async def _before_new(self, action: str | None, entered: str | None) -> None:
-        await self.order.turn(NEW)
-        await (self.stops.check_action(action) if action else self.stops.check_call())
-        self.guard.last_new_at = time.time() * 1000
-        if action:
-            self.bookkeeping.note_outages()
-        self.bookkeeping.flush()
-        if entered:
-            self.bookkeeping.enter(entered)
-        await self.bookkeeping.until_stored()
+    async def flush(self) -> None:
+        if self.bookkeeping.is_due:
+            self.bookkeeping.flush()
+            await self.attempt.act(self.bookkeeping.until_stored())
 
     async def leave_at(self, name: str | None) -> None:
         """Waits for the end of this run. The next one goes on at `name`."""
@@ -194,7 +220,7 @@ class Durable:
             scope.wrote(text)
 
     def _before_suspension(self) -> None:
-        self.bookkeeping.note_outages()
+        self.bookkeeping.mark_rules()
         self.bookkeeping.flush()
         # A resumed run takes it that followers have the text of all stored steps.
         self.attempt.writer.write_now("".join(self.history.missing_text.values()))
@@ -202,34 +228,6 @@ class Durable:
     def fetching(self) -> contextlib.AbstractContextManager[None]:
         """Wraps a call that a replay repeats. See `Order.fetching`."""
         return contextlib.nullcontext() if self._is_first_run else self.order.fetching()
-
-    async def await_child(self, child: TaskHandle, result: Coroutine[Any, Any, R]) -> R:
-        wait = Wait("subtask", child.address, child=child)
-        with self.fetching() if child.state in ENDS else contextlib.nullcontext():
-            value = await self.idleness.wait(wait, result)
-        # A subtask that is run again ends a second time.
-        at, began = child._record["endedAt"] or 0, self.history.children["subtask"].get(child.id, 0)
-        await self.ended(wait, f"{child.address.partition('@')[0]} {at}", at, began)
-        if began and child.state == "done":
-            self._check_recovery(child, began, at)
-        return value
-
-    def _check_recovery(self, child: TaskHandle, began: int, ended_at: float) -> None:
-        """The parent stores no failure of a subtask. One that ends in a later attempt may have had one."""
-        begins = (run["n"] for run in self.guard.runs if run["kind"] == "begin" and run["at"] <= ended_at)
-        if (begin := max(begins, default=0)) > began:
-            self.history.recoveries.add(child.address, began)
-            self.history.recoveries.meet(child.address, self.step_names, begin)
-
-    def note_failure(self, raised: Exception) -> None:
-        """If the handler has raised a tool's error, no model has acted on it. So that tool runs again."""
-        self.stops.check_failure(raised)
-        causes = [raised, raised.__cause__, *getattr(raised, "exceptions", ())]
-        for error, step in self.tool_errors:
-            if error in causes:
-                self.bookkeeping.note("uncaught", step)
-        self.bookkeeping.note_outages()
-        self.bookkeeping.store_findings()
 
     async def finish_steps(self, *, skips_waiting: bool = False) -> None:
         """The handler has raised. Running steps are stored first, or the next attempt would repeat them."""
@@ -268,16 +266,17 @@ class Durable:
             await self.idleness.wait(wait, asyncio.sleep(wait.until - time.time()))
         await self.ended(wait, name, wait.until * 1000)
 
-    async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:
-        self.idleness.listening[child] = question
-        with self.idleness.count("answering"):
-            with (scope := Scope(None)).entered():
-                answer = await on_question()
-            if scope.has_used:
-                await self.attempt.work(self.store_used(scope))
-            return answer
+    async def now(self) -> datetime.datetime:
+        """Calls are counted in each step by itself, because a replay skips finished steps."""
+        self.check_caller("task.now()")
+        self.has_read_clock, stem = True, NOW + digest_of(self.step_name)
+        now = datetime.datetime.now(datetime.timezone.utc)
+        return await self.step(f"{stem}-{self.count(stem)}", lambda: asyncio.sleep(0, now))
 
     async def store_step(self, scope: Scope, checkpoint: Event, value: Content) -> int:
+        if "threw" in checkpoint:
+            self.bookkeeping.mark_rules()
+        await self.bookkeeping.until_stored()
         async with self.turn:
             if "threw" not in checkpoint:
                 self.unfinished.discard(scope)
@@ -294,7 +293,7 @@ class Durable:
 
     async def store_used(self, scope: Scope) -> None:
         used = {"step": scope.step, "answers": scope.answers, "lastNote": scope.last_note}
-        await self.bookkeeping.store(USED, used)
+        await self.bookkeeping.store(USED, used | {"actions": list(dict.fromkeys(scope.actions))})
 
     async def store(self, checkpoint: Event, value: Content, **fields: object) -> int:
         """Returns the step's number. Call this inside `Attempt.work`. See `Attempt.store` for the shield."""

@@ -1,4 +1,8 @@
-"""Knows how far a replay has followed the earlier runs, and doubts it where it may have left their path."""
+"""A replay first comes to everything that earlier runs have done, and only then does something anew.
+
+Under unchanged code it always can, because every result and error that the handler has had is stored. If it
+cannot, the task stops. An *action* is a finished step or tool, a subtask, a clean-up or a question.
+"""
 
 from __future__ import annotations
 
@@ -6,117 +10,108 @@ import asyncio
 import bisect
 import time
 from collections.abc import Callable
-from typing import Literal, NamedTuple
+from typing import TYPE_CHECKING
 
+from ._actions import Action
+from ._errors import FlowbusError
 from ._idleness import HOP
 from ._line import Event
-from ._scopes import Scope, entered_scopes
+from ._order import NEW
+from ._stops import is_stopped
+from ._threads import log
 
-# How long (s) the handler's other branches get to end a doubt.
-_PATIENCE = 2
-# They get at most this much more (s). A step that runs must end, or the retry would repeat it. A branch that
-# may be waiting for a timer of its own gets as long as it took in its first run.
-_MOST_EXTRA_PATIENCE = 60
+if TYPE_CHECKING:
+    from ._durable import Durable
 
-
-class Change(NamedTuple):
-    """How a request differs from that of a stored answer."""
-
-    parts: list[str]
-    on_retry: str | None = None
-    """After a recovery: whether the retry of a stop takes it for the "same" call or an "other" one."""
-    suits_position: bool = False
-    """Whether `by_position` would give it this answer, and no other call resembles it."""
+PATIENCE = 2
+"""How long (s) the handler's other branches get before a stop."""
+# They get at most this much more (s) while one of them runs a step.
+_MOST_STEP_PATIENCE = 60
+# After a bad deploy all open tasks are held, so a longer wait (s) takes no slot.
+_KEEP_SLOT = 0.2
+_ROLL_BACK = "If the code has changed, deploy the earlier code, and retry the task."
 
 
 class ReplayGuard:
-    def __init__(self, running: set[Scope]) -> None:
+    def __init__(self, durable: Durable) -> None:
         self.runs: list[Event] = []
-        """The steps with which the earlier runs began."""
-        self.answers: list[int] = []
-        """The steps of all answers that they have stored."""
-        self.last_action = 0
-        """The number of the last successful checkpoint, question, subtask or suspension."""
-        self.last_new_at = 0.0
-        """The time of the latest thing in this run that no earlier run has had (ms since the epoch)."""
-        self.doubts: dict[int, tuple[Event, Literal["reused", "reused-tools", "skipped", "refused"]]] = {}
-        """Nothing new may begin while a stored answer is in doubt.
+        """The events with which the runs began. The last is this run's, unless that is the first."""
+        self.unmet: dict[float, Action] = {}
+        """The actions that this run has not come to, by the numbers of their events."""
+        self.unmet_late: dict[float, Action] = {}
+        """Those of them, and the answers of models, that the handler has begun after a timer of its own."""
+        self._durable, self._attempt = durable, durable.attempt
 
-        - reused: a changed call has got it, and the handler has not yet come to what followed it.
-        - reused-tools: likewise, with tool calls. Any step or question shows that the handler can run them.
-        - skipped: a similar call was sent, and no call has asked for it since.
-        - refused: a similar call was not sent, because it could have run the answer's tools again.
-        """
-        self.changes: dict[int, Change] = {}
-        self.unmet: set[int] = set()
-        """The stored steps, questions, subtasks and clean-ups that this run has not come to."""
-        # By run: the number of its latest step that this run has met again.
-        self._reached: dict[int, int] = {}
-        # Likewise, while the handler had no other branch.
-        self._left: dict[int, int] = {}
-        self._furthest = 0
-        self._running = running
-        # The steps around the calls that are in `wait_for`.
-        self._doubting: list[Scope] = []
+    def reach(self, n: float) -> None:
+        self.unmet.pop(n, None)
+        self.unmet_late.pop(n, None)
 
-    @property
-    def doubted(self) -> Event | None:
-        return next((event for event, _ in self.doubts.values()), None)
+    def run_of(self, n: float) -> int:
+        return bisect.bisect(self.runs, n, key=lambda run: run["n"]) - 1
 
-    def call_of(self, n: int) -> int:
-        """Users count the LLM calls in a timeline from 1."""
-        return self.answers.index(n) + 1
+    def took_until(self, n: float, at: float) -> float:
+        """No timer of the handler can have taken longer (s) than its run had by this event."""
+        return max(at - self.runs[self.run_of(n)]["at"], 0) / 1000 if self.runs else 0
 
-    def reach(self, n: int) -> None:
-        """This run has met the stored checkpoint, question, subtask or suspension with this number."""
-        run = self.run_of(n)
-        self._reached[run] = max(self._reached.get(run, 0), n)
-        self._furthest = max(self._furthest, n)
-        self.unmet.discard(n)
-        self.confirm(n)
+    def action_behind(self, n: float, counts: Callable[[Action], bool] = bool) -> Action | None:
+        """An action that followed the event `n`, and that this run has not come to."""
+        return next((action for action in self.unmet.values() if action.n > n and counts(action)), None)
 
-    def confirm(self, n: float) -> None:
-        """The reused answers before event `n` have led the handler where they first did."""
-        self.doubts = {
-            at: doubt for at, doubt in self.doubts.items() if not doubt[1].startswith("reused") or at > n
-        }
+    async def before_effect(self, effect: str, what: str) -> None:
+        """The handler is about to begin a tool, a subtask or a clean-up with a new input."""
+        if not any(action.effect == effect for action in self.unmet.values()):
+            return
+        await self._attempt.act(self._durable.order.turn(NEW))
+        # A deploy may be meant to give a subtask that has failed a better input.
+        for twin in [action for action in self.unmet.values() if action.effect == effect and action.subtask]:
+            child = await self._durable.children.read(twin)
+            if child and child["state"] in ("failed", "cancelled") and not is_stopped(child):
+                self.reach(twin.n)
+        await self.hold(
+            lambda: self.action_behind(0, lambda action: action.effect == effect),
+            f"The handler begins {what} with a new input, which could repeat an effect.",
+            "Otherwise make in a step what differs between runs, such as a time or a random id.",
+        )
 
-    def has_passed(self, n: int) -> bool:
-        """Only a step of the same run shows that. A later run may have inserted a step before this one."""
-        return self._reached.get(self.run_of(n), 0) > n
-
-    def leave(self, n: int) -> None:
-        """The handler has the result of event `n`, and has no other branch."""
-        if not self.has_left(n):
-            self._left[self.run_of(n)] = n
-
-    def has_left(self, n: int) -> bool:
-        """Like `has_passed`, for all branches of the handler."""
-        return self._left.get(self.run_of(n), 0) > n
-
-    def has_action_ahead(self, n: int) -> bool:
-        """Whether an action that followed this step is still to come."""
-        return max(n, self._furthest) < self.last_action
-
-    async def wait_for(self, find_open: Callable[[], Event | None]) -> Event | None:
-        """Gives the handler's other branches the time to use the open steps. Returns one that is left."""
-        began, busy_for, steps = time.monotonic(), 0.0, entered_scopes.get()
-        self._doubting += steps
+    async def hold(self, find_open: Callable[[], Action | None], reason: str, advice: str = "") -> None:
+        """Gives the other branches the time to come to each open action. Otherwise it stops the task."""
+        if find_open() is None:
+            return
+        attempt, steps = self._attempt, self._durable.steps
+        for scope in steps:
+            scope.held_calls += 1
         try:
-            while (event := find_open()) is not None:
-                waited = time.monotonic() - began
-                if any(not scope.waits and scope not in self._doubting for scope in self._running):
-                    busy_for = waited
-                # A branch can be overtaken only if this run has had something new.
-                run_began = self.runs[self.run_of(event["n"])]["at"]
-                timer = (event["at"] - run_began) / 1000 if self.last_new_at > event["at"] else 0
-                if waited > _PATIENCE + min(max(timer, busy_for), _MOST_EXTRA_PATIENCE):
-                    break
-                await asyncio.sleep(HOP)
-            return event
+            if await attempt.act(self._wait(find_open, _KEEP_SLOT)) and (
+                left := await attempt.wait(self._wait(find_open), lambda: True)
+            ):
+                raise self.diverge(f"{reason} It has not come to {left}.", advice)
         finally:
             for scope in steps:
-                self._doubting.remove(scope)
+                scope.held_calls -= 1
 
-    def run_of(self, n: int) -> int:
-        return bisect.bisect(self.runs, n, key=lambda run: run["n"]) - 1
+    async def _wait(self, find_open: Callable[[], Action | None], limit: float = 0) -> Action | None:
+        """Returns the action that is still open after `limit`, or else when the patience is over."""
+        durable, began, extra = self._durable, time.monotonic(), 0.0
+        while (action := find_open()) is not None:
+            waited = time.monotonic() - began
+            if any(scope.waits + scope.held_calls == 0 for scope in durable.running):
+                extra = max(extra, min(waited, _MOST_STEP_PATIENCE))
+            if durable.history.old.is_old_task:  # Release 0.4.0 has not noted which actions were late.
+                extra = max(extra, min(self.took_until(action.n, action.at), _MOST_STEP_PATIENCE))
+            if late := next(iter(self.unmet_late.values()), None):
+                extra = max(extra, self.took_until(late.n, late.at))
+            if waited > (limit or PATIENCE + extra):
+                break
+            await asyncio.sleep(HOP)
+        return action
+
+    def diverge(self, reason: str, advice: str = "") -> FlowbusError:
+        return self.stop(FlowbusError("REPLAY_DIVERGED", f"{reason} {_ROLL_BACK} {advice}".rstrip()))
+
+    def stop(self, error: FlowbusError) -> FlowbusError:
+        """Fails the task without an automatic retry, and returns the error."""
+        if (attempt := self._attempt).ended is None:
+            attempt.has_external_failure = True
+            log.error("The replay of %s has stopped. %s", attempt, error)
+            attempt.fail(error, error)
+        return error.copy()

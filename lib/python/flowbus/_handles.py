@@ -144,20 +144,22 @@ class Scope:
         """The default for its tasks. None leaves it to the connection."""
         self._children: dict[str, int] = {}
 
-    def new_id(self, mailbox: str, content: Content) -> str:
+    def new_id(self, mailbox: str, content: Content, kind: str = "subtask") -> str:
         """Each attempt of a parent makes the same ids, and so finds the children of the one before."""
         if self.parent is None:
             # By this form the broker knows that nobody has chosen the id, see lib/wire/task-ids.ts.
             return f"auto-{secrets.token_hex(12)}"
         prefix = f"{mailbox} {content.encoding} ".encode()
         forms = self.calls.line.keys.digestibles(content.payload)
-        digests = [hashlib.sha256(prefix + form).hexdigest()[:24] for form in forms]
-        count = self._children[digests[0]] = self._children.get(digests[0], 0) + 1
-        ids = [f"{digest}-{count}" for digest in digests]
-        return next((each for each in ids if each in self.known_ids()), ids[0])
+        return self.number(kind, [hashlib.sha256(prefix + form).hexdigest()[:24] for form in forms])
+
+    def number(self, kind: str, stems: list[str]) -> str:
+        """Tells apart the children with one target and payload. Each key of the bus gives a stem."""
+        count = self._children[stems[0]] = self._children.get(stems[0], 0) + 1
+        return f"{stems[0]}-{count}"
 
     def known_ids(self) -> Container[str]:
-        """A durable task may outlast a key, and must find the children whose ids came from that key."""
+        """The children that the earlier runs of a durable task have submitted."""
         return ()
 
     async def checked(self, key: str, schema: Schema, content: Content) -> Any:
@@ -180,7 +182,9 @@ class Scope:
         """Runs a call."""
         return await work
 
-    async def submit(self, kind: str, to: str, id: str, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
+    async def submit(
+        self, kind: str, to: str, id: str, work: Callable[[], Coroutine[Any, Any, Event]]
+    ) -> Event:
         """Runs the call that submits a task. A handler's is of the kind subtask or clean-up."""
         return await self.change(work())
 
@@ -409,8 +413,12 @@ class TaskHandle(Generic[Data]):
         `failed_steps` runs all failed steps again, even if the handler has caught their errors and acted.
         `budget` replaces the limits that it names. What the task has used so far still counts.
         """
-        flags = {"fresh": True if fresh else None, "failedSteps": True if failed_steps else None}
-        await self._step("retry", **flags, budget=budget_field(budget))
+        await self._step(
+            "retry",
+            fresh=bool(fresh) or None,
+            failedSteps=bool(failed_steps) or None,
+            budget=budget_field(budget),
+        )
         self._thrown = None
         self._listen()
 

@@ -4,37 +4,41 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ._answer_log import AnswerLog, Outage
+from ._actions import QUESTION, Action, action_of_step, effect_of_child, key_of_child, key_of_question
+from ._answer_log import AnswerLog
 from ._checkpoint_names import (
-    BOOKKEEPING,
     CHECKED,
     DIVERGED,
     ENDED,
     ENTERED,
+    FAILED,
     FINDINGS,
     FORGET,
+    LATE,
     MODEL,
+    NOW,
     ON_CANCEL,
     PROMPT,
+    RETHROWN,
     REUSED,
+    RULES,
     TEXT,
-    TOOL_STEP,
     USED,
 )
-from ._guard import ReplayGuard
 from ._handles import Step, step_of
 from ._idleness import HOP, Wait
 from ._line import Event
-from ._recoveries import Recoveries
+from ._old_events import OldEvents
+from ._races import LateActions
 from ._stops import is_stop
 from ._wait_ends import WaitEnds
 
 if TYPE_CHECKING:
-    from ._attempt import Attempt
+    from ._durable import Durable
 
 BUS = "flowbus"
 # How long (s) a new question waits for the handler to ask the open one again.
@@ -59,34 +63,14 @@ class StoredQuestion:
     answer: Event | None = None
 
 
-@dataclass
-class Effect:
-    """Effects of one name are twins: they differ only in their input."""
-
-    name: str
-    subtask: str | None = None
-    """The address of a subtask, until it is known not to have failed."""
-
-
-def effect_of_tool(tool: str) -> str:
-    return f"the tool {tool}"
-
-
-def effect_of_child(kind: str, to: str) -> str:
-    return f"a {kind} for {to}"
-
-
-def name_of_question(payload: bytes) -> str:
-    """Its name among `Recoveries.failures`."""
-    return f"@question {hash(payload)}"
-
-
 class History:
-    def __init__(self, attempt: Attempt, guard: ReplayGuard) -> None:
+    def __init__(self, durable: Durable) -> None:
         self.checkpoints: dict[str, Event] = {}
         """Those of the steps that no call of this run has had."""
-        self.skipped: dict[str, Event] = {}
-        """The steps that this run need not run."""
+        self.actions: dict[str, Action] = {}
+        """By their keys."""
+        self.skipped: set[str] = set()
+        """The keys of the actions inside the steps that this run has skipped."""
         self.known: set[str] = set()
         """The names of all stored steps, also of failed ones that run again."""
         self.entered: dict[str, int] = {}
@@ -97,31 +81,23 @@ class History:
         self.children: dict[str, dict[str, int]] = {"subtask": {}, "clean-up": {}}
         """The numbers of their steps, by their ids."""
         self.answers = AnswerLog()
-        self.recoveries = Recoveries(guard)
-        self.effects: dict[int, Effect] = {}
-        """The finished tools, the subtasks and the clean-ups, by the numbers of their events."""
+        self.late, self.old = LateActions(), OldEvents()
         self.ends = WaitEnds()
         self.prompts: list[Event] = []
         """The checkpoints of `keep_prompts`, until `PromptStore` has read them."""
         self.checked: dict[str, Event] = {}
         """The checkpoints `CHECKED` by name, also those before a fresh retry."""
-        self.fresh_at = 0
-        """The number of the last fresh retry."""
+        self.retried_at = self.fresh_at = 0
+        """The numbers of the last manual retry, and of the last fresh one."""
+        self.last_action = 0.0
+        """The number of the last event that shows that the handler has acted."""
         self.is_behind = False
         """Text and progress are dropped meanwhile."""
-        self._attempt, self._guard = attempt, guard
+        self._attempt, self._guard, self._failures = durable.attempt, durable.guard, durable.failures
         self._questions: list[StoredQuestion] = []
         # The last checkpoint, or the waits of the last suspension. Followers have the text up to there.
         self._catch_up_points: list[Event] = []
         self._catch_up_at = 0
-        # The last suspension in which the handler has waited for something.
-        self._suspension: Event | None = None
-        # The question that has timed out, unless the handler has got further since.
-        self._timed_out: StoredQuestion | None = None
-        # The value of `DIVERGED`, until the next retry.
-        self._doubted = 0
-        # When the handler last began an action that has succeeded (ms since the epoch).
-        self._action_began_at = 0
 
     @property
     def _is_resumed(self) -> bool:
@@ -139,10 +115,11 @@ class History:
         texts: list[tuple[Event, Event]] = []
         async for event in self._events(_KINDS, record["steps"]):
             name: str = event.get("checkpoint", {}).get("name", "")
+            if event["kind"] == "suspended" and _is_hand_over(event["data"]["waits"]):
+                continue
+            self.old.note(event)
             if await self._apply_bookkeeping(name, event):
                 continue
-            if self._timed_out is not None and _is_past_timeout(event, self._timed_out):
-                self._timed_out = None
             if event["kind"] == "question":
                 self._questions.append(StoredQuestion(await self.content_of(event)))
             if name == USED:
@@ -155,8 +132,9 @@ class History:
                 if event["kind"] not in ("answer", "child"):
                     text = None
                 self._apply(name, event)
-        self._ask_again(lambda each: not each.answer and each.step.n != record["question"])
-        self.skipped, self.is_behind = dict(self.checkpoints), bool(self._catch_up_points)
+        unanswered = [each.step.n for each in self._questions if not each.answer]
+        self.drop_answers([n for n in unanswered if n != record["question"]])
+        self.is_behind = bool(self._catch_up_points)
         if self._is_resumed:
             return
         if self.is_behind:
@@ -172,13 +150,17 @@ class History:
             self.answers.forget(await self._value_of(event))
         elif name == ENTERED:
             self.entered[await self._value_of(event)] = event["n"]
-        elif name == DIVERGED:
-            self._doubted = await self._value_of(event)
+        elif name == RETHROWN:
+            for n in await self._value_of(event):
+                self._failures.note_run(n)
+        elif name == LATE:
+            for start in await self._value_of(event):
+                self.late.restore(*start)
         elif name == ON_CANCEL and event["from"] == BUS:
             self._apply_child("clean-up", event)
         elif name == FINDINGS:
-            for finding in await self._value_of(event):
-                self._apply_finding(event["n"], *finding)
+            outages = [finding for finding in await self._value_of(event) if finding[0] == "outage"]
+            self.old.outages |= {key: (event["n"], status) for _, key, status in outages}
         elif name.startswith(CHECKED):
             self.checked[name] = event
         elif name.startswith(PROMPT):
@@ -186,133 +168,111 @@ class History:
         elif name.startswith(REUSED):
             self.answers.reuses.update(await self._value_of(event))
         else:
-            return False
+            return name in (RULES, DIVERGED)
         return True
-
-    def _apply_finding(self, n: int, kind: str, subject: Any, detail: Any = None) -> None:
-        if kind == "contested":
-            self.answers.contested[subject] = detail
-        elif kind == "waived":
-            self.answers.waived.add(subject)
-        elif kind == "uncaught":
-            self._redo(subject, n)
-        elif kind == "outage":
-            self.answers.outages[subject] = Outage(n, detail)
-        elif kind == "kept":
-            self.recoveries.kept[subject] = n
-        elif kind == "resent":
-            self.recoveries.add(subject, 0)
-
-    def _apply_child(self, kind: str, event: Event) -> None:
-        n, link = event["n"], event["data"]
-        self.children[kind][link["id"]] = n
-        self.effects[n] = Effect(
-            effect_of_child(kind, link["to"]), link["address"] if kind == "subtask" else None
-        )
-        self._guard.unmet.add(n)
-
-    def _apply_step(self, name: str, event: Event) -> None:
-        n, checkpoint = event["n"], event["checkpoint"]
-        self.checkpoints[name] = event
-        self.known.add(name)
-        self._guard.unmet.add(n)
-        self._guard.unmet.discard(self.recoveries.failures.get(name, 0))
-        if "threw" in checkpoint:
-            return
-        if found := TOOL_STEP.fullmatch(name):
-            self.effects[n] = Effect(effect_of_tool(found["tool"]))
-        if "midText" not in checkpoint:
-            self._catch_up_points, self._catch_up_at = [{"for": "worker", "name": name}], n
-
-    async def has_advanced(self) -> bool:
-        """Whether this run has stored a model's answer, a successful step, a subtask or a question."""
-        op = {"op": "read", **(self._attempt.parent or {}), "only": _KINDS}
-        page: Event = {"after": self._attempt.record["steps"]}
-        while True:
-            page = await self._attempt.calls.call(op | {"after": page["after"]})
-            if (found := any(map(_is_advance, page["steps"]))) or page["after"] >= page["task"]["steps"]:
-                return found
 
     def _apply(self, name: str, event: Event) -> None:
         kind, n = event["kind"], event["n"]
-        if name.startswith(MODEL):
-            self._guard.answers.append(n)
-            return self.answers.add(name, event)
-        if _is_advance(event):
-            began = event["at"] - event.get("checkpoint", {}).get("ms", 0)
-            self._action_began_at = max(self._action_began_at, began)
-            self.answers.confirm()
-            self._guard.last_action = n
-            self._guard.unmet.add(n)
         if kind in ("begin", "resumed"):
             self._guard.runs.append(event)
+            self.late.starts.clear()
         elif kind == "checkpoint":
-            self._apply_step(name, event)
+            self._apply_checkpoint(name, event)
         elif kind == "suspended":
             self._catch_up_points, self._catch_up_at = event["data"]["waits"], n
-            # A drain is nothing that the handler has done.
             if any(wait["for"] != "worker" for wait in self._catch_up_points):
-                self._suspension, self._guard.last_action = event, n
+                self.last_action = n
+        elif kind == "question":  # It has no number yet when it begins, so `LATE` has another key.
+            self._add_action(Action(key_of_question(n), n, event["at"]), QUESTION)
         elif kind == "child":
             self._apply_child("subtask", event)
         elif kind == "answer" and self._questions:
             self._questions[-1].answer = event
-            if event["from"] == BUS:
-                self._timed_out = self._questions[-1]
         elif kind == "later" or (kind == "interrupted" and event["data"]["cause"] != "lost"):
-            self._forget_failures(n)  # After a crash the handler must take the same branches again.
+            self._failures.failed_at = n  # After a crash, nothing that has failed runs again.
         elif kind == "retry":
-            self._apply_retry(event)
+            self._apply_retry(n, event["data"])
 
-    def _apply_retry(self, event: Event) -> None:
-        if is_stop(event["data"]):
-            # The task resumes on its old path. Only a failure of the stopped run may be due to the deploy.
-            self._redo_failures(event["n"], self._guard.runs[-1]["n"])
-        else:
-            self._forget_failures(event["n"])
-            # A task that has failed for want of an answer must ask again.
-            self._ask_again(lambda each: each.answer is not None and each.answer["from"] == BUS)
-        if self._doubted:
-            self.answers.overruled_at, self.answers.overruled_answer = event["n"], self._doubted
-            self.answers.drop_after(max(self._guard.last_action, self._guard.runs[-1]["n"]))
-            self._doubted = 0
-        if event["data"].get("fresh"):
+    def _apply_child(self, kind: str, event: Event) -> None:
+        n, link = event["n"], event["data"]
+        self.children[kind][link["id"]] = n
+        key, address = key_of_child(kind, link["id"]), link["address"] if kind == "subtask" else None
+        self._add_action(Action(key, n, event["at"], effect_of_child(kind, link["to"]), address), key)
+
+    def _apply_checkpoint(self, name: str, event: Event) -> None:
+        n, checkpoint = event["n"], event["checkpoint"]
+        if name.startswith(MODEL):
+            self.late.apply(Action(name, n, event["at"]), name)
+        if name.startswith((MODEL, FAILED)):
+            return self.answers.add(name, event)
+        self.checkpoints[name] = event
+        self.known.add(name)
+        if "threw" in checkpoint:
+            return
+        if not name.startswith(NOW):
+            self._add_action(action_of_step(name, n, event["at"]), name)
+        if "midText" not in checkpoint:
+            self._catch_up_points, self._catch_up_at = [{"for": "worker", "name": name}], n
+
+    def _add_action(self, action: Action, late_key: str) -> None:
+        if earlier := self.actions.get(action.key):
+            self._guard.reach(earlier.n)
+        self.actions[action.key] = self._guard.unmet[action.n] = action
+        self.late.apply(action, late_key)
+        self.last_action = action.n
+        self.answers.confirm()
+
+    def _apply_retry(self, n: int, retry: Event) -> None:
+        failures = self._failures
+        failures.failed_at = self.retried_at = n
+        failures.stopped_run = self._guard.runs[-1]["n"] if is_stop(retry) else 0
+        if retry.get("failedSteps") or retry.get("fresh"):
+            # The handler may now leave its path, so it need not come to any earlier action.
+            failures.released_at, self.late = n, LateActions()
+            self._guard.unmet.clear()
+        if retry.get("fresh"):
             self.checkpoints, self.known, self.used, self._questions = {}, set(), {}, []
             self.answers, self.ends, self._catch_up_points = AnswerLog(), WaitEnds(), []
-            self.recoveries, self._guard.unmet = Recoveries(self._guard), set()
-            self.fresh_at, self.entered, self.children["clean-up"] = event["n"], {}, {}
-
-    def _forget_failures(self, n: int) -> None:
-        """They may be what has ended the attempt at step `n`, so the next one tries again."""
-        self.answers.failed_at = n
-        self._redo_failures(n, 0)
-        self._ask_again(lambda each: each is self._timed_out)
-
-    def _redo_failures(self, n: int, after: int) -> None:
-        # A model that has got the error of a tool may have called that tool again. Durations are rounded.
-        answers = self.answers.stored.values()
-        acted_on = max((each["n"] for each in answers if each["at"] <= self._action_began_at + 1), default=0)
-        for name, old in list(self.checkpoints.items()):
-            if old["n"] > after and not (old["n"] < acted_on and TOOL_STEP.fullmatch(name)):
-                self._redo(name, n)
-
-    def _redo(self, name: str, n: int) -> None:
-        """If the step has failed, it runs again after event `n`."""
-        if name in self.checkpoints and "threw" in self.checkpoints[name]["checkpoint"]:
-            self.recoveries.add(name, self.checkpoints.pop(name)["n"])
-            self.answers.redone_at = n
-
-    def _ask_again(self, is_meant: Callable[[StoredQuestion], bool]) -> None:
-        for each in filter(is_meant, self._questions):
-            self.answers.redone_at = max(self.answers.redone_at, self.answers.failed_at, each.step.n)
-            self.recoveries.add(name_of_question(each.step.payload), each.step.n)
-        self._questions = [each for each in self._questions if not is_meant(each)]
+            self.fresh_at, self.entered, self.children["clean-up"] = n, {}, {}
+            self.old.steps, self.old.outages = {}, {}
 
     def _apply_used(self, used: Event) -> None:
-        if used["step"] is None:  # `on_question` is never replayed.
+        step, actions = used["step"], used.get("actions", [])
+        if step is None:  # `on_question` is never replayed.
             self.drop_answers(used["answers"])
-        else:
-            self.used[used["step"]] = used
+            self.reach(actions)
+        else:  # A step that has failed and run again may have left the actions of its earlier runs behind.
+            self.used[step] = used | {"actions": self.used.get(step, {}).get("actions", []) + actions}
+
+    def reach(self, keys: Sequence[str], unstored: Sequence[str] = ()) -> None:
+        """The handler has come to these actions, and so to those inside them. `unstored` are inside too."""
+        inner = self._keys_in([*keys, *unstored]).union(unstored)
+        self.skipped |= inner
+        for action in filter(None, map(self.actions.get, [*keys, *inner])):
+            self._guard.reach(action.n)
+
+    def expect(self, keys: Sequence[str]) -> None:
+        """A step runs again, and must come to these actions again, and to those inside them."""
+        every = self._keys_in(keys).union(keys)
+        self.skipped -= every
+        for action in filter(None, map(self.actions.get, every)):
+            if action.n > self._failures.released_at:
+                self._guard.unmet[action.n] = action
+
+    def _keys_in(self, steps: Sequence[str]) -> set[str]:
+        """The keys of the actions inside these stored steps, at any depth."""
+        keys: set[str] = set()
+        for step in filter(self.old.steps.__contains__, steps if self.old.is_old_task else ()):
+            entered_at = self.entered.get(step)
+            keys |= {
+                one.key for one in self._guard.unmet.values() if self.old.is_inside(one, step, entered_at)
+            }
+        unread = [*steps, *keys]
+        while unread:
+            if used := self.used.get(unread.pop()):
+                unread += (inner := {*used["actions"], *map(key_of_question, used["answers"])} - keys)
+                keys |= inner
+        return keys
 
     async def _write_text_again(self) -> None:
         """Followers drop their text at a `begin`, and the steps that wrote it will not run again."""
@@ -328,7 +288,8 @@ class History:
         """Takes pairs of a checkpoint and its `TEXT`."""
         for event, text in texts:
             name = event["checkpoint"]["name"]
-            if event["n"] > self._catch_up_at and self.checkpoints.get(name) is event:
+            may_run_again = "threw" in event["checkpoint"] and event["n"] < self._failures.failed_at
+            if event["n"] > self._catch_up_at and self.checkpoints.get(name) is event and not may_run_again:
                 stored = await self._value_of(text)
                 for included in stored["inner"]:
                     self.missing_text.pop(included, None)
@@ -360,20 +321,20 @@ class History:
         while any(each.answer is None for each in self._questions) and time.monotonic() < end:
             await self._attempt.act(asyncio.sleep(HOP))
 
-    def drop_answers(self, numbers: Iterable[int]) -> None:
+    def drop_answers(self, numbers: Sequence[int]) -> None:
+        for n in numbers:
+            self._guard.reach(n)
         self._questions = [each for each in self._questions if each.step.n not in numbers]
 
     def passed(self, wait: Wait) -> None:
         """The handler has got past a wait. Results come in order, so it has had all earlier ones."""
         if _is_among(self._catch_up_points, wait):
             self.is_behind = False
-        if self._suspension and _is_among(self._suspension["data"]["waits"], wait):
-            self._guard.reach(self._suspension["n"])
 
-    def passed_checkpoint(self, event: Event) -> None:
+    def passed_checkpoint(self, n: float, name: str) -> None:
         # A worker that drains suspends a task before a step, with a wait of this form.
-        self.passed(Wait("worker", event["checkpoint"]["name"]))
-        if event["n"] > self._catch_up_at:
+        self.passed(Wait("worker", name))
+        if n > self._catch_up_at:
             self.is_behind = False
 
     def ran_step(self) -> None:
@@ -381,23 +342,16 @@ class History:
 
         A resumed run with checkpoints left stays behind: a deploy has probably inserted the step before them.
         """
+        self.answers.confirm()
         if not self._is_resumed or not self.checkpoints:
             self.is_behind = False
+
+
+def _is_hand_over(waits: list[Event]) -> bool:
+    """The broker has taken the task from a worker that could not continue it. The handler has not acted."""
+    return [(wait["for"], wait.get("name")) for wait in waits] == [("worker", None)]
 
 
 def _is_among(stored: list[Event], wait: Wait) -> bool:
     key, value = ("n", wait.n) if wait.kind in ("answer", "note") else ("name", wait.name)
     return any(each["for"] == wait.kind and each.get(key) == value for each in stored)
-
-
-def _is_advance(event: Event) -> bool:
-    if (checkpoint := event.get("checkpoint")) is None:
-        return event["kind"] in ("child", "question")
-    return "threw" not in checkpoint and not checkpoint["name"].startswith(BOOKKEEPING)
-
-
-def _is_past_timeout(event: Event, question: StoredQuestion) -> bool:
-    """Whether the handler went on after the timeout. One that is suspended for the answer did not."""
-    if event["kind"] != "suspended":
-        return event["kind"] in ("question", "checkpoint")
-    return not any((w["for"], w.get("n")) == ("answer", question.step.n) for w in event["data"]["waits"])

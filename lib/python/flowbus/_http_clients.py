@@ -30,11 +30,14 @@ class HttpClients:
         self._attempt, self._spending = attempt, spending
         self._answers = AnswerStore(attempt.durable) if attempt.durable else None
         self._open: dict[Route, Any] = {}
+        # By module: the sender of all clients without options for the network. Each name has its own client.
+        self._shared: dict[Any, Any] = {}
         self._calls: set[asyncio.Task[None]] = set()
 
     def make(
         self,
         httpx: Any,
+        name: str | None,
         quota: Quota | None,
         by_position: bool,
         keep_prompts: bool,
@@ -52,10 +55,21 @@ class HttpClients:
                 check.refuse("A transport", "async, also for a blocking client", transport)
         # These defaults are those of the vendors' own clients. httpx would give a model five seconds.
         options = {"timeout": httpx.Timeout(600, connect=5), "follow_redirects": True, **options}
-        limits = httpx.Limits(max_connections=1000, max_keepalive_connections=100)
-        network = httpx.AsyncClient(**{"limits": limits, **(given or {"verify": _default_tls(httpx)})})
+        network = None if given else self._shared.get(httpx)
+        if network is None:
+            limits = httpx.Limits(max_connections=1000, max_keepalive_connections=100)
+            network = httpx.AsyncClient(**{"limits": limits, **(given or {"verify": _default_tls(httpx)})})
+            network = network if given else self._shared.setdefault(httpx, network)
         route = Route(
-            self._attempt, self._spending, self._answers, quota, by_position, keep_prompts, httpx, network
+            self._attempt,
+            self._spending,
+            self._answers,
+            name,
+            quota,
+            by_position,
+            keep_prompts,
+            httpx,
+            network,
         )
         client = (httpx.Client if sync else httpx.AsyncClient)(
             transport=_transport(httpx)(self, route), **options
@@ -77,7 +91,7 @@ class HttpClients:
             raise
 
     async def close(self, route: Route) -> None:
-        if self._open.pop(route, None) is not None:
+        if self._open.pop(route, None) is not None and route.network is not self._shared.get(route.httpx):
             await route.network.aclose()
 
     async def _end(self, last: Event | None) -> None:
@@ -88,6 +102,8 @@ class HttpClients:
             with contextlib.suppress(Exception):  # A user's transport must not hold back the last step.
                 await self.close(route)
                 await client.aclose() if hasattr(client, "aclose") else client.close()
+        for network in list(self._shared.values()):
+            await network.aclose()
         await self._spending.until_reported()
         has_raised = last is not None and last["kind"] == "failed" and "cause" not in last["failure"]
         if self._answers and has_raised and not self._attempt.has_external_failure:

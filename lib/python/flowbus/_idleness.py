@@ -106,6 +106,7 @@ class Idleness:
         # The wait for a slot is work. Otherwise the task could be suspended with news that nobody has seen.
         with self.count("working"):
             await self.get_slot()
+        self._durable.races.note_result()
         return value
 
     def changed(self) -> None:

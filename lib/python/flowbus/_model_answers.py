@@ -1,170 +1,312 @@
-"""Stores the answers of models as checkpoints, replays them, and forgets those that make a handler fail."""
+"""Stores the outcome of each model call. An equal request gets it back, or a named conversation's turn."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import dataclasses
 import hashlib
 import itertools
-from collections.abc import Callable
+import time
+from typing import Any
 
+from ._actions import Action
 from ._as_stream import as_stream, can_stream
-from ._changed_calls import ChangedCalls, Verdict
-from ._checkpoint_names import FORGET, MODEL
+from ._checkpoint_names import FAILED, FORGET, MODEL, REUSED
 from ._content import Content
 from ._durable import Durable
+from ._errors import FlowbusError
+from ._guard import PATIENCE
+from ._identity import anchor_of, digest_of_request, shape_of, state_of
 from ._idleness import Wait
 from ._line import Event
 from ._model_formats import ModelRequest
-from ._outline import ON_QUESTION, FullOutline, Outline, key_of
+from ._old_outline import is_alike, key_of, outline_of
+from ._order import NEW
+from ._outcomes import Outcome, Outcomes, can_read, is_rival
 from ._prompt_store import PromptStore
-from ._stored_answer import (
-    Origin,
-    calls_tool,
-    decode_answer,
-    decode_origin,
-    encode_answer,
-    request_of,
-    tools_called_in,
-)
-from ._threads import log
+from ._stored_answer import BROKEN, Origin, decode_answer, decode_origin, encode_answer
+from ._threads import shielded
 
 # A larger answer (bytes) is compressed in a thread, so that heartbeats go on.
 _MOST_SYNC_COMPRESSION = 65_536
-# An answer names at most so many requests that have none.
-_MOST_UNANSWERED = 64
+# A replay never repeats an `on_question` that has ended, so nobody asks for its answers.
+_ON_QUESTION = "@onQuestion"
+_OLD_OUTAGE = b'{"error":{"message":"This call failed in an earlier run of the task."}}'
+
+
+@dataclasses.dataclass
+class StoredCall:
+    """A request of a durable handler."""
+
+    name: str
+    """The name of its checkpoint."""
+    request: ModelRequest
+    origin: Origin
+    anchor: str | None
+    is_open: bool = False
+    """It is sent, and has no outcome yet."""
+    outcome: Outcome | None = None
+    """The next try of an enclosing step finds it."""
 
 
 class AnswerStore:
     def __init__(self, durable: Durable) -> None:
         self._durable, self._history, self._attempt = durable, durable.history, durable.attempt
-        self._changed = ChangedCalls(durable)
-        self._prompts = PromptStore(durable)
+        self._prompts, self._outcomes = PromptStore(durable), Outcomes()
+        # The names of this run's calls.
         self._taken: set[str] = set()
-        # By name: the calls that are under way, each with the answers that it replaces, and its steps.
-        self._sent: dict[str, tuple[Outline, list[int], list[str]]] = {}
-        # By name: what each call adds to the `unanswered` of other answers.
-        self._unanswered: dict[str, dict[str, int]] = {}
-        self._replayed: list[str] = []
-        self._has_warned = False
+        self._loading, self._is_loaded = asyncio.Lock(), False
 
-    @property
-    def _step(self) -> str:
-        return next((scope.step or "" for scope in reversed(self._durable.steps)), "")
+    def open(self, url: Any, body: bytes, request: ModelRequest, name: str | None) -> StoredCall:
+        """A call's name has a hash of the request, and a number that tells equal requests apart.
 
-    def take_name(self, request: bytes) -> str:
-        """A replay skips finished steps, so equal requests in two steps must not share their numbers."""
-        forms = self._attempt.calls.line.keys.digestibles(f"{self._step}\n".encode() + request)
+        The hash includes the enclosing step, because a replay skips finished steps and their requests.
+        """
+        durable, outcomes = self._durable, self._outcomes
+        durable.check_caller(name and "a named LLM client")
+        enclosing = durable.step_name
+        step = _ON_QUESTION if any(scope.step is None for scope in durable.around[-1:]) else enclosing
+        place = f"{url.scheme}://{url.netloc.decode()}{url.path}"
+        origin = Origin(step, request.format, shape_of(request), digest_of_request(place, request), name)
+        anchor = None if name is None else anchor_of(request.fields)
+        if name is not None:
+            self._take_position(origin, anchor)
+        if self._history.old.is_old_task and not state_of(request.fields):
+            origin.outline = outline_of(request, step)
+        # Other query parameters may hold a key.
+        target = f"{enclosing}\n{place} {url.params.get('alt', '')}\n".encode()
+        call = StoredCall(self._take_name(target + body), request, origin, anchor)
+
+        def find_again() -> None:
+            outcomes.restart(origin)
+            self._taken.discard(call.name)
+            if call.outcome:
+                outcomes.add(dataclasses.replace(call.outcome, name=call.name, is_of_earlier_try=True))
+
+        durable.before_next_try(find_again)
+        durable.races.note_start(call.name, is_new=call.name not in self._history.answers.stored)
+        return call
+
+    def _take_name(self, request: bytes) -> str:
+        """An answer may have been stored before the rotation of a key, so each key gives a name."""
+        log, forms = self._history.answers, self._attempt.calls.line.keys.digestibles(request)
         digests = [hashlib.sha256(form).hexdigest()[:32] for form in forms]
         numbered = ([f"{MODEL}{digest}-{n}" for digest in digests] for n in itertools.count())
         names = next(filter(self._taken.isdisjoint, numbered))
-        self._taken.add(name := next(filter(self._history.answers.find, names), names[0]))
+        self._taken.add(
+            name := next((one for one in names if one in log.stored or one in log.reuses), names[0])
+        )
         return name
 
-    def failed(self, name: str, outage: int) -> None:
-        """Frees the name, so that the repeat of the call is found in a replay."""
-        self._taken.discard(name)
-        if (sent := self._sent.pop(name, None)) and outage:
-            self._met_outage(name, sent[0], outage)
-            self._durable.bookkeeping.outages[name] = (key_of(sent[0]), outage)
-
-    def _met_outage(self, name: str, outline: Outline, status: int) -> None:
-        self._unanswered[name] = {request_of(name): status, key_of(outline): status}
-
-    async def replay(self, name: str, request: Callable[[], ModelRequest | None]) -> tuple[str, bytes] | None:
-        """The content type and the body, if they are stored under this name."""
-        if (event := self._history.answers.find(name)) is None:
-            return None
-        if event["n"] not in self._history.answers.unused:
-            raise self._durable.stops.diverge(event, "Two calls have asked for the same stored answer.")
-        self._durable.guard.doubts.pop(event["n"], None)
-        return await self._give(event, None if event["checkpoint"]["name"] == name else request())
-
-    async def replay_changed(
-        self, name: str, request: ModelRequest, *, by_position: bool
-    ) -> tuple[str, bytes] | int | None:
-        """Like `replay`, for a request that has no answer. A number is the status of its earlier outage."""
-        durable, answers = self._durable, self._history.answers
-        is_in_hook = any(scope.step is None for scope in durable.around[-1:])
-        now = FullOutline(request, ON_QUESTION if is_in_hook else self._step)
-        with durable.idleness.count("working"):
-            verdict = (
-                await self._changed.judge(name, now, by_position=by_position)
-                if answers.unused or answers.outages
-                else Verdict()
+    def _take_position(self, origin: Origin, anchor: str | None) -> None:
+        talk = self._outcomes.conversation_of(origin)
+        talk.is_shared |= anchor is not None and anchor in talk.anchors
+        talk.anchors.add(anchor)
+        if talk.is_shared and talk.has_edit:
+            raise self._durable.guard.diverge(
+                f"Two conversations have the name {origin.name}, and one may have got the other's answer.",
+                "In a loop, put the id of the item into the name.",
             )
-            if verdict.reuses is not None:
-                answers.reuse(name, verdict.reuses)
-                return await self._give(verdict.reuses, request)
-            if verdict.fails_with:
-                self._met_outage(name, now.outline, verdict.fails_with)
-                return verdict.fails_with
-            await durable.before_new()
-        if verdict.skips_answer and not self._has_warned:
-            self._has_warned = True
-            advice = "Run tools through task.tool(), and put random values into task.step()."
-            log.warning("A model call of %s matches no stored answer, and is paid. %s", self._attempt, advice)
-        self._count_call()
-        self._history.passed(Wait("worker", name))
-        self._sent[name] = (now.outline, verdict.replaces, durable.step_names)
-        self._unanswered[name] = {request_of(name): 0}
-        durable.bookkeeping.outages.pop(name, None)
+        origin.position, talk.count = talk.count, talk.count + 1
+
+    async def replay(self, call: StoredCall, *, by_position: bool) -> tuple[Origin, str, bytes] | None:
+        """The origin, the content type and the body. None if the call must be sent."""
+        with self._durable.idleness.count("working"):
+            if not self._is_loaded and self._history.answers.stored:
+                await self._attempt.change(self._load())
+            found = await self._find(call, by_position)
+            if found and await self._stands(found, call):
+                return await self._give(found, call)
+            if not found and (status := await self._old_outage_of(call)):
+                return Origin(status=status), "application/json", _OLD_OUTAGE
+            await self._before_sending(call, found)
         return None
+
+    async def _load(self) -> None:
+        async with self._loading:
+            if self._is_loaded:
+                return
+            stored = self._history.answers.stored
+            values = [
+                step.payload for step in await asyncio.gather(*map(self._history.content_of, stored.values()))
+            ]
+            outcomes = [
+                Outcome(event["n"], event["at"], name, origin, value)
+                for (name, event), value in zip(stored.items(), values, strict=True)
+                if (origin := decode_origin(value))
+            ]
+            replaced = {n for outcome in outcomes for n in outcome.origin.replaces or ()}
+            for outcome in outcomes:
+                if outcome.n in replaced:
+                    self._durable.guard.reach(outcome.n)
+                else:
+                    self._outcomes.add(outcome)
+                for key, status in (outcome.origin.unanswered or {}).items():
+                    if status:
+                        self._history.old.outages.setdefault(key, (outcome.n - 0.5, status))
+            self._is_loaded = True
+
+    async def _find(self, call: StoredCall, by_position: bool) -> Outcome | None:
+        """Takes the outcome that belongs to this request."""
+        durable, log, now, unused = self._durable, self._history.answers, call.origin, self._outcomes.unused
+
+        def fits(then: Origin) -> bool:
+            return (then.name is None or is_rival(then, now)) and can_read(then, now)
+
+        own = self._outcomes.turn_of(now), unused.get(call.name), unused.get(log.reuses.get(call.name, ""))
+        found = next((one for one in own if one and fits(one.origin)), None)
+        while found is None:
+            if (other := self._other_for(now, by_position)) is None:
+                return None
+            # By its turn, a request that has not changed would have taken it.
+            await self._attempt.act(durable.order.turn(other.n))
+            if other is self._other_for(now, by_position):
+                found = other
+                if other is not self._other_for(now, False) and other.n in log.numbers:
+                    number = log.numbers.index(other.n) + 1
+                    durable.bookkeeping.store_soon(f"{REUSED}{number}", [[call.name, other.name]])
+        del unused[found.name]
+        durable.guard.reach(found.n)
+        return found
+
+    def _other_for(self, now: Origin, by_position: bool) -> Outcome | None:
+        """The first outcome of an equal request with other bytes, or else the next answer."""
+        rivals = [one for one in self._outcomes.rivals_of(now) if can_read(one.origin, now)]
+        found = [one for one in rivals if one.origin.digest == now.digest]
+        if now.outline:
+            for user in ("user_with_dates", "user"):
+                found += [one for one in rivals if is_alike(one.origin.outline, now.outline, user)]
+        if by_position:
+            found += [one for one in rivals if not one.origin.status and one.origin.step is not None]
+        return next(iter(found), None)
+
+    async def _stands(self, found: Outcome, call: StoredCall) -> bool:
+        """Whether the handler gets the outcome, or the model is asked again."""
+        failures, then, talk = (
+            self._durable.failures,
+            found.origin,
+            self._outcomes.conversation_of(call.origin),
+        )
+        tried, is_edit = found.is_of_earlier_try, then.name is not None and then.digest != call.origin.digest
+        if then.status:
+            if stands := await failures.raises_again(found.n, is_of_earlier_try=tried, forks=then.is_aborted):
+                talk.anchors.discard(call.anchor)  # A client repeats a request that has failed.
+            return stands
+        if (is_edit or tried) and not await failures.keeps_answer(found.n, is_of_earlier_try=tried):
+            return False
+        talk.has_edit |= is_edit and call.origin.name is not None
+        return True
+
+    async def _old_outage_of(self, call: StoredCall) -> int:
+        failures, outline = self._durable.failures, call.origin.outline
+        n, status = self._history.old.outages.get(key_of(outline) if outline else "", (0, 0))
+        if not status or not failures.dependent_of(n) or not await failures.raises_again(n):
+            return 0
+        self._taken.discard(call.name)
+        return status
+
+    async def _before_sending(self, call: StoredCall, replaced: Outcome | None) -> None:
+        durable, outcomes, origin = self._durable, self._outcomes, call.origin
+
+        def acted_on() -> Action | None:
+            rival = next(outcomes.rivals_of(origin), None)
+            return durable.guard.action_behind(rival.n) if rival else None
+
+        if outcomes.unused:
+            await self._attempt.act(durable.order.turn(NEW))
+            reason = "A request to an LLM differs from one whose answer the handler has acted on."
+            await durable.guard.hold(acted_on, reason, _advice_for(call))
+        durable.bookkeeping.mark_rules()
+        await durable.before_new()
+        outcomes.ask_again(origin)
+        origin.replaces = [replaced.n] if replaced else None
+        # An equal request of another conversation may have stored its answer under this name.
+        stored = {*self._history.answers.stored, *outcomes.unused} - {replaced.name if replaced else ""}
+        if call.name in stored:
+            names = (f"{call.name.rpartition('-')[0]}-{n}" for n in itertools.count())
+            call.name = next(name for name in names if name not in stored and name not in self._taken)
+            self._taken.add(call.name)
+        call.is_open = True
+        self._count_call()
+        self._history.passed(Wait("worker", call.name))
 
     def _count_call(self) -> None:
         self._durable.idleness.replay_cost += 1
-        self._durable.has_called_model |= not self._step
+        self._durable.has_called_model |= not self._durable.steps
 
-    async def _give(self, event: Event, changed: ModelRequest | None) -> tuple[str, bytes]:
-        """`changed` is the request, unless it is the one that the answer was stored for."""
-        unused = self._history.answers.unused
-        unused.discard(event["n"])
+    async def _give(self, outcome: Outcome, call: StoredCall) -> tuple[Origin, str, bytes]:
+        call.outcome, origin = outcome, outcome.origin
         self._count_call()
-        try:
-            with self._durable.idleness.count("working"):
-                content = await self._attempt.content_of(event)
-                await self._durable.order.turn(event["n"], is_slow=True)
-        except BaseException:  # The client may repeat the call.
-            unused.add(event["n"])
-            raise
-        self._replayed.append(event["checkpoint"]["name"])
-        self._history.passed_checkpoint(event)
-        if self._history.recoveries.is_on_old_path(event["n"]):
-            self._durable.bookkeeping.note("kept", event["n"])
-        self._history.recoveries.succeeded(event["checkpoint"]["name"], self._durable.step_names, event["n"])
-        kind, body = decode_answer(content.payload)
-        origin = decode_origin(content.payload) if changed else None
-        if changed and origin and origin.outline and can_stream(origin.outline.format, changed.format):
-            return as_stream(changed.format, body)
-        return kind, body
+        # No late action holds it back, because the handler may have begun one while it read the stream.
+        await self._attempt.work(self._durable.order.turn(outcome.n, is_slow=True))
+        kind, body = decode_answer(outcome.value)
+        if not origin.status:
+            self._history.answers.replayed(outcome.name)
+            self._history.passed_checkpoint(outcome.n, outcome.name)
+            if can_stream(origin.format, call.request.format):
+                kind, body = as_stream(call.request.format, body)
+        return origin, kind, body
 
-    def began(self) -> None:
-        """A new answer has begun, so followers have not had its text."""
-        if not self._durable.steps:
-            self._history.is_behind = False
-
-    async def store(self, name: str, kind: str, body: bytes, usage: Event, prompt: Event | None) -> int:
-        outline, replaces, steps = self._sent.pop(name)
-        others = [statuses for other, statuses in self._unanswered.items() if other != name]
-        unanswered = dict(item for statuses in others[-_MOST_UNANSWERED:] for item in statuses.items())
-        answer = (
-            kind,
-            body,
-            Origin(outline, calls_tool(body), tools_called_in(body, outline), unanswered, replaces, steps),
+    async def until_aborted(self, outcome: Outcome) -> None:
+        """The handler has given up this call, perhaps after a timer. It gets the time to do so again."""
+        await self._attempt.work(
+            asyncio.sleep(PATIENCE + self._durable.guard.took_until(outcome.n, outcome.at))
         )
-        is_small = len(body) < _MOST_SYNC_COMPRESSION
+
+    async def put(self, call: StoredCall, kind: str, body: bytes, usage: Event, keeps_prompt: bool) -> int:
+        """Returns the number of the checkpoint."""
+        checkpoint = {"name": call.name, "ms": usage["ms"]}
+        n = await self._put(call, checkpoint, kind, body, keeps_prompt, usage=usage)
+        self._history.answers.has_new = True
+        return n
+
+    async def put_failure(self, call: StoredCall, kind: str, body: bytes, **failure: Any) -> None:
+        """The handler may act on a failure too, and on the start of a stream."""
+        if call.is_open and self._attempt.ended is None:
+            self._outcomes.conversation_of(call.origin).anchors.discard(call.anchor)
+            call.origin = dataclasses.replace(call.origin, **{"status": BROKEN, **failure})
+            checkpoint = {"name": call.name.replace(MODEL, FAILED)}
+            with contextlib.suppress(FlowbusError), self._durable.idleness.count("working"):
+                n = await shielded(self._put(call, checkpoint, kind, body, False))
+                await self._durable.stored(n, is_slow=True)
+
+    async def _put(
+        self,
+        call: StoredCall,
+        checkpoint: Event,
+        kind: str,
+        body: bytes,
+        keeps_prompt: bool,
+        **fields: object,
+    ) -> int:
+        call.is_open, origin = False, call.origin
+        origin.is_shared = self._outcomes.is_shared(origin)
+        answer, is_small = (kind, body, origin), len(body) < _MOST_SYNC_COMPRESSION
         value = encode_answer(*answer) if is_small else await asyncio.to_thread(encode_answer, *answer)
-        checkpoint = {"name": name, "ms": usage["ms"], "midText": True}
         async with self._durable.turn:
-            if prompt is not None:
-                await self._prompts.put(name, prompt)
-            del self._unanswered[name]
-            return await self._durable.store(checkpoint, Content("bytes", value), usage=usage)
+            if keeps_prompt:
+                await self._prompts.put(call.name, call.request.fields)
+            n = await self._durable.store(checkpoint | {"midText": True}, Content("bytes", value), **fields)
+        call.outcome = Outcome(n, time.time() * 1000, call.name, origin, value)
+        return n
 
     async def forget(self) -> None:
         """The handler has failed. If it got no further than before, a replayed answer may be the reason."""
-        answers = self._history.answers
-        replayed = [name for name in self._replayed if name in answers.suspects]
-        if replayed and not await self._history.has_advanced():
-            await self._durable.bookkeeping.store(
-                FORGET, answers.suspects if answers.has_forgotten else replayed[-1:]
-            )
+        if blamed := self._history.answers.blamed:
+            await self._durable.bookkeeping.store(FORGET, blamed)
+
+
+def _advice_for(call: StoredCall) -> str:
+    fields, name = call.request.fields, call.origin.name
+    if state_of(fields) or fields.get("cachedContent"):
+        return "Create in a step what the provider keeps, such as a conversation or a cache."
+    if name is None:
+        return (
+            "To let requests change, name each conversation with http_client(httpx, name=...). "
+            "Read the clock with task.now()."
+        )
+    return (
+        f"The name {name} keeps no answer if several conversations share it, "
+        "or if the API or the schema has changed."
+    )

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import math
 import time
 from dataclasses import dataclass
@@ -15,14 +14,13 @@ from typing import Any
 
 from ._attempt import Attempt
 from ._content import dumps
+from ._dated_prompts import warn_if_dated
 from ._errors import FlowbusError
 from ._line import Event
-from ._model_answers import AnswerStore
+from ._model_answers import AnswerStore, StoredCall
 from ._model_formats import (
     AnswerParser,
-    ModelRequest,
     framing_of,
-    has_model_path,
     is_hopeless,
     looks_like_model_call,
     model_request,
@@ -30,8 +28,10 @@ from ._model_formats import (
 )
 from ._quotas import Quota, QuotaTicket
 from ._repeating import backoff
+from ._secrets import masked
 from ._spending import Spending
 from ._stored_answer import BROKEN
+from ._stored_errors import restored_error, stored_error
 from ._stream_errors import Refusal
 from ._threads import log
 from ._trace import EndCall
@@ -50,17 +50,19 @@ _HEAD_PATIENCE = 2
 # While a tool call is held back, the caller hears this often (s) that bytes arrive. Else its idle timeout
 # would end the stream.
 _HEARTBEAT = 0.5
+_KEPT_HEADERS = ("x-should-retry", "location")
 _EXTERNAL_FAILURES = (401, 402, 403, 408, 429)
 _STATUS = {"BUDGET_SPENT": 402, "REPLAY_DIVERGED": 422}
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Route:
     """The parts that all calls of one client share."""
 
     attempt: Attempt
     spending: Spending
     answers: AnswerStore | None
+    name: str | None
     quota: Quota | None
     by_position: bool
     keep_prompts: bool
@@ -72,13 +74,15 @@ class Route:
 class ModelCall:
     def __init__(self, route: Route, request: Any) -> None:
         self._route, self._request, self._attempt = route, request, route.attempt
-        self._answers = route.answers if has_model_path(request.method, request.url.path) else None
-        self._name = ""
-        # The status of an outage that the call has met, or `BROKEN`.
-        self._outage = 0
+        self._model = model_request(
+            request.method, request.url.path, request.content, request.url.params.get("alt", "")
+        )
+        self._answers = route.answers if self._model else None
+        self._stored: StoredCall | None = None
+        # What the caller may have read of an answer that is to be stored.
+        self._given = bytearray()
         # The number of the step that holds its new answer.
         self._stored_in = 0
-        self._is_answered = False
         self._head: tuple[int, Any] | None = None
         self._unread = bytearray()
         self._heard_at = 0.0
@@ -90,17 +94,13 @@ class ModelCall:
         self.running = self._attempt.calls.line.spawn(self._run())
         self.running.add_done_callback(lambda _: self._news.set())
 
-    @functools.cached_property
-    def _model(self) -> ModelRequest | None:
-        """The first use parses the body, which a replay can do without."""
-        request = self._request
-        return model_request(
-            request.method, request.url.path, request.content, request.url.params.get("alt", "")
-        )
-
     @property
     def _is_guarded(self) -> bool:
         return bool(self._model or self._route.quota)
+
+    @property
+    def _is_open(self) -> bool:
+        return self._stored is not None and self._stored.is_open and not self.running.done()
 
     async def head(self) -> tuple[int, Any]:
         """The status and the headers."""
@@ -117,13 +117,15 @@ class ModelCall:
         return part
 
     async def close(self) -> None:
+        if self._is_open and self._attempt.durable:  # The handler may act on what it has read.
+            self._attempt.durable.bookkeeping.include(self.running)
         self.running.cancel()
         await asyncio.wait([self.running])
 
     async def _more(self) -> bool:
         if not self.running.done():
             self._news.clear()
-            return await self._news.wait()
+            return await self._attempt.watch(self._news.wait())
         if self.running.cancelled():
             raise (self._attempt.ended or FlowbusError("ABORTED", "The response was closed.")).copy()
         if self._error is not None:
@@ -135,7 +137,6 @@ class ModelCall:
         self._unread += body
         self._news.set()
         if status in _EXTERNAL_FAILURES or status >= 500:
-            self._outage = status
             self._attempt.has_external_failure |= self._is_guarded
 
     def _refuse(self, status: int, error: Event) -> None:
@@ -150,6 +151,7 @@ class ModelCall:
         self._unread += part
         if part:
             self._heard_at = time.monotonic()
+            self._given += part if self._is_open else b""
         self._news.set()
 
     async def _run(self) -> None:
@@ -161,16 +163,13 @@ class ModelCall:
             if isinstance(error, FlowbusError) and self._head is None and self._attempt.ended is None:
                 fields = {"type": error.code.lower(), "code": error.code, "message": error.message}
                 self._refuse(_STATUS.get(error.code, 403), fields)
-                self._outage = 0
             else:
-                self._error, self._outage = error, BROKEN
+                self._error = error
+                await self._put_failure(raised=stored_error(error) | {"frames": []})
         except asyncio.CancelledError:
-            if self._head is None:  # The client has given up, as after its timeout.
-                self._outage = BROKEN
+            await self._put_failure(is_aborted=True)
             raise
         finally:
-            if self._answers and not self._is_answered:
-                self._answers.failed(self._name, self._outage)
             if self._end_span:
                 self._end_span(self._usage, self._failure(), self._parser.model if self._parser else None)
 
@@ -184,33 +183,36 @@ class ModelCall:
         reported = self._parser.error if self._parser else None
         return reported[:500].decode(errors="replace") if reported else None
 
+    async def _put_failure(self, refusal: Refusal | None = None, **failure: object) -> None:
+        if self._answers and self._stored and self._stored.is_open:
+            status, headers, body = refusal or (*(self._head or (BROKEN, {})), bytes(self._given))
+            kept = {name: masked(headers[name]) for name in _KEPT_HEADERS if name in headers}
+            kind = headers.get("content-type", "")
+            await self._answers.put_failure(self._stored, kind, body, status=status, headers=kept, **failure)
+
     async def _replay(self) -> bool:
-        durable, url, answers = self._attempt.durable, self._request.url, self._answers
-        if durable is None or answers is None:
+        durable, answers, request, route = self._attempt.durable, self._answers, self._request, self._route
+        if durable is None or answers is None or self._model is None:
             return False
-        # Other query parameters may hold a key.
-        target = f"{url.scheme}://{url.netloc.decode()}{url.path} {url.params.get('alt', '')}\n"
-        self._name = answers.take_name(target.encode() + self._request.content)
-        stored: tuple[str, bytes] | int | None = await answers.replay(self._name, lambda: self._model)
-        if stored is None and self._model is not None:
-            stored = await answers.replay_changed(
-                self._name, self._model, by_position=self._route.by_position
-            )
-        if isinstance(stored, tuple):
-            self._is_answered = True
-            self._begin(200, {"content-type": stored[0]}, stored[1])
-        elif stored is not None:
-            message = (
-                "This call failed in an earlier run of the task, and the handler went on without its answer."
-            )
-            if stored == BROKEN:
-                raise self._route.httpx.ConnectError(message)
-            self._refuse(stored, {"type": "replayed_error", "message": message})
-        elif self._model is None:
-            self._answers, self._name = None, ""
-        elif durable.begins_no_step:
-            await durable.leave_at(self._name)
-        return stored is not None
+        self._stored = call = answers.open(request.url, request.content, self._model, route.name)
+        if (found := await answers.replay(call, by_position=route.by_position)) is None:
+            if route.name is None and not durable.steps and not durable.has_read_clock:
+                warn_if_dated(self._attempt.calls, request.content)
+            if durable.begins_no_step:
+                await durable.leave_at(call.name)
+            return False
+        origin, kind, body = found
+        if origin.status != BROKEN:
+            # A client that repeats a failed call need not wait.
+            headers = {"retry-after-ms": "1", **(origin.headers or {})} if origin.status else {}
+            self._begin(origin.status or 200, {"content-type": kind, **headers}, body)
+        if origin.is_aborted and call.outcome:
+            await answers.until_aborted(call.outcome)
+        if origin.raised:
+            raise restored_error(origin.raised)
+        if origin.is_aborted or origin.status == BROKEN:
+            raise route.httpx.ReadError("This call has broken off in an earlier run of the task.")
+        return True
 
     async def _send(self) -> None:
         if self._model is None:
@@ -230,11 +232,12 @@ class ModelCall:
 
     async def _try(self, tokens: int) -> None:
         route, model, since = self._route, self._model, time.monotonic()
+        name = self._stored.name if self._stored else None
         for tries in range(1, _TRIES + 1):
             async with contextlib.AsyncExitStack() as held:
                 ticket = None
                 if route.quota:
-                    ticket = route.spending.ticket(route.quota, tokens, self._name or None, since)
+                    ticket = route.spending.ticket(route.quota, tokens, name, since)
                     await held.enter_async_context(ticket)
                     ticket.used(0)
                 if self._is_guarded:
@@ -252,7 +255,7 @@ class ModelCall:
                 began = time.monotonic()
                 response = await route.network.send(self._request, stream=True)
                 held.push_async_callback(response.aclose)
-                if response.is_error and (model or (ticket and response.status_code == 429)):
+                if not response.is_success and (model or (ticket and response.status_code == 429)):
                     refusal: Refusal | None = await _read_refusal(response)
                 else:
                     refusal = await self._receive(response, ticket, began)
@@ -261,6 +264,9 @@ class ModelCall:
                 if refusal is None:
                     return None
                 if not _pause(ticket, refusal, tries) or tries == _TRIES:
+                    if self._is_open:  # The handler may act on the text, so every run gets the same.
+                        text = masked(refusal.body.decode(errors="replace"))
+                        await self._put_failure(refusal := refusal._replace(body=text.encode()))
                     return self._begin(*refusal)
                 settling = held.pop_all()
             with route.spending.working():  # The task must not be suspended between two tries.
@@ -280,8 +286,8 @@ class ModelCall:
 
         def begin() -> None:
             if self._head is None:
-                if self._answers:
-                    self._answers.began()
+                if (durable := self._attempt.durable) and not durable.steps:
+                    durable.history.is_behind = False  # Followers have not had the text of a new answer.
                 self._begin(response.status_code, _decoded(response.headers))
 
         self._parser = answer = AnswerParser(self._model, framing, holds_tools=bool(self._answers))
@@ -292,12 +298,14 @@ class ModelCall:
             async for part in response.aiter_bytes():
                 answer.feed(part, _MOST_ANSWER)
                 if answer.is_refused and self._head is None:
-                    self._unread.clear()
+                    self._unread, self._given = bytearray(), bytearray()
                     return answer.refusal
                 if answer.has_begun:
                     begin()
                 body += part
                 fits = fits and len(body) <= _MOST_ANSWER
+                if not fits and self._stored:
+                    self._stored.is_open = False
                 await self._give(body[given : answer.deliverable if fits else None])
                 body, given = (body, answer.deliverable) if fits else (bytearray(), 0)
                 if fits and time.monotonic() - self._heard_at > _HEARTBEAT:
@@ -308,7 +316,6 @@ class ModelCall:
             timer.cancel()
             if self._head is not None or not answer.is_refused or has_ended:
                 begin()
-                self._is_answered = has_ended and fits and answer.is_whole
                 if answer.refusal:
                     _pause(ticket, answer.refusal, 1)
                 if answer.is_refused:
@@ -318,26 +325,30 @@ class ModelCall:
                     self._usage = usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
                     if ticket:
                         ticket.used(usage["input"] + usage["output"] - answer.counts.cache_reads)
-                    await self._route.spending.report(self._record(kind, body, usage))
+                    whole = bytes(body) if has_ended and fits and answer.is_whole else None
+                    await self._route.spending.report(self._record(kind, whole, usage))
                 elif answer.error is None:
                     self._warn_uncounted()
         if self._answers and not fits:
             log.warning("An answer for %s is too large to store, so a replay pays again.", self._attempt)
         if answer.error is not None:
-            self._attempt.has_external_failure, self._outage = True, BROKEN
+            self._attempt.has_external_failure = True
         if answer.is_broken:
             await self._give(answer.error or b"")  # The vendor's client makes its own exception of it.
             raise self._route.httpx.RemoteProtocolError("The model's answer broke off. Repeat the call.")
         if self._stored_in and self._attempt.durable:
             await self._attempt.durable.stored(self._stored_in, is_slow=True)
+        elif answer.error is not None:
+            await self._put_failure(Refusal(response.status_code, response.headers, bytes(body)))
         await self._give(body[given:])
         return None
 
-    async def _record(self, kind: str, body: bytearray, usage: Event) -> None:
-        if self._answers and self._is_answered:
-            prompt = self._model.fields if self._model and self._route.keep_prompts else None
+    async def _record(self, kind: str, body: bytes | None, usage: Event) -> None:
+        """`body` is None unless the answer is whole."""
+        if self._answers and self._stored and body is not None:
             try:
-                self._stored_in = await self._answers.store(self._name, kind, bytes(body), usage, prompt)
+                keeps_prompt = self._route.keep_prompts
+                self._stored_in = await self._answers.put(self._stored, kind, body, usage, keeps_prompt)
                 return
             except FlowbusError as error:
                 if error.code == "TASK_LOST":  # The handler must not act on this answer.

@@ -28,7 +28,9 @@ _OTHER_PATH = re.compile(r"/model/.+/(invoke|converse)[\w-]*$|/models/[^/]+:\w+$
 _OTHER_FIELDS = (rb'"model"\s*:', rb'"(messages?|inputs?|prompt|contents|texts|documents)"\s*:')
 # The account has no credit, the request exceeds a whole minute's limit, or the plan lacks the model.
 _HOPELESS = re.compile(rb"insufficient_quota|Request too large|limit: 0\b")
-_BASE64 = re.compile(rb'[",][\w+/-]{1000,}')
+_BASE64 = re.compile(r"(data:[^,]{0,200},)?[\w+/-]{1000}", re.ASCII)
+# The fields that hold the text of a message.
+_MESSAGE_TEXTS = ("content", "text", "system", "instructions")
 _LINE_END = re.compile(rb"\n")
 _EVENT_END = re.compile(rb"\r?\n\r?\n")
 # Items of OpenAI's responses that the client need not act on.
@@ -64,6 +66,8 @@ class ModelRequest:
     fields: Event
     format: str
     """Names the format of its answer."""
+    parts: list[str]
+    """See `_parts_of`."""
 
 
 def has_model_path(method: str, path: str) -> bool:
@@ -86,13 +90,40 @@ def model_request(method: str, path: str, body: bytes, alt: str = "") -> ModelRe
     marks = {"model"} if found["ollama"] else {"model", "messages", "input", "prompt", "contents"}
     if not fields.keys() & marks:
         return None
-    text, files = _BASE64.subn(b"", body)
-    size = math.ceil(len(text) / _BYTES_PER_TOKEN) + files * _TOKENS_PER_FILE
+    # An image costs by its pixels, and not by the length of its base64.
+    parts, per_file = _parts_of(fields), _TOKENS_PER_FILE * _BYTES_PER_TOKEN
+    excess = sum(len(part) - per_file for part in parts if len(part) > per_file and _BASE64.match(part))
+    size = math.ceil((len(body) - excess) / _BYTES_PER_TOKEN)
     options = map(fields.get, ("generationConfig", "inferenceConfig", "options"))
     limit = max(sum_of(each, _LIMITS) for each in (fields, *options))
     streams = fields.get("stream", bool(found["ollama"])) is True or alt == "sse"
     model = fields.get("model") or found["vertex"] or found["bedrock"] or "unknown"
-    return ModelRequest(str(model), size, limit, fields, f"{re.split('[/:]', path)[-1]} {streams}")
+    return ModelRequest(str(model), size, limit, fields, f"{re.split('[/:]', path)[-1]} {streams}", parts)
+
+
+def _parts_of(fields: Event) -> list[str]:
+    """A flat form that ignores streaming, the order of fields, and white space around messages.
+
+    Each text follows its length, so it needs no escapes. Those would cost more than a hash.
+    """
+    parts: list[str] = []
+    values: list[Any] = [
+        {key: each for key, each in fields.items() if key not in ("stream", "stream_options")}
+    ]
+    for value in values:
+        if type(value) is str:
+            parts += f'"{len(value)}', value
+        elif type(value) is list:
+            parts.append(f"[{len(value)}")
+            values += value
+        elif type(value) is dict:
+            parts.append(str(keys := sorted(value)))
+            for key in keys:
+                each = value[key]
+                values.append(each.strip() if key in _MESSAGE_TEXTS and type(each) is str else each)
+        else:
+            parts.append(str(value))
+    return parts
 
 
 def framing_of(content_type: str) -> Framing | None:

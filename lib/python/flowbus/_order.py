@@ -34,6 +34,8 @@ class Order:
     def __init__(self, after_turn: Callable[[Callable[[], object]], object]) -> None:
         self.last = 0.0
         """The place of the last result that the handler has got."""
+        self.furthest = 0.0
+        """The highest of those places so far. A later run may have inserted a step before earlier ones."""
         self.stored: list[float] = []
         """The places of all stored results, ascending."""
         self._after_turn = after_turn
@@ -54,6 +56,14 @@ class Order:
         if self._handing is None or self._handing.done():
             self._handing = loop.create_task(self._hand_out())
         await go
+
+    def note(self, place: float) -> None:
+        """The handler gets this result."""
+        self.last, self.furthest = place, max(place, self.furthest)
+
+    def between(self) -> float:
+        """A new place behind all results so far, for an event whose number is not known."""
+        return int(self.furthest) + 1 - 1 / (2 + next(self._arrivals))
 
     @contextlib.contextmanager
     def fetching(self) -> Iterator[None]:
@@ -82,7 +92,7 @@ class Order:
             if go.done():  # Its caller was cancelled.
                 continue
             if place < UNPLACED:
-                self.last = place
+                self.note(place)
             go.set_result(None)
             if is_slow and self._waiting:
                 await self._changes_within(_SLOW_PAUSE)

@@ -7,11 +7,13 @@ import math
 import time
 from typing import Any
 
+from ._actions import QUESTION
 from ._attempt import Attempt
 from ._content import Content
+from ._durable import Durable
 from ._encryption import Unencrypted
 from ._errors import FlowbusError
-from ._history import BUS, StoredQuestion, name_of_question
+from ._history import BUS, StoredQuestion
 from ._idleness import Wait
 from ._line import Event
 
@@ -25,14 +27,7 @@ class Questions:
 
     async def ask(self, question: Content, timeout: float) -> Any:
         durable = self._attempt.durable
-        stored = durable.history.take_question(question.payload) if durable else None
-        name = name_of_question(question.payload)
-        if durable is not None and (failed_at := durable.history.recoveries.failures.get(name)):
-            durable.guard.reach(failed_at)
-        if durable is not None and stored is None:
-            with durable.idleness.count("working"):
-                await durable.before_new("a new question")
-                await durable.history.after_open_question()
+        stored = await _find(durable, question) if durable else None
         if stored is not None and stored.answer is not None:
             n, answer = stored.step.n, stored.answer
         else:
@@ -44,11 +39,9 @@ class Questions:
         if content is not None and not content.encrypted and not isinstance(question, Unencrypted):
             self._check_plain_answer(answer)
         if durable is not None:
-            await durable.ended(Wait("answer", n=n), str(n), answer["at"], n)
+            await durable.ended(Wait("answer", n=n), str(n), answer["at"])
         if content is None:
             raise FlowbusError("TIMEOUT", "Nobody has answered the question within its timeout.")
-        if durable is not None:
-            durable.history.recoveries.succeeded(name, durable.step_names, n)
         return content.data
 
     def _check_plain_answer(self, answer: Event) -> None:
@@ -60,7 +53,7 @@ class Questions:
         attempt = self._attempt
         if not attempt.calls.line.keys.encrypts or not attempt.is_encrypted:
             return
-        if attempt.durable is not None and answer["n"] < attempt.durable.guard.last_action:
+        if attempt.durable is not None and answer["n"] < attempt.durable.history.last_action:
             return
         problem = f"The task is encrypted, but the answer from {answer['from']} is not."
         error = FlowbusError("FORBIDDEN", f"{problem} Retry the task with fresh, and answer with the key.")
@@ -77,6 +70,7 @@ class Questions:
         else:
             if durable is not None:
                 durable.history.is_behind = False
+                durable.history.answers.confirm()
             n, until = (await attempt.store({"kind": "question"}, question))["n"], time.time() + timeout
         answer = self._answer_to(n, until)
         if durable is not None:
@@ -97,3 +91,19 @@ class Questions:
             page = await self._attempt.read("answer", page["after"], until)
         answer: Event = page["steps"][0]
         return answer
+
+
+async def _find(durable: Durable, question: Content) -> StoredQuestion | None:
+    """Returns None when the question may be asked. A timeout is a failure like that of a step."""
+    stored = durable.history.take_question(question.payload)
+    durable.races.note_start(QUESTION, is_new=stored is None)
+    with durable.idleness.count("working"):
+        while stored is not None:
+            if stored.answer is None or stored.answer["from"] != BUS:
+                return stored
+            if await durable.failures.raises_again(stored.answer["n"]):
+                return stored
+            stored = durable.history.take_question(question.payload)
+        await durable.before_new("a new question")
+        await durable.history.after_open_question()
+    return None

@@ -7,7 +7,7 @@ import contextvars
 import dataclasses
 import io
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from ._errors import FlowbusError
 
@@ -28,19 +28,32 @@ class Scope:
     """The number of the last note that it has had."""
     inner: list[str] = dataclasses.field(default_factory=list)
     """The names of the steps inside it."""
+    actions: list[str] = dataclasses.field(default_factory=list)
+    """The keys of the steps, subtasks and clean-ups that have begun inside it."""
+    resets: list[list[Callable[[], object]]] = dataclasses.field(default_factory=list)
+    """These let its next try find what this try has done. The steps around a call share its list."""
     text: io.StringIO = dataclasses.field(default_factory=io.StringIO)
     """Includes the text of those steps."""
     refusal: FlowbusError | None = None
     waits: int = 0
     """Its open waits, those of the steps inside it included."""
+    held_calls: int = 0
+    """Likewise, its calls that wait for the other branches of a replay."""
     has_context: bool = dataclasses.field(default_factory=is_in_handler.get)
     """It has begun with the context of its handler."""
-    tools: Counter[str] = dataclasses.field(default_factory=Counter)
-    """How many tool calls of this try had each tool and input."""
+    counts: Counter[str] = dataclasses.field(default_factory=Counter)
+    """See `Durable.count`."""
 
     @property
     def has_used(self) -> bool:
-        return bool(self.answers or self.last_note)
+        return bool(self.answers or self.last_note or self.actions)
+
+    def restart(self) -> None:
+        """A try begins."""
+        self.counts.clear()
+        for shared in filter(None, self.resets):
+            shared.pop()()
+        self.resets.clear()
 
     def wrote(self, text: str) -> None:
         if self.text.tell() + len(text) > 2 * _MOST_TEXT:

@@ -29,6 +29,9 @@ async def run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, 
                 stored = await run.succeeded(encode_value(run.name, value))
             except Exception as error:
                 stored = await run.failed(error, is_final=has_returned)
+    except asyncio.CancelledError:
+        line_loop().call_soon_threadsafe(run.note_cancel)
+        raise
     finally:
         line_loop().call_soon_threadsafe(run.close)
     return run.decode(stored)

@@ -8,11 +8,14 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ._actions import action_of_step, name_of_step
+from ._checkpoint_names import NOW
 from ._checkpoints import as_unstorable, decode_value, encode_error, is_unstorable
 from ._content import Content
 from ._errors import FlowbusError
 from ._idleness import Wait
 from ._line import Event
+from ._order import NEW
 from ._repeating import backoff, jittered
 from ._scopes import Scope, expiries
 from ._threads import on_line, shielded
@@ -42,11 +45,12 @@ class StepRun:
         self._durable, self.name = durable, name
         self._tries, self._backoff, self.timeout = tries
         self._expiry: list[FlowbusError] = []
-        self._action = f"the step {name}"
         self._began = time.monotonic()
         self._working = contextlib.ExitStack()
         self._closed = asyncio.Event()
         self._result: Content | None = None
+        # The number of the checkpoint, if `_result` is an error.
+        self._failed_at: float | None = None
         self.scope = Scope(name)
 
     @on_line
@@ -61,37 +65,53 @@ class StepRun:
         durable.idleness.replay_cost += 1
         for outer in durable.steps:
             outer.inner.append(name)
+        durable.begin(name, is_new=name not in history.checkpoints and name not in durable.inner)
         while (earlier := durable.inner.get(name)) is not None and not earlier._closed.is_set():
             await durable.attempt.act(earlier._closed.wait())
-        if earlier is not None:
-            if earlier._result is not None:
+        self.scope = earlier.scope if earlier else self.scope
+        if earlier is not None and earlier._result is not None:
+            history.reach([name], self.scope.actions)
+            n = earlier._failed_at
+            if n is None or await durable.failures.raises_again(n, is_of_earlier_try=True):
                 return earlier._result
-            self.scope = earlier.scope
         if durable.steps:
             durable.inner[name] = self
-        if (event := history.checkpoints.get(name)) is None:
-            await self._begin_try()
-            return None
-        with durable.idleness.count("working"):
-            content = await durable.attempt.content_of(event)
-            await durable.attempt.act(durable.order.turn(event["n"]))
-            durable.leave(event["n"])
-        durable.guard.reach(event["n"])
+        if (event := history.checkpoints.get(name)) is not None:
+            history.reach([name])
+            has_failed = "threw" in event["checkpoint"]
+            with durable.idleness.count("working"):
+                if not has_failed or await durable.failures.raises_again(event["n"], forks=True):
+                    self._result, self._failed_at = (
+                        await self._skip(event),
+                        event["n"] if has_failed else None,
+                    )
+                    return self._result
+            del history.checkpoints[name]
+            history.entered.setdefault(name, 0)
+        if earlier or event:
+            history.expect([name, *self.scope.actions])
+        if durable.races.holds(NEW) and not history.entered.get(name):
+            await durable.races.before_step()
+        await self._begin_try(is_first=True)
+        return None
+
+    async def _skip(self, event: Event) -> Content:
+        """Takes the answers and notes of a step that does not run, and writes its text."""
+        durable, history, name = self._durable, self._durable.history, self.name
+        content = await durable.attempt.content_of(event)
+        await durable.result_turn(event["n"])
         # Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
         if (used := history.used.get(name)) is not None:
             history.drop_answers(used["answers"])
             durable.last_note_used = max(durable.last_note_used, used["lastNote"])
-        history.passed_checkpoint(event)
+        history.passed_checkpoint(event["n"], name)
         if name in history.missing_text:
             await durable.attempt.change(durable.write_again(name))
         # Only now: if this call is cancelled, the next try of a step around it needs the checkpoint.
         history.checkpoints.pop(name, None)
-        if "threw" not in event["checkpoint"]:
-            self._result = content
-            history.recoveries.succeeded(name, durable.step_names, event["n"])
         return content
 
-    async def _begin_try(self) -> None:
+    async def _begin_try(self, *, is_first: bool = False) -> None:
         durable, idleness = self._durable, self._durable.idleness
         if durable.begins_no_step:
             self._working.close()
@@ -101,24 +121,26 @@ class StepRun:
         self._working.close()  # A step counts once, in whichever try.
         self._working.enter_context(idleness.count("working"))
         await idleness.get_slot()
-        if entered_at := durable.history.entered.get(self.name):
-            await durable.attempt.act(durable.order.turn(entered_at))
-            durable.guard.reach(entered_at)
-        if failed_at := durable.history.recoveries.failures.get(self.name):
-            durable.guard.confirm(failed_at)
-        await durable.before_new(self._action)
+        if is_first:
+            await self._before_run()
         durable.history.passed(Wait("worker", self.name))
         if durable.attempt.ended is not None:
             raise durable.attempt.ended.copy()
         if durable.refusal is not None:
             raise durable.refusal.copy()
         if not self._closed.is_set():
-            if failed_at:
-                durable.history.recoveries.meet(self.name, durable.step_names)
             durable.names.difference_update(self.scope.inner)
-            self.scope.tools.clear()
+            self.scope.restart()
             durable.unfinished.add(self.scope)
             durable.running.add(self.scope)
+
+    async def _before_run(self) -> None:
+        """A step that an earlier run has begun is no new one, and neither is a look at the clock."""
+        durable = self._durable
+        if (entered_at := durable.history.entered.get(self.name)) is None:
+            return await durable.before_new(None if self.name.startswith(NOW) else name_of_step(self.name))
+        await durable.attempt.act(durable.order.turn(entered_at or NEW))
+        await durable.flush()
 
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
@@ -132,7 +154,9 @@ class StepRun:
             expiries.reset(token)
 
     def expire(self) -> FlowbusError:
-        error = FlowbusError("TIMEOUT", f"The timeout of {self.timeout:g} s has ended {self._action}.")
+        error = FlowbusError(
+            "TIMEOUT", f"The timeout of {self.timeout:g} s has ended {name_of_step(self.name)}."
+        )
         self._expiry.append(error)
         return error.copy()
 
@@ -154,16 +178,16 @@ class StepRun:
         if self.scope.refusal is not None:
             raise self.scope.refusal.copy()
         self._result = value
-        durable.history.recoveries.end_try(self.name, has_failed=False)
         try:
-            await self._store(fields, value)
+            n = await self._store(fields, value)
         except FlowbusError as error:
             if error.code in ("PAYLOAD_TOO_LARGE", "TASK_FULL"):
                 as_unstorable(error)
             raise
-        durable.history.ran_step()
-        if failed_at := durable.history.recoveries.failures.get(self.name):
-            durable.leave(failed_at)
+        if not self.name.startswith(NOW):
+            durable.history.ran_step()
+            if self.name in durable.inner:  # It is an action for the next try of the step around it.
+                durable.history.actions[self.name] = action_of_step(self.name, n, time.time() * 1000)
         return value
 
     @on_line
@@ -172,24 +196,28 @@ class StepRun:
         durable = self._durable
         self._end_try()
         self._result = None
-        durable.history.recoveries.end_try(self.name, has_failed=True)
         self._tries -= 1
         is_final = is_final or is_unstorable(error)
         if durable.attempt.ended is not None:
             raise error
         if is_final or self._tries == 0 or durable.refusal or any(expiries.get()):
             stored = encode_error(error)
+            self._result, self._failed_at = stored, durable.order.furthest
             # The handler must get the step's error, even if the task has no room for it.
             with contextlib.suppress(FlowbusError):
-                await self._store({"threw": True}, stored)
+                self._failed_at = await self._store({"threw": True}, stored)
             return stored
         # Half of the wait is random, so that steps which failed together do not try again together.
         end = time.monotonic() + jittered(self._backoff)
         self._backoff = backoff(1, self._backoff, max(self._backoff, _LONGEST_BACKOFF))
         while time.monotonic() < end and not durable.begins_no_step:
             await durable.attempt.act(asyncio.sleep(min(end - time.monotonic(), DRAIN_CHECK)))
+        durable.history.expect(self.scope.actions)  # The next try is a replay of this step.
         await self._begin_try()
         return None
+
+    def note_cancel(self) -> None:
+        self._durable.races.has_cancelled = True
 
     def close(self) -> None:
         self._closed.set()
@@ -199,10 +227,11 @@ class StepRun:
     def _end_try(self) -> None:
         self._durable.running.discard(self.scope)
 
-    async def _store(self, fields: Event, value: Content) -> None:
+    async def _store(self, fields: Event, value: Content) -> int:
         """The function has had its effects, so this goes on even if the caller is cancelled."""
         checkpoint = {"name": self.name, "ms": round((time.monotonic() - self._began) * 1000), **fields}
         n = await shielded(
             self._durable.attempt.work(self._durable.store_step(self.scope, checkpoint, value))
         )
         await self._durable.stored(n)
+        return n

@@ -177,6 +177,7 @@ class Task(Content[Data]):
         httpx: ModuleType,
         /,
         *,
+        name: str | None = None,
         quota: Quota | None = None,
         by_position: bool = False,
         keep_prompts: bool = False,
@@ -186,11 +187,11 @@ class Task(Content[Data]):
         """An `httpx.AsyncClient` for a vendor's model client. It is closed when the attempt ends.
 
         Its model calls count as the task's usage, and get a 402 once the budget is spent.
-        In a durable handler, a call that an earlier run has finished gets its stored answer, also after an
-        edit of the prompt.
+        In a durable handler, a call that an earlier run has finished gets its stored answer.
 
         Args:
             httpx: The module that the vendor's client uses: `httpx` or `httpx2`.
+            name: Names one conversation. Its requests then keep their answers after an edit of the prompt.
             quota: Every request waits for it. A 429 pauses all its users, and the request is repeated.
             by_position: In a replay, a changed request gets the next stored answer, whatever has changed.
             keep_prompts: Stores each request too, so that admins see it in the dashboard. Needs `durable`.
@@ -199,7 +200,8 @@ class Task(Content[Data]):
         """
         if keep_prompts and self.address is not None and self._scope.durable is None:
             raise _not_durable("keep_prompts")
-        return self._clients.make(httpx, quota, bool(by_position), bool(keep_prompts), sync, options)
+        name = None if name is None else check.text("name", name, 128)
+        return self._clients.make(httpx, name, quota, bool(by_position), bool(keep_prompts), sync, options)
 
     def quota(self, quota: Quota, *, tokens: float = 0) -> QuotaTicket:
         """Like `Bus.quota`, with the task's priority. The wait does not count towards its timeout."""
@@ -336,6 +338,11 @@ class Task(Content[Data]):
         seconds = until.total_seconds() if isinstance(until, datetime.timedelta) else until
         await durable.sleep(name, check.seconds("The time", seconds, 0, _YEAR))
 
+    @on_line
+    async def now(self) -> datetime.datetime:
+        """The time in UTC at which the first run of a durable handler made this call."""
+        return await self._durable_for("now", "now").now()
+
     def _durable_for(self, call: str, name: str) -> Durable:
         if self.address is None:
             raise _no_task("checkpoints")
@@ -417,6 +424,7 @@ class BlockingTask(Blocking[Task[Data]]):
     notes = blocking(Task.notes)
     turns = blocking(Task.turns)
     sleep = blocking(Task.sleep)
+    now = blocking(Task.now)
     later = blocking(Task.later)
     fail = blocking(Task.fail)
     subtask = blocking_as(BlockingTaskHandle, Task.subtask)
@@ -433,6 +441,7 @@ class BlockingTask(Blocking[Task[Data]]):
         httpx: ModuleType,
         /,
         *,
+        name: str | None = None,
         quota: Quota | None = None,
         by_position: bool = False,
         keep_prompts: bool = False,
@@ -441,7 +450,13 @@ class BlockingTask(Blocking[Task[Data]]):
     ) -> Any:
         """See `flowbus.Task.http_client`. Here the default is a blocking `httpx.Client`."""
         return self._inner.http_client(
-            httpx, quota=quota, by_position=by_position, keep_prompts=keep_prompts, sync=sync, **options
+            httpx,
+            name=name,
+            quota=quota,
+            by_position=by_position,
+            keep_prompts=keep_prompts,
+            sync=sync,
+            **options,
         )
 
     def step(

@@ -21,8 +21,8 @@ def send(**message):
 
 
 class Interpreter:
-    def __init__(self, task, run=0):
-        self.task, self.run = task, run
+    def __init__(self, task, run=0, is_named=False):
+        self.task, self.run, self.is_named = task, run, is_named
 
     def note(self, ref=None, **event):
         send(capability=self.task.id, ref=ref, event=event | {"run": self.run})
@@ -48,8 +48,16 @@ class Interpreter:
                 await self.play_each(move, values)
             except Exception:
                 self.note(kind="caught")
+        elif kind == "saga":
+            try:
+                await self.play(move["moves"][0], values)
+            except Exception:
+                await self.play(move["moves"][1], values)
+                if move.get("retries"):
+                    raise
         else:
-            values.update(await self.task.step(id, self.play_each, move, values.new_child()))
+            tries = {"retry": 2, "backoff": 0} if move.get("retries") else {}
+            values.update(await self.task.step(id, lambda: self.play_each(move, values.new_child()), **tries))
 
     async def play_each(self, block, values):
         for move in block["moves"]:
@@ -87,15 +95,27 @@ class Interpreter:
 
     async def send(self, move, model, messages):
         tools = [{"name": move["tool"]}] if "tool" in move else []
-        request = {"model": model, "messages": messages, "tools": tools}
+        request = {"model": model, "messages": messages, "tools": tools, "stream": move.get("leaves", False)}
+
+        async def endless(event):
+            yield event.encode()
+            await asyncio.Event().wait()
 
         async def respond(_):
             outcome = await self.tell(kind="request", id=move["id"], request=request)
-            return httpx.Response(outcome["status"], json=outcome["body"])
+            if "event" not in outcome:
+                return httpx.Response(outcome["status"], json=outcome["body"])
+            headers = {"content-type": "text/event-stream"}
+            return httpx.Response(200, headers=headers, content=endless(outcome["event"]))
 
-        client = self.task.http_client(httpx, transport=httpx.MockTransport(respond))
-        response = await client.post("http://127.0.0.1/chat/completions", json=request)
-        return response.json()["choices"][0]["message"] if response.is_success else None
+        named = {"name": move["id"]} if self.is_named else {}
+        client = self.task.http_client(httpx, transport=httpx.MockTransport(respond), **named)
+        async with client.stream("POST", "http://127.0.0.1/chat/completions", json=request) as response:
+            if not response.is_success:
+                return None
+            if request["stream"]:
+                return json.loads((await anext(response.aiter_lines()))[5:])["choices"][0]["delta"]
+            return json.loads(await response.aread())["choices"][0]["message"]
 
 
 def fill(text, values):
@@ -104,9 +124,9 @@ def fill(text, values):
 
 async def handle(task):
     begun = await Interpreter(task).tell(kind="begin")
-    return await Interpreter(task, begun["run"]).play_each(
-        begun["handler"], ChainMap({"time": begun["time"]})
-    )
+    style, time = begun["style"], begun["time"]
+    values = ChainMap({"time": await task.step("clock", lambda: time) if style == "stored clock" else time})
+    return await Interpreter(task, begun["run"], style == "named").play_each(begun["handler"], values)
 
 
 async def obey(kind, capability):

@@ -2,14 +2,19 @@
 
 import asyncio
 import contextvars
+import datetime
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import httpx
 import pydantic
 import pytest
-from support import until_sync
+from support import until, until_sync
+from test_models import chat, post, stream
 
-from flowbus import FlowbusError
+import flowbus
+from flowbus import FlowbusError, capability
 
 
 class Declined(ValueError):
@@ -105,3 +110,194 @@ async def test_a_thread_inside_a_step_needs_the_context_to_call_a_tool(twice):
 
     await twice(work)
     assert sent == ["ann", "bob", "bob", "ann"]
+
+
+@pytest.mark.parametrize("loser", ["step", "stored step", "model", "stream"])
+async def test_a_timer_of_the_handler_wins_its_race_again(twice, model, loser):
+    model.control(hold=1 if loser == "model" else 0, holdTail=True)
+    did, winners = [], []
+
+    async def read(task):
+        async with stream(task.http_client(httpx), model) as response:
+            await response.aread()
+
+    async def work(task):
+        def book():
+            did.append("first")
+            return until(lambda: "second" in did)
+
+        calls = {"model": lambda: chat(task, model), "stream": lambda: read(task)}
+        first = asyncio.ensure_future(calls.get(loser, lambda: task.step("first", book))())
+        try:
+            await asyncio.wait_for(asyncio.shield(first) if loser == "stored step" else first, 1)
+        except asyncio.TimeoutError:
+            winners.append("timer")
+            await task.step("second", did.append, "second")
+        await task.notes(wait=3600)
+
+    await twice(work)
+    assert (winners, did.count("second")) == (["timer"] * 2, 1)
+    assert did.count("first") + len(model.control()["arrivals"]) == 1
+
+
+async def test_a_replay_stops_before_the_loser_if_the_timer_is_gone(twice):
+    did = []
+
+    async def book():
+        did.append("first")
+        await asyncio.Event().wait()
+
+    async def work(task):
+        try:
+            await asyncio.wait_for(task.step("first", book), None if did else 1)
+        except asyncio.TimeoutError:
+            await task.step("second", did.append, "second")
+        await task.notes(wait=3600)
+
+    with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED.*timer.*the step second.*option timeout"):
+        await twice(work)
+    assert did == ["first", "second"]
+
+
+async def test_a_step_that_a_timer_has_ended_runs_again_if_nothing_depended_on_that(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            seconds, limit = (60, 0.05) if task.attempt == 1 else (0, 60)
+            return await asyncio.wait_for(task.step("book", asyncio.sleep, seconds, "booked"), limit)
+
+        assert (await (await bus.task(capability(name), retry=2)).result()).data == "booked"
+
+
+async def test_an_error_that_the_handler_has_acted_on_stays_until_failed_steps(url, name):
+    did = []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        def work(task):
+            try:
+                task.step("charge", lambda: did.append("charge") if did else int("503 Busy"))
+            except ValueError:
+                task.tool("release", 17, did.append, "release")
+                raise
+            task.tool("ship", 17, did.append, "ship")
+
+        handle = await bus.task(capability(name), retry=2)
+        for failed_steps in (False, True):
+            with pytest.raises(FlowbusError, match="503 Busy"):
+                await handle.result()
+            assert did == ["release"]
+            await handle.retry(failed_steps=failed_steps)
+        await handle.result()
+    assert did == ["release", "charge", "ship"]
+
+
+@pytest.mark.parametrize("acts", [False, True])
+async def test_a_failed_subtask_runs_again_unless_the_handler_has_acted_on_it(url, name, acts):
+    did = []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(f"{name}-shaky")
+        async def shaky(_):
+            did.append("subtask")
+            assert len(did) > 1
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            child = await task.subtask(capability(f"{name}-shaky"))
+            sibling = task.step("wait", until, lambda: child.record.ended_at)
+            result, _ = await asyncio.gather(child.result(), sibling, return_exceptions=True)
+            if isinstance(result, Exception):
+                if acts:
+                    await task.step("undo", did.append, "undo")
+                raise result
+
+        handle = await bus.task(capability(name))
+        with pytest.raises(FlowbusError):
+            await handle.result()
+        await handle.retry()
+        await asyncio.gather(handle.result(), return_exceptions=True)
+    assert (handle.state, did) == (("failed", ["subtask", "undo"]) if acts else ("done", ["subtask"] * 2))
+
+
+async def test_the_next_try_of_a_step_finds_its_actions_and_a_replay_skips_them(url, name, twice):
+    did = []
+
+    async def work(task):
+        async def pay(what):
+            await (await task.subtask(capability(f"{name}-bank"), what)).result()
+
+        async def settle():
+            await task.tool("mail", 17, did.append, "mail")
+            await pay("fee")
+            await pay("refund")
+
+        await task.step("settle", settle, retry=2, backoff=0)
+        await task.notes(wait=3600)
+        await pay("fee")
+
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(f"{name}-bank")
+        async def bank(task):
+            did.append(task.data)
+            assert len(did) != 3
+
+        await twice(work)
+    assert did == ["mail", "fee", "refund", "refund", "fee"]
+
+
+async def test_now_gives_the_same_times_also_behind_a_step_that_has_read_the_clock(twice):
+    runs = []
+
+    def work(task):
+        runs.append([task.now(), task.step("inside", task.now), task.now()])
+        task.notes(wait=3600)
+
+    await twice(work)
+    assert runs[0] == runs[1] == sorted(set(runs[0]))
+
+
+async def test_a_failed_call_fails_in_the_same_way_and_is_not_sent_again(twice, model):
+    model.control(faults=[{"status": 400, "body": "No.", "headers": {"x-should-retry": "false"}}, "reset"])
+    runs = []
+
+    async def work(task):
+        refusal = await post(task.http_client(httpx), model)
+        with pytest.raises(httpx.TransportError) as broken:
+            await chat(task, model)
+        runs.append((refusal.status_code, refusal.text, refusal.headers["x-should-retry"], broken.type))
+        await task.notes(wait=3600)
+
+    await twice(work)
+    assert (runs[0][:3], runs[0]) == ((400, "No.", "false"), runs[1])
+    assert len(model.control()["arrivals"]) == 2
+
+
+async def test_a_stream_that_a_plain_def_leaves_early_has_the_same_start(twice, model):
+    model.control(holdTail=True)
+    texts = []
+
+    def work(task):
+        with stream(task.http_client(httpx), model) as response:
+            words = (re.search(r'"content":"(\w{8})"', line) for line in response.iter_lines())
+            texts.append(next(filter(None, words))[1])
+        task.tool("send", texts[-1], int)
+        task.notes(wait=3600)
+
+    await twice(work)
+    assert (texts[0], model.paid) == (texts[1], 1)
+
+
+async def test_a_request_with_todays_date_and_no_name_gets_one_warning(run, model, caplog):
+    dated = f"Today is {datetime.datetime.now(datetime.timezone.utc)}"
+
+    async def work(task):
+        await chat(task, model, dated, name="report")
+        assert "today's date" not in caplog.text
+        for _ in range(2):
+            await chat(task, model, dated)
+
+    await run(work, durable=True)
+    assert caplog.text.count("today's date") == 1

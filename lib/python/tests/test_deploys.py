@@ -1,6 +1,7 @@
 """Changes the code of durable tasks while they wait. deploys.test.ts explains the scenes."""
 
 import asyncio
+import contextlib
 import gzip
 import json
 import re
@@ -53,12 +54,10 @@ class Stage:
             elif "send" in move:
                 await task.tool("send", move["send"], self.tools.append, move["send"])
             elif "embed" in move:
-                client = task.http_client(httpx, by_position="byPosition" in move)
+                client = task.http_client(httpx, name=move.get("name"))
                 await client.post(f"{self.model.url}/embeddings", json=move["embed"] | {"input": "Otters."})
             else:
                 name, answer = move.get("text") or move["loop"], await self.talk(task, move)
-                if "rejects" in move:
-                    raise RuntimeError("This is no JSON.")
                 if "tool" in move:
                     await task.tool("send", answer, self.tools.append, name)
                 if "subtask" in move:
@@ -67,7 +66,7 @@ class Stage:
                 self.saved.add((name, answer))
 
     async def talk(self, task, move):
-        client = task.http_client(httpx, by_position=move.get("byPosition", False))
+        client = task.http_client(httpx, name=move.get("name"), by_position=move.get("byPosition", False))
         model = self.unreliable if "down" in move else self.model
         url = f"{model.url}/{move.get('path', 'chat/completions')}"
         messages = [{"role": "user", "content": move.get("user", "My parcel is broken.")}]
@@ -84,6 +83,7 @@ class Stage:
                     "messages": messages,
                     "tools": tools,
                     "stream": "stream" in move,
+                    **move.get("fields", {}),
                 },
             )
             if not response.is_success:
@@ -129,15 +129,12 @@ async def play_scene(bus, name, stage, scene):
             handle = await bus.task(capability(name), wait_for_worker=True)
         else:
             await (handle.retry() if handle.state == "failed" else handle.answer("yes"))
-        await until(rests)
-        if handle.record.question and "ask" in scene["deploys"][at][0].get("try", [{}])[0]:
-            await handle.answer("yes")
+        with contextlib.suppress(AssertionError):  # The next line says more.
             await until(rests)
-        assert handle.state == ("failed" if at in failures else "asking"), (at, handle.record.error)
+        assert handle.state == ("failed" if at in failures else "asking"), (at, handle.record)
         if at in stops:
-            with pytest.raises(FlowbusError, match=f"REPLAY_DIVERGED.*{scene['says']}") as stop:
+            with pytest.raises(FlowbusError, match=f"(?i)REPLAY_DIVERGED.*{scene['says']}"):
                 await handle.result()
-            assert ("by_position" in stop.value.message) == ("position" in scene["says"])
     assert len(set(stage.tools)) == len(stage.tools)
     assert len(dict(stage.saved)) == len(set(dict(stage.saved).values())) == len(stage.saved)
     assert stage.model.paid == scene["paid"]
@@ -158,12 +155,11 @@ async def test_all_scenes(url, name, model_server, model):
             for n, scene in enumerate(FILE["scenes"])
         ]
         ends = await asyncio.gather(*plays, return_exceptions=True)
-    assert {
-        scene["title"]: end
-        for scene, end in zip(FILE["scenes"], ends, strict=True)
-        if isinstance(end, BaseException)
-    } == {}
-    assert ends[0].count("@reused 1, 2, 3") == 2
+    by_title = {scene["title"]: end for scene, end in zip(FILE["scenes"], ends, strict=True)}
+    failures = [f"{title}: {end!r}" for title, end in by_title.items() if isinstance(end, BaseException)]
+    assert not failures, "\n".join(failures)
+    names = next(end for title, end in by_title.items() if title.endswith("by position"))
+    assert [name for name in names if name.startswith("@reused")] == ["@reused 1", "@reused 2", "@reused 3"]
 
 
 async def test_a_mended_prompt_replaces_the_answer_that_has_made_the_handler_raise(
@@ -174,7 +170,9 @@ async def test_a_mended_prompt_replaces_the_answer_that_has_made_the_handler_rai
 
         @bus.work(name, **DURABLE)
         async def work(task):
-            answers.append(await stage.talk(task, {"system": "longer digest" if answers else "digest"}))
+            answers.append(
+                await stage.talk(task, {"name": "a", "system": "longer digest" if answers else "digest"})
+            )
             assert task.attempt > 1
 
         await (await bus.task(capability(name), retry=True)).result()
@@ -188,7 +186,7 @@ async def test_an_edited_call_keeps_its_answer_while_the_task_waits_for_notes(ur
         @bus.work(name, **DURABLE)
         async def chat(task):
             while (text := (await task.notes(wait=3600))[0].text()) != "Bye.":
-                await stage.talk(task, {"system": system, "user": text})
+                await stage.talk(task, {"name": text, "system": system, "user": text})
 
         handle = await bus.task(capability(name))
         for paid, note in enumerate(["Hello.", "Where is it?"]):
@@ -201,7 +199,7 @@ async def test_an_edited_call_keeps_its_answer_while_the_task_waits_for_notes(ur
     assert stage.model.paid == 2
 
 
-async def test_answers_without_an_outline_go_on_unchanged_or_by_position(
+async def test_answers_without_an_outline_go_on_under_unchanged_code(
     url, name, model_server, model, monkeypatch
 ):
     """Release 0.2.0 has stored them in this form."""
@@ -209,13 +207,13 @@ async def test_answers_without_an_outline_go_on_unchanged_or_by_position(
         _model_answers, "encode_answer", lambda kind, body, _: gzip.compress(f"{kind}\n".encode() + body)
     )
     old, edited = {"loop": "a", "system": "desk"}, {"loop": "a", "system": "friendly desk"}
-    deploys = [[old], [old], [edited], [edited | {"byPosition": True}], [edited, {"loop": "b"}]]
+    deploys = [[old], [old], [edited], [old, {"loop": "b"}]]
     async with flowbus.connect(url) as bus:
         await play_scene(
             bus,
             name,
             Stage(model_server, name),
-            {"deploys": deploys, "stops": [2], "says": "by_position", "paid": 6},
+            {"deploys": deploys, "stops": [2], "says": "differs", "paid": 6},
         )
 
 
@@ -229,7 +227,9 @@ async def test_an_edited_call_keeps_its_answer_while_a_step_behind_it_waits(url,
                 verdict = await task.ask("Send it?")
                 return await task.fail("As good as a crash.") if task.attempt == 1 else verdict
 
-            await stage.talk(task, {"system": "digest" if task.attempt == 1 else "longer digest"})
+            await stage.talk(
+                task, {"name": "a", "system": "digest" if task.attempt == 1 else "longer digest"}
+            )
             return await task.step("approve", approve)
 
         handle = await bus.task(capability(name), on_question=lambda _: "yes")
@@ -239,31 +239,14 @@ async def test_an_edited_call_keeps_its_answer_while_a_step_behind_it_waits(url,
         assert ((await handle.result()).data, stage.model.paid) == ("yes", 1)
 
 
-async def test_a_task_stops_if_its_framework_no_longer_runs_an_approved_tool(url, name, model_server, model):
-    stage, system = Stage(model_server, name), "desk"
-    async with flowbus.connect(url) as bus:
-
-        @bus.work(name, **DURABLE)
-        async def work(task):
-            task.tool = lambda *_, **__: task.ask("Refund?") if system == "desk" else asyncio.sleep(0)
-            await stage.talk(task, {"loop": "a", "system": system})
-
-        await suspended(handle := await bus.task(capability(name)), "answer")
-        system = "friendly desk"
-        await handle.answer("yes")
-        with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED.*Its tools were not run"):
-            await handle.result()
-    assert stage.model.paid == 1
-
-
 async def test_an_interrupted_call_does_not_get_the_answer_of_its_look_alike(url, name, model_server, model):
     stage, answers = Stage(model_server, name), []
     async with flowbus.connect(url) as bus:
 
         @bus.work(name, **DURABLE)
         async def work(task):
-            moves = [{"system": each, "model": "new"} for each in ("pro", "contra")]
-            moves = moves if answers else [{"system": "contra"}]
+            moves = [{"name": each, "system": each, "model": "new"} for each in ("pro", "contra")]
+            moves = moves if answers else [{"name": "contra", "system": "contra"}]
             answers.extend(await asyncio.gather(*(stage.talk(task, move) for move in moves)))
             await task.step("log", int)
             assert task.attempt > 1
@@ -294,20 +277,6 @@ async def test_a_failed_tool_whose_error_the_model_has_acted_on_does_not_run_aga
 
         await (await bus.task(capability(name), retry=True)).result()
     assert len(stage.tools) == 2
-
-
-async def test_a_tool_whose_error_has_ended_the_attempt_runs_again(url, name, model_server, model):
-    stage = Stage(model_server, name)
-    async with flowbus.connect(url) as bus:
-
-        @bus.work(name, **DURABLE)
-        async def work(task):
-            refund = asyncio.ensure_future(task.tool("refund", 17, stage.fail_once, "refund"))
-            await asyncio.wait([refund])
-            await stage.play(task, [{"text": "a", "tool": True}])
-            await refund
-
-        await (await bus.task(capability(name), retry=2, wait_for_worker=True)).result()
 
 
 def test_invented_handlers_keep_the_properties_of_replays():

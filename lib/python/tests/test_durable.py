@@ -112,6 +112,7 @@ async def test_steps_answers_and_text_last_through_suspensions_and_attempts(url,
         assert stops and all(stops)
         assert [step.checkpoint["name"] async for step in handle if step.checkpoint] == [
             "draft",
+            "@rules",
             "embargo",
             "post",
         ]
@@ -237,19 +238,17 @@ async def test_a_timeout_lasts_into_the_next_attempt_if_the_handler_was_suspende
 
         @bus.work(name, **DURABLE)
         async def handle(task):
-            # A checkpoint behind the question would keep the timeout too, so this waits for a subtask.
-            child = await task.subtask(capability(f"{name}c"), wait_for_worker=True)
             try:
                 await task.ask("Now?", timeout=0.001)
             except FlowbusError as error:
                 await task.write(error.code)
-            await child.result()
+            await task.notes(wait=3600)
             if task.attempt == 1:
                 raise ValueError("Once more.")
 
         task = await bus.task(capability(name), wait_for_worker=True, retry=2)
-        await suspended(task, "subtask")
-        bus.work(f"{name}c")(lambda _: None)
+        await suspended(task, "note")
+        await task.send("Go on.")
         assert await text_of(task) == "TIMEOUT"
         assert task.record.attempts == 2
         assert [step.kind async for step in task].count("question") == 1

@@ -33,6 +33,10 @@ async def chat(task, model, prompt="Hello", **options):
     return (await post(task.http_client(httpx, **options), model, prompt)).raise_for_status().text
 
 
+def names_of(steps):
+    return [step.checkpoint["name"] for step in steps if step.checkpoint]
+
+
 async def cause_of(handle):
     with pytest.raises(FlowbusError, match="TASK_FAILED"):
         await handle.result()
@@ -90,10 +94,10 @@ async def test_equal_requests_in_two_steps_and_after_a_failure_keep_their_answer
 
     async def work(task):
         runs.append(await task.step("first", chat, task, model, retry=2, backoff=0))
-        if len(runs) == 1:
-            model.control(faults=[{"status": 500}])
-            await post(task.http_client(httpx), model)
+        model.control(faults=[{"status": 500}] if len(runs) == 1 else [])
+        assert (await post(task.http_client(httpx), model)).status_code == 500
         await chat(task, model)
+        await task.step("act", int)
         if len(runs) == 1:
             await task.later(0)
         assert await task.step("second", chat, task, model) != runs[0]
@@ -157,22 +161,6 @@ async def test_followers_get_a_piped_stream_once(url, name, model):
     assert model.paid == 5
 
 
-async def test_a_changed_request_before_a_step_replaces_its_text(url, name, model, caplog):
-    texts = []
-    async with flowbus.connect(url) as bus:
-
-        @bus.work(name, durable=True)
-        async def work(task):
-            texts.append(await chat(task, model, len(texts)))
-            await task.write(texts[-1])
-            await task.step("tool", int)
-            if len(texts) == 1:
-                await task.later(0)
-
-        assert await text_of(await bus.task(capability(name))) == texts[1]
-    assert caplog.text.count("matches no stored answer") == 1
-
-
 async def test_text_streams_at_once_and_a_cancelled_stream_counts_an_estimate(run, model):
     model.control(holdTail=True)
 
@@ -212,7 +200,7 @@ async def test_a_handler_that_raises_waits_for_a_call_that_nobody_reads(url, nam
             raise ValueError
 
         handle = await bus.task(capability(name))
-        assert [step.kind async for step in handle] == ["begin", "checkpoint", "failed"]
+        assert [step.kind async for step in handle] == ["begin", "checkpoint", "checkpoint", "failed"]
 
 
 async def test_a_cancel_aborts_a_blocking_call_and_closes_its_client(url, name, model):
@@ -241,7 +229,7 @@ async def test_unknown_formats_pass_unchanged(run, model):
             assert await chat(task, model) == body
 
     record, steps = await run(work, durable=True)
-    assert (record.usage, len(steps)) == (None, 2)
+    assert (record.usage, names_of(steps)) == (None, ["@rules"])
 
 
 @pytest.mark.parametrize("streams", [False, True])
@@ -252,7 +240,7 @@ async def test_an_answer_too_large_to_store_passes_with_a_warning(run, model, mo
         assert "stop" in (await post(task.http_client(httpx), model, stream=streams)).text
 
     _, steps = await run(work, durable=True)
-    assert [step.kind for step in steps] == ["begin", "usage", "done"]
+    assert (names_of(steps), steps[-2].kind) == (["@rules"], "usage")
     assert "too large" in caplog.text
 
 

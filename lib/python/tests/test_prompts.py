@@ -14,7 +14,7 @@ from flowbus import FlowbusError, _prompt_store, capability
 
 async def checkpoints_of(handle):
     await handle.result()
-    return [step.checkpoint["name"] async for step in handle if step.checkpoint]
+    return [step.checkpoint["name"] async for step in handle if step.checkpoint][1:]  # The first is @rules.
 
 
 async def test_each_part_is_stored_once_ahead_of_its_answer(url, name, model):

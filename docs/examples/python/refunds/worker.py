@@ -49,11 +49,12 @@ async def settle_claim(task: flowbus.Task[Claim]) -> Outcome:
         refunded.append(order)
         return "The refund is paid."
 
+    # This client stores each answer of the model. With a name, they outlast an edit of the instructions.
+    http = task.http_client(httpx, name="refunds")
     agent = Agent(
         name="Refunds",
         instructions="Refund the orders that the complaint justifies. Then write a reply to the customer.",
-        # This HTTP client stores each answer of the model.
-        model=OpenAIResponsesModel("gpt-5-mini", AsyncOpenAI(http_client=task.http_client(httpx))),
+        model=OpenAIResponsesModel("gpt-5-mini", AsyncOpenAI(http_client=http)),
         tools=[refund],
     )
     run = await Runner.run(agent, f"Orders: {list(orders.values())}\nComplaint: {task.data.complaint}")

@@ -1,0 +1,140 @@
+"""The subtasks and clean-ups of a durable handler, as a replay meets them."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from typing import TYPE_CHECKING, Any
+
+from ._actions import Action, effect_of_child, key_of_child
+from ._errors import FlowbusError
+from ._handles import ENDS, TaskHandle
+from ._idleness import Wait
+from ._line import Event
+from ._scopes import Scope
+from ._stops import is_stopped
+from ._threads import R
+
+if TYPE_CHECKING:
+    from ._durable import Durable
+
+Submit = Callable[[], Coroutine[Any, Any, Event]]
+
+
+class Children:
+    def __init__(self, durable: Durable) -> None:
+        self._durable, self._history, self._attempt = durable, durable.history, durable.attempt
+        # Both by the stem of an id: the next counts, and those that a step's next try takes again.
+        self._counts: defaultdict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
+        self._free: defaultdict[str, list[int]] = defaultdict(list)
+        self._in_steps: dict[str, TaskHandle] = {}
+        # By id: the subtasks that have failed before a manual retry, each with the place of its failure.
+        # To submit one would run it again.
+        self._failed: dict[str, tuple[float, Submit]] = {}
+
+    def id_of(self, kind: str, stems: list[str]) -> str:
+        """Numbers the children with one target and payload. Those of a skipped step keep their numbers.
+
+        A task may outlast the rotation of a key, so each key gives a stem.
+        """
+        free = self._free[stems[0]]
+        while True:
+            count = free.pop(0) if free else next(self._counts[stems[0]])
+            ids = [f"{stem}-{count}" for stem in stems]
+            id = next(filter(self._history.children[kind].__contains__, ids), ids[0])
+            if key_of_child(kind, id) not in self._history.skipped:
+                break
+
+        def find_again() -> None:
+            if id not in self._in_steps or self._in_steps[id].state not in ("failed", "cancelled"):
+                free.append(count)
+
+        self._durable.before_next_try(find_again)
+        return id
+
+    async def add(self, kind: str, to: str, id: str, submit: Submit) -> Event:
+        """A child of an earlier run is found at once. A new one may have to wait long."""
+        durable, history = self._durable, self._history
+        key, effect = key_of_child(kind, id), effect_of_child(kind, to)
+        durable.check_caller("task.subtask()" if kind == "subtask" else "task.on_cancel()")
+        durable.begin(key, is_new=id not in history.children[kind])
+        history.reach([key])
+        if id in history.children[kind]:
+            return await self._attempt.change(self._find(id, history.actions[key], submit))
+        with durable.idleness.count("working"):
+            await durable.guard.before_effect(effect, effect)
+            durable.bookkeeping.mark_rules()
+            await durable.before_new(effect)
+            history.answers.confirm()
+            return await self._attempt.work(submit())
+
+    async def _find(self, id: str, child: Action, submit: Submit) -> Event:
+        history, failures = self._history, self._durable.failures
+        is_retried = child.subtask and history.fresh_at < child.n < history.retried_at
+        record = await self.read(child) if is_retried else None
+        if record and record["state"] == "failed" and not is_stopped(record):
+            # The parent stores no failure of a subtask, so that has the place of the last action before it.
+            n = max([child.n, *(one.n for one in history.actions.values() if one.at < record["endedAt"])])
+            failures.later_runs[n] |= failures.later_runs[child.n]
+            if failures.dependent_of(n):
+                self._failed[id] = n, submit
+                return {"task": record}
+        return await submit()
+
+    async def read(self, child: Action) -> Event | None:
+        """The record of a subtask, unless it is gone."""
+        op: Event = {
+            "op": "read",
+            "task": child.subtask,
+            "after": 0,
+            "only": [],
+            "parent": self._attempt.parent,
+        }
+        with contextlib.suppress(FlowbusError):
+            return dict((await self._attempt.act(self._attempt.calls.call(op)))["task"])
+        return None
+
+    def note_handle(self, child: TaskHandle, *, listens: bool) -> None:
+        """A subtask inside a step is an action for the step's next try."""
+        durable, key = self._durable, key_of_child("subtask", child.id)
+        durable.idleness.replay_cost += 1
+        if listens:
+            durable.idleness.listening[child] = 0
+        if durable.steps:
+            self._in_steps[child.id], effect = child, effect_of_child("subtask", child._record["to"])
+            action = Action(key, durable.order.between(), time.time() * 1000, effect, child.address)
+            self._history.actions.setdefault(key, action)
+
+    async def before_wait(self, child: TaskHandle) -> None:
+        """The first wait for a subtask that has failed decides whether it runs again."""
+        if child.id in self._failed:
+            n, submit = self._failed.pop(child.id)
+            if not await self._durable.failures.raises_again(n):
+                with self._durable.idleness.count("working"):
+                    await self._durable.before_new()
+                    child._see((await self._attempt.work(submit()))["task"])
+                child._listen()
+
+    async def wait(self, child: TaskHandle, result: Coroutine[Any, Any, R]) -> R:
+        durable, wait = self._durable, Wait("subtask", child.address, child=child)
+        with durable.fetching() if child.state in ENDS else contextlib.nullcontext():
+            value = await durable.idleness.wait(wait, result)
+        if child.state == "failed" and (began := self._history.children["subtask"].get(child.id)):
+            durable.failures.raised_again(began)
+        # A subtask that is run again ends a second time.
+        at = child._record["endedAt"] or 0
+        await durable.ended(wait, f"{child.address.partition('@')[0]} {at}", at)
+        return value
+
+    async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:
+        durable = self._durable
+        durable.idleness.listening[child] = question
+        with durable.idleness.count("answering"):
+            with (scope := Scope(None)).entered():
+                answer = await on_question()
+            if scope.has_used:
+                await self._attempt.work(durable.store_used(scope))
+            return answer

@@ -1,0 +1,85 @@
+"""Only for tasks that release 0.4.0 has begun. This computes its digests of a request.
+
+It did not count dates and times, so the handlers of those tasks may read the clock outside steps.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from ._actions import digest_of
+from ._identity import field_at, is_from_model, items_of, schemas_of
+from ._line import Event
+from ._model_formats import ModelRequest
+from ._secrets import masked
+
+_PACKAGING = ("type", "role", "cache_control", "cachePoint", "detail", "annotations", "status")
+_MONTH = "(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*"
+_TIMES = re.compile(
+    r"\d{4}-\d\d-\d\d|\d\d?[/.]\d\d?[/.]\d{4}|T?\d\d?:\d\d(:\d\d(\.\d+)?)?(\s?[AP]M)?"
+    rf"|((Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,? )?({_MONTH} \d\d?,?|\d\d? {_MONTH}) \d{{4}}"
+)
+
+
+def outline_of(request: ModelRequest, step: str) -> Event:
+    fields, turn = request.fields, 0
+
+    def text_of(value: Any) -> str:
+        nonlocal turn
+        if isinstance(value, list):
+            return "".join(map(text_of, value))
+        if not isinstance(value, dict):
+            return "" if value is None else f"{str(value).strip()} "
+        if _is_tool_result(value):
+            turn += 1
+            return ""
+        return "".join(text_of(inner) for key, inner in value.items() if key not in _PACKAGING)
+
+    items = items_of(fields)
+    of_user = [item for item in items if not _is_system(item) and not is_from_model(item)]
+    user = text_of([fields.get("previous_response_id"), of_user])
+    instructions = [
+        *map(fields.get, ("system", "instructions", "systemInstruction")),
+        *filter(_is_system, items),
+        fields.get("dimensions") if request.format.startswith("embed") else None,
+    ]
+    system = text_of([instructions, list(_fields_of_answer(fields))])
+    return {
+        "step": step,
+        "format": request.format,
+        "turn": turn,
+        "model": request.model,
+        "user_with_dates": digest_of(user),
+        "user": digest_of(_TIMES.sub("", masked(user))),
+        "system": digest_of(_TIMES.sub("", system)),
+    }
+
+
+def key_of(outline: Event) -> str:
+    """That release has stored outages under this key."""
+    fields = ("step", "format", "turn", "model", "user_with_dates", "system")
+    return digest_of(",".join(str(outline[field]) for field in fields))
+
+
+def is_alike(then: Event | None, now: Event, user: str) -> bool:
+    """`user` names the digest of the user's messages that counts: that with their dates, or that without."""
+    return then is not None and all(then.get(name) == now[name] for name in ("turn", "model", "system", user))
+
+
+def _is_system(item: Any) -> bool:
+    return field_at(item, "role") in ("system", "developer")
+
+
+def _is_tool_result(item: dict[str, Any]) -> bool:
+    is_output = str(item.get("type")).endswith(("tool_result", "_call_output"))
+    return is_output or item.get("role") == "tool" or "functionResponse" in item or "toolResult" in item
+
+
+def _fields_of_answer(fields: Event) -> Iterator[str]:
+    parts = schemas_of(fields)
+    for part in parts:
+        if isinstance(field_at(part, "properties"), dict):
+            yield from part["properties"]
+        parts += part.values() if isinstance(part, dict) else part if isinstance(part, list) else ()

@@ -1,0 +1,95 @@
+"""The stored outcomes of model calls that this run has not had, and which of them a request may get."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from ._as_stream import can_stream
+from ._stored_answer import Origin
+
+_Key = tuple[str | None, str | None]
+
+
+@dataclass(frozen=True, eq=False)
+class Outcome:
+    """An answer, or what the handler has got of a call that has failed."""
+
+    n: float
+    at: float
+    name: str
+    """The name of its checkpoint, as an answer would have it."""
+    origin: Origin
+    value: bytes
+    is_of_earlier_try: bool = False
+
+
+@dataclass
+class Conversation:
+    """The requests of one name in one step, in this run."""
+
+    count: int = 0
+    anchors: set[str | None] = field(default_factory=set)
+    is_shared: bool = False
+    has_edit: bool = False
+    """A request has had the answer to another."""
+
+
+class Outcomes:
+    def __init__(self) -> None:
+        self.unused: dict[str, Outcome] = {}
+        """By name, and in the order of their events."""
+        # The stored outcomes of a conversation, by their positions.
+        self._turns: defaultdict[_Key, dict[int, Outcome]] = defaultdict(dict)
+        # The names that have stood for several conversations in an earlier run.
+        self._shared: set[_Key] = set()
+        self._conversations: defaultdict[_Key, Conversation] = defaultdict(Conversation)
+
+    def add(self, outcome: Outcome) -> None:
+        self.unused[outcome.name], origin = outcome, outcome.origin
+        if origin.is_shared:
+            self._shared.add(_key_of(origin))
+        if origin.name is not None:
+            self.ask_again(origin)
+            self._turns[_key_of(origin)][origin.position] = outcome
+
+    def ask_again(self, origin: Origin) -> None:
+        """A turn that is asked again ends the earlier course of its conversation."""
+        turns = self._turns[_key_of(origin)]
+        while turns and next(reversed(turns)) >= origin.position:
+            turns.popitem()
+
+    def conversation_of(self, origin: Origin) -> Conversation:
+        return self._conversations[_key_of(origin)]
+
+    def restart(self, origin: Origin) -> None:
+        """The next try of the enclosing step begins the conversation anew."""
+        self._conversations.pop(_key_of(origin), None)
+
+    def is_shared(self, origin: Origin) -> bool:
+        """Whether the name stands for several conversations, and so identifies none."""
+        return _key_of(origin) in self._shared or self.conversation_of(origin).is_shared
+
+    def turn_of(self, now: Origin) -> Outcome | None:
+        """The unused outcome with the request's name and position."""
+        turn = None if self.is_shared(now) else self._turns[_key_of(now)].get(now.position)
+        return turn if turn and self.unused.get(turn.name) is turn else None
+
+    def rivals_of(self, now: Origin) -> Iterator[Outcome]:
+        """The unused outcomes that the request could stand for."""
+        return (outcome for outcome in self.unused.values() if is_rival(outcome.origin, now))
+
+
+def is_rival(then: Origin, now: Origin) -> bool:
+    """Only steps and names tell calls apart. Release 0.2.0 did not store the step."""
+    return then.step in (None, now.step) and (now.name is None or then.name in (None, now.name))
+
+
+def can_read(then: Origin, now: Origin) -> bool:
+    is_format = then.format in (None, now.format) or (not then.status and can_stream(then.format, now.format))
+    return is_format and then.shape in (None, now.shape)
+
+
+def _key_of(origin: Origin) -> _Key:
+    return origin.step, origin.name
