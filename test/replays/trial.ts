@@ -77,10 +77,8 @@ export class Trial {
           .result()
           .then(String, (error) => error.message.replace(/.*?has failed: /, ''));
         world.log.push(`FAILS: ${message}`);
-        if (
-          message.includes('REPLAY_DIVERGED') ? !this.#remedy() : world.hasUndone && retries >= SAGA_RETRIES
-        )
-          return;
+        const isInVain = (world.hasUndone || !world.isHarmless) && retries >= VAIN_RETRIES;
+        if (message.includes('REPLAY_DIVERGED') ? !this.#remedy() : isInVain) return;
         retries++;
         await task.retry();
       } else if (task.question !== null && (task.suspended || ++polls > MAX_POLLS)) {
