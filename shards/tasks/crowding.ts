@@ -10,8 +10,11 @@ import type { Task } from './task.js';
 
 /** By the node's `MemoryLevel`: the share of `taskMessages` that begun tasks keep. */
 const SHARE_BY_LEVEL = [1, 1 / 8, 1 / 64];
-/** Until the memory is nearly gone, a shard has the places of this many mailboxes. A few tasks cannot keep it busy. */
-const MAILBOXES = 8;
+/**
+ * Until the memory is nearly gone, a shard has the places of this many mailboxes. Fewer tasks cannot keep it busy.
+ * More would use up the reserve before the first has ended, because they grow side by side.
+ */
+const MAILBOXES = 4;
 
 export class Crowding {
   /** The steps and the open subtasks of all begun tasks. */

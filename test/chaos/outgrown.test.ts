@@ -1,6 +1,7 @@
 /** Tasks that have all begun go on growing, to several times what their node can hold. */
 import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
+import { currentArchive } from '../../shards/archive/files.js';
 import { closeAgents, join, metric } from '../integration/broker/node.js';
 import { range } from '../integration/security/arrivals.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -13,12 +14,14 @@ const MEMORY = 256 * MIB;
 
 describe('A node whose begun tasks would outgrow its memory (long)', function () {
   this.timeout(600_000);
+  let dataDir: string;
   let broker: Broker;
   let asker: Agent;
   let worker: Agent;
 
   beforeEach(async function () {
-    broker = await Broker.start({ dataDir: tempDir('outgrown'), shards: 1, lease: 60_000, memory: MEMORY });
+    dataDir = tempDir('outgrown');
+    broker = await Broker.start({ dataDir, shards: 1, lease: 60_000, memory: MEMORY });
     [asker, worker] = [await join(broker.url), await join(broker.url)];
     if (process.platform !== 'linux') this.skip();
   });
@@ -86,6 +89,16 @@ describe('A node whose begun tasks would outgrow its memory (long)', function ()
     const tasks = await submit(asker, 250);
     await worker.work('draft', (task) => grow(task, 0, 1200), { durable: true, concurrency: 250 });
     await staysWithinMemory(Promise.all(tasks.map((task) => task.result())));
+  });
+
+  it('opens its archive before the first task has ended, while memory is not yet short', async () => {
+    await submit(asker, 100);
+    await worker.work('draft', (task) => grow(task, 0, 90).then(() => task.ask('Go on?')), {
+      ...DURABLE,
+      concurrency: 100,
+    });
+    await until('the archive', () => currentArchive(dataDir) !== null, PATIENT);
+    assert.equal(await metric(broker, 'flowbus_memory_pressure'), 0);
   });
 
   it('stays within it, and ends tasks that are spread over many small mailboxes', async () => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { syncBuiltinESMExports } from 'node:module';
 import { mock } from 'node:test';
 import v8 from 'node:v8';
-import { noteBatch, tuneCollector } from '../../../../shards/runtime/collector.js';
+import { noteBatch, noteShortage, tuneCollector } from '../../../../shards/runtime/collector.js';
 
 const MIB = 1024 * 1024;
 
@@ -31,6 +31,27 @@ describe('the garbage collector of a worker', () => {
       [flagsAt(20, 22), flagsAt(200, 220), flagsAt(150, 220), flagsAt(100, 220)],
       ['', '--no-compact', '', '--compact'],
     );
+  });
+
+  it('lets the heap grow by little while the node is short of memory', () => {
+    v8.setFlagsFromString('--expose-gc');
+    const flags = mock.method(v8, 'setFlagsFromString', () => {}).mock;
+    mock.method(v8, 'getHeapStatistics', () => ({ used_heap_size: 100 * MIB }));
+    // A collection at time 0 leaves later ones due.
+    mock.method(performance, 'now', () => 0);
+    syncBuiltinESMExports();
+    const timers = mock.method(globalThis, 'setInterval').mock;
+    tuneCollector();
+    clearInterval(timers.calls[0].result);
+    const growthAfter = (isShort: boolean): string | undefined => {
+      noteShortage(isShort);
+      timers.calls[0].arguments[0]();
+      return flags.calls.map(({ arguments: [flag] }) => flag).findLast((flag) => flag?.includes('growing'));
+    };
+    assert.deepEqual([true, false].map(growthAfter), [
+      '--heap-growing-percent=15',
+      '--heap-growing-percent=50',
+    ]);
   });
 
   it('collects a large heap in a lull only after a large batch', () => {

@@ -24,7 +24,7 @@ describe('The begun tasks of all mailboxes of a shard', () => {
 
   /** Whether another task may grow, after tasks like this one have taken all places. */
   function leavesPlace(state: string, workers?: number): boolean {
-    const tasks = Array.from({ length: crowding.isCritical ? 4 : 32 }, () => taskOf(state, workers));
+    const tasks = Array.from({ length: crowding.isCritical ? 4 : 16 }, () => taskOf(state, workers));
     for (const task of tasks) crowding.add(task);
     crowding.check();
     const hasPlace = crowding.hasPlaceFor(taskOf('working'));
