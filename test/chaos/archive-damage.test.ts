@@ -1,6 +1,7 @@
 /** A damaged archive gets its tasks back from other nodes, or says which it has lost. */
 import assert from 'node:assert/strict';
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { archiveDir, currentArchive } from '../../shards/archive/files.js';
 import { readLedger } from '../../shards/archive/ledger.js';
 import { closeAgents } from '../integration/broker/node.js';
@@ -136,6 +137,26 @@ describe('A damaged archive on three nodes', function () {
     });
     finished.tasks.delete('task-7');
     await finished.check(home);
+  });
+
+  it('waits for a former copy that has been away since the start, and reports no loss', async () => {
+    const keepers = [home, third];
+    await Promise.all(cluster.members.map((member) => member.kill()));
+    await Promise.all(keepers.map((member) => member.start()));
+    // A task is confirmed only after the vote that has replaced the copy.
+    await finished.add(home, 1);
+    for (const member of keepers) await untilInLedger(dirOf(member), finished.tasks.size);
+    await Promise.all(keepers.map((member) => member.kill()));
+    for (const member of keepers) flipBitIn(dirOf(member), 'task-7');
+    await Promise.all(keepers.map((member) => member.start()));
+    const log = (): string => home.run!.err + third.run!.err;
+    await until('the damage', () => keepers.every(({ run }) => / is damaged/.test(run!.err)), PATIENT);
+    // With the answers of both nodes, a loss would be reported within two seconds.
+    await sleep(5000);
+    assert.doesNotMatch(log(), LOSS);
+    await copy.start();
+    await finished.check(home);
+    assert.doesNotMatch(log(), LOSS);
   });
 
   it('counts as a partial copy when its home is declared lost, and waits for rows that a third node has', async () => {
