@@ -39,6 +39,8 @@ from ._threads import R, log, shielded
 
 # A handler that was stopped has this long (s) to clean up. Then the worker no longer waits for it.
 _GRACE = 2.0
+# A smaller difference between two clocks (s) may be just the time that the broker took to store a step.
+_CLOCK_SLACK = 1.0
 _LOSSES = ("TASK_LOST", "UNKNOWN_TASK", "CLOSED")
 _PACKAGE = os.path.dirname(__file__)
 
@@ -87,6 +89,8 @@ class Attempt(Scope):
         self.stage: Literal["loading", "queued", "beginning", "running", "ended"] = "loading"
         self._place, self._line, self._delivery = place, place.calls.line, job.event
         self._came_at = self._line.loop.time()
+        self.broker_ahead = 0.0
+        """How far (s) the broker's clock is ahead of this one. A task's stored times are the broker's."""
         self._acts: set[asyncio.Task[Any]] = set()
         self._waits = 0
         self._pauses = 0
@@ -148,6 +152,8 @@ class Attempt(Scope):
             answer = await self.writer.step({"kind": "begin"} | ({"durable": True} if self.durable else {}))
             self.record = answer["task"]
             self._watch_deadline(answer.get("timeLeft"), self._line.loop.time())
+        if self.durable is not None:
+            self._compare_clocks()
         self.stage = "running"
         self._run_clock()
         if self.job.is_lost:
@@ -163,6 +169,12 @@ class Attempt(Scope):
         # Only the wall clock shows a delay on the way. If it is ahead, that merely costs a round trip.
         age = max(time.time() - event["timestamp"] / 1e6, self._line.loop.time() - self._came_at)
         return bool(age < event["lease"] / 2000)
+
+    def _compare_clocks(self) -> None:
+        """The broker has written the record since it sent the job. If that fits, the clocks agree."""
+        ahead = self.record["updatedAt"] / 1000 - time.time()
+        if not -_CLOCK_SLACK - (self._line.loop.time() - self._came_at) <= ahead <= _CLOCK_SLACK:
+            self.broker_ahead = ahead
 
     def _watch_deadline(self, left_ms: float | None, since: float) -> None:
         if left_ms is not None:

@@ -253,9 +253,13 @@ class Durable:
         return value
 
     async def time_of(self, name: str, seconds: float) -> float:
-        """The time that lies `seconds` after the first run of this call. Its checkpoint has milliseconds."""
-        until = math.ceil((time.time() + seconds) * 1000)
-        return await self.step(name, lambda: asyncio.sleep(0, until), until=until) / 1000
+        """The time that lies `seconds` after the first run of this call, by this worker's clock.
+
+        Its checkpoint has milliseconds of the broker's clock.
+        """
+        ahead = self.attempt.broker_ahead
+        until = math.ceil((time.time() + ahead + seconds) * 1000)
+        return await self.step(name, lambda: asyncio.sleep(0, until), until=until) / 1000 - ahead
 
     async def sleep(self, name: str, seconds: float) -> None:
         is_new = name not in self.history.checkpoints
@@ -264,7 +268,7 @@ class Durable:
             self.history.is_behind = False
         while wait.until > time.time():
             await self.idleness.wait(wait, asyncio.sleep(wait.until - time.time()))
-        await self.ended(wait, name, wait.until * 1000)
+        await self.ended(wait, name, round((wait.until + self.attempt.broker_ahead) * 1000))
 
     async def now(self) -> datetime.datetime:
         """Calls are counted in each step by itself, because a replay skips finished steps."""

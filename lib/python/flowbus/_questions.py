@@ -66,7 +66,7 @@ class Questions:
         attempt, durable = self._attempt, self._attempt.durable
         is_first, self._has_asked = not self._has_asked, True
         if stored is not None and is_first:
-            n, until = stored.step.n, stored.step.at + timeout
+            n, until = stored.step.n, stored.step.at - attempt.broker_ahead + timeout
         else:
             if durable is not None:
                 durable.history.is_behind = False

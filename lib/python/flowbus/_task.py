@@ -334,7 +334,7 @@ class Task(Content[Data]):
         """Waits for seconds or until a date, for at most a year. It counts from the handler's first run."""
         durable = self._durable_for("sleep", name)
         if isinstance(until, datetime.datetime):
-            until = max(until.timestamp() - time.time(), 0)
+            until = max(until.timestamp() - time.time() - self._scope.broker_ahead, 0)
         seconds = until.total_seconds() if isinstance(until, datetime.timedelta) else until
         await durable.sleep(name, check.seconds("The time", seconds, 0, _YEAR))
 

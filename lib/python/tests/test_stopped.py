@@ -5,6 +5,7 @@ import os
 
 import pytest
 from support import until
+from test_durable import suspended
 
 import flowbus
 from flowbus import FlowbusError, capability
@@ -110,3 +111,33 @@ async def test_a_cancel_gives_up_a_stopped_tree_whose_errors_are_encrypted(url, 
         await handle.cancel()
         await until(lambda: len(trip.undone) == 2)
         assert (handle.state, sorted(trip.undone)) == ("cancelled", ["letter", "room"])
+
+
+async def test_a_task_that_diverges_goes_to_the_worker_with_its_code(url, name, caplog):
+    paid = []
+
+    def serve(bus, euros):
+        @bus.work(name, durable=True, suspend_after=0)
+        async def pay(task):
+            await task.tool("pay", {"euros": euros}, lambda: paid.append(euros))
+            await task.ask("Close the case?")
+            return euros
+
+    async with flowbus.connect(url) as old, flowbus.connect(url) as new, flowbus.connect(url) as newer:
+        serve(old, 1)
+        handles = [await old.task(capability(name), wait_for_worker=True) for _ in range(6)]
+        for handle in handles:
+            await suspended(handle, "answer")
+        serve(new, 2)
+        serve(newer, 3)
+
+        async def all_work():
+            return len(await old.agents(capability=name)) == 3
+
+        await until(all_work)
+        for handle in handles:
+            await handle.answer("yes")
+        for handle in handles:
+            assert ((await handle.result()).data, handle.record.attempts) == (1, 1)
+        assert paid == [1] * 6
+        assert "REPLAY_DIVERGED" in caplog.text
