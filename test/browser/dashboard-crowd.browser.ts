@@ -75,7 +75,7 @@ describe('the dashboard with 10,000 agents and a flood (alone)', function () {
     await tab.button('Close').click();
     await tab.search('Topic pattern', 'rare.*');
     await tab.page.mouse.move(0, 0);
-    await tab.tapping('?pattern=rare.*');
+    await tab.tapping('?pattern=rare.*', '');
     await tab.tapped(tab.rows('Live messages', 'rare.one'), () => publisher.publish('rare.one', 'needle'));
 
     clearInterval(flood);
