@@ -56,5 +56,9 @@ def scope_of(step: str) -> str:
     return digest_of(step)[:4]
 
 
+def is_tool_in(key: str, step: str) -> bool:
+    return (found := TOOL_STEP.fullmatch(key)) is not None and found["scope"] == scope_of(step)
+
+
 def digest_of(data: str | bytes) -> str:
     return hashlib.sha256(data.encode(errors="replace") if isinstance(data, str) else data).hexdigest()[:16]

@@ -8,7 +8,15 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ._actions import QUESTION, Action, action_of_step, effect_of_child, key_of_child, key_of_question
+from ._actions import (
+    QUESTION,
+    Action,
+    action_of_step,
+    effect_of_child,
+    is_tool_in,
+    key_of_child,
+    key_of_question,
+)
 from ._answer_log import AnswerLog
 from ._checkpoint_names import (
     CHECKED,
@@ -159,8 +167,9 @@ class History:
         elif name == ON_CANCEL and event["from"] == BUS:
             self._apply_child("clean-up", event)
         elif name == FINDINGS:
-            outages = [finding for finding in await self._value_of(event) if finding[0] == "outage"]
-            self.old.outages |= {key: (event["n"], status) for _, key, status in outages}
+            for kind, key, *status in await self._value_of(event):
+                if kind == "outage":
+                    self.old.outages.setdefault(key, (event["n"], status[0]))
         elif name.startswith(CHECKED):
             self.checked[name] = event
         elif name.startswith(PROMPT):
@@ -246,33 +255,36 @@ class History:
 
     def reach(self, keys: Sequence[str], unstored: Sequence[str] = ()) -> None:
         """The handler has come to these actions, and so to those inside them. `unstored` are inside too."""
-        inner = self._keys_in([*keys, *unstored]).union(unstored)
+        inner = self._listed_in([*keys, *unstored]).union(unstored)
         self.skipped |= inner
-        for action in filter(None, map(self.actions.get, [*keys, *inner])):
+        for action in filter(None, map(self.actions.get, [*keys, *inner, *self._timed_in(keys)])):
             self._guard.reach(action.n)
 
     def expect(self, keys: Sequence[str]) -> None:
         """A step runs again, and must come to these actions again, and to those inside them."""
-        every = self._keys_in(keys).union(keys)
-        self.skipped -= every
-        for action in filter(None, map(self.actions.get, every)):
+        listed = self._listed_in(keys).union(keys)
+        self.skipped -= listed
+        # Of the others, some may be in another branch, which has come to them already.
+        own_tools = [key for key in self._timed_in(keys) if any(is_tool_in(key, step) for step in keys)]
+        for action in filter(None, map(self.actions.get, [*listed, *own_tools])):
             if action.n > self._failures.released_at:
                 self._guard.unmet[action.n] = action
 
-    def _keys_in(self, steps: Sequence[str]) -> set[str]:
+    def _listed_in(self, steps: Sequence[str]) -> set[str]:
         """The keys of the actions inside these stored steps, at any depth."""
         keys: set[str] = set()
-        for step in filter(self.old.steps.__contains__, steps if self.old.is_old_task else ()):
-            entered_at = self.entered.get(step)
-            keys |= {
-                one.key for one in self._guard.unmet.values() if self.old.is_inside(one, step, entered_at)
-            }
-        unread = [*steps, *keys]
+        unread = list(steps)
         while unread:
             if used := self.used.get(unread.pop()):
                 unread += (inner := {*used["actions"], *map(key_of_question, used["answers"])} - keys)
                 keys |= inner
         return keys
+
+    def _timed_in(self, steps: Sequence[str]) -> list[str]:
+        """Like `_listed_in`, for the steps of release 0.4.0. It may include actions that ran beside them."""
+        old = [step for step in steps if self.old.is_old_task and step in self.old.steps]
+        actions, is_inside = self.actions.values(), self.old.is_inside
+        return [one.key for step in old for one in actions if is_inside(one, step, self.entered.get(step))]
 
     async def _write_text_again(self) -> None:
         """Followers drop their text at a `begin`, and the steps that wrote it will not run again."""

@@ -123,15 +123,19 @@ def _transport(httpx: Any) -> Any:
 
     class Body(httpx.SyncByteStream, httpx.AsyncByteStream):  # type: ignore[misc]
         def __init__(self, call: ModelCall) -> None:
-            self._call, self._read, self.aclose = call, on_line(call.read), on_line(call.close)
+            self._call, self._read = call, on_line(call.read)
 
         def __iter__(self) -> Iterator[bytes]:
-            while part := wait(self._read()):
+            while not self._call.is_read and (part := wait(self._read())):
                 yield part
 
         async def __aiter__(self) -> AsyncIterator[bytes]:
-            while part := await self._read():
+            while not self._call.is_read and (part := await self._read()):
                 yield part
+
+        async def aclose(self) -> None:
+            if not self._call.running.done():
+                await on_line(self._call.close)()
 
         def close(self) -> None:
             # A finalizer may call this on any thread, so it must not block.

@@ -190,9 +190,12 @@ class AnswerStore:
         )
         tried, is_edit = found.is_of_earlier_try, then.name is not None and then.digest != call.origin.digest
         if then.status:
-            if stands := await failures.raises_again(found.n, is_of_earlier_try=tried, forks=then.is_aborted):
-                talk.anchors.discard(call.anchor)  # A client repeats a request that has failed.
-            return stands
+            if found.n in self._outcomes.mended:
+                failures.raised_again(found.n)
+            elif not await failures.raises_again(found.n, is_of_earlier_try=tried, forks=then.is_aborted):
+                return False
+            talk.anchors.discard(call.anchor)  # A client repeats a request that has failed.
+            return True
         if (is_edit or tried) and not await failures.keeps_answer(found.n, is_of_earlier_try=tried):
             return False
         talk.has_edit |= is_edit and call.origin.name is not None
@@ -220,7 +223,7 @@ class AnswerStore:
         durable.bookkeeping.mark_rules()
         await durable.before_new()
         outcomes.ask_again(origin)
-        origin.replaces = [replaced.n] if replaced else None
+        origin.replaces, origin.repeats = [replaced.n] if replaced else None, outcomes.repeats_of(origin)
         # An equal request of another conversation may have stored its answer under this name.
         stored = {*self._history.answers.stored, *outcomes.unused} - {replaced.name if replaced else ""}
         if call.name in stored:
@@ -237,6 +240,7 @@ class AnswerStore:
 
     async def _give(self, outcome: Outcome, call: StoredCall) -> tuple[Origin, str, bytes]:
         call.outcome, origin = outcome, outcome.origin
+        self._outcomes.gave(outcome, call.origin)
         self._count_call()
         # No late action holds it back, because the handler may have begun one while it read the stream.
         await self._attempt.work(self._durable.order.turn(outcome.n, is_slow=True))
@@ -289,6 +293,7 @@ class AnswerStore:
                 await self._prompts.put(call.name, call.request.fields)
             n = await self._durable.store(checkpoint | {"midText": True}, Content("bytes", value), **fields)
         call.outcome = Outcome(n, time.time() * 1000, call.name, origin, value)
+        self._outcomes.gave(call.outcome, origin)
         return n
 
     async def forget(self) -> None:

@@ -102,6 +102,11 @@ class ModelCall:
     def _is_open(self) -> bool:
         return self._stored is not None and self._stored.is_open and not self.running.done()
 
+    @property
+    def is_read(self) -> bool:
+        """Any thread may ask, and so save a hop to the line's loop."""
+        return self.running.done() and not (self._unread or self._error or self.running.cancelled())
+
     async def head(self) -> tuple[int, Any]:
         """The status and the headers."""
         while self._head is None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ._actions import Action, scope_of
-from ._checkpoint_names import MODEL, RULES, TOOL_STEP
+from ._actions import Action, is_tool_in
+from ._checkpoint_names import MODEL, RULES
 from ._line import Event
 
 # The times of events may be off by this much (ms).
@@ -31,9 +31,8 @@ class OldEvents:
 
     def is_inside(self, action: Action, name: str, entered_at: int | None) -> bool:
         """Those releases did not list the actions inside a step, so the times decide."""
-        step, tool = self.steps[name], TOOL_STEP.fullmatch(action.key)
-        scope = tool["scope"] if tool else None
-        if not action.n < step["n"] < self.last or scope == scope_of(""):
+        step = self.steps[name]
+        if not action.n < step["n"] < self.last or is_tool_in(action.key, ""):
             return False
-        began_at = step["at"] - step["checkpoint"].get("ms", 0) - _CLOCK_SLACK
-        return bool(scope == scope_of(name) or action.n > (entered_at or step["n"]) or action.at > began_at)
+        is_later = action.at > step["at"] - step["checkpoint"].get("ms", 0) - _CLOCK_SLACK
+        return bool(is_later or action.n > (entered_at or step["n"]) or is_tool_in(action.key, name))

@@ -10,6 +10,8 @@ from ._as_stream import can_stream
 from ._stored_answer import Origin
 
 _Key = tuple[str | None, str | None]
+# No client tries a request more often.
+_MOST_REPEATS = 100
 
 
 @dataclass(frozen=True, eq=False)
@@ -40,6 +42,10 @@ class Outcomes:
     def __init__(self) -> None:
         self.unused: dict[str, Outcome] = {}
         """By name, and in the order of their events."""
+        self.mended: set[float] = set()
+        """The events of the failures behind which an equal request has had an answer."""
+        # By conversation and digest: the events of the failures that this run has had since the last answer.
+        self._failures: dict[tuple[_Key, str | None], list[float]] = {}
         # The stored outcomes of a conversation, by their positions.
         self._turns: defaultdict[_Key, dict[int, Outcome]] = defaultdict(dict)
         # The names that have stood for several conversations in an earlier run.
@@ -48,11 +54,22 @@ class Outcomes:
 
     def add(self, outcome: Outcome) -> None:
         self.unused[outcome.name], origin = outcome, outcome.origin
+        if not origin.status:
+            self.mended.update(origin.repeats or ())
         if origin.is_shared:
             self._shared.add(_key_of(origin))
         if origin.name is not None:
             self.ask_again(origin)
             self._turns[_key_of(origin)][origin.position] = outcome
+
+    def gave(self, outcome: Outcome, request: Origin) -> None:
+        """The handler has got this outcome for the request."""
+        earlier = self._failures.pop(key := (_key_of(request), request.digest), [])
+        if outcome.origin.status:
+            self._failures[key] = [*earlier, outcome.n][-_MOST_REPEATS:]
+
+    def repeats_of(self, request: Origin) -> list[float] | None:
+        return self._failures.get((_key_of(request), request.digest))
 
     def ask_again(self, origin: Origin) -> None:
         """A turn that is asked again ends the earlier course of its conversation."""

@@ -32,6 +32,8 @@ class Origin:
     """The name of its conversation, and how many requests that had before."""
     is_shared: bool = False
     """That name has stood for several conversations."""
+    repeats: list[float] | None = None
+    """The events of the equal requests that had failed just before, as when a client tries again."""
     replaces: list[float] | None = None
     """The events of the outcomes that it takes the place of."""
     status: int | None = None

@@ -275,6 +275,19 @@ async def test_a_failed_call_fails_in_the_same_way_and_is_not_sent_again(twice, 
     assert len(model.control()["arrivals"]) == 2
 
 
+async def test_a_failure_that_the_next_request_has_mended_is_not_paid_again(run, model):
+    model.control(faults=[{"status": 503}])
+    runs = []
+
+    async def work(task):
+        runs.append([(await post(task.http_client(httpx, name="a"), model)).status_code for _ in range(2)])
+        if len(runs) == 1:
+            await task.later(0)
+
+    await run(work, durable=True)
+    assert (runs, model.paid) == ([[503, 200]] * 2, 1)
+
+
 async def test_a_stream_that_a_plain_def_leaves_early_has_the_same_start(twice, model):
     model.control(holdTail=True)
     texts = []
