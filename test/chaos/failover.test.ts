@@ -1,7 +1,9 @@
 /** What agents notice when the nodes of a cluster are restarted, frozen, added and retired. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
+import { cpSync } from 'node:fs';
 import type { Agent } from '../../lib/client/index.js';
+import { archiveDir } from '../../shards/archive/files.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
@@ -132,49 +134,83 @@ describe('The finished tasks of a cluster', function () {
     return finished;
   }
 
-  it('are not taken over by a copy that lacks them, until their home is declared lost', async () => {
-    const finished = await startWithHistory(['ocr'], 16, 1);
-    const behindLine = async (name: string, ...flags: string[]): Promise<Member> => {
-      const port = await freePort();
-      lines.push(await slowLine(port, 128 * 1024));
-      return start(
-        name,
-        '--replicas=2',
-        `--mesh-port=${port}`,
-        `--mesh-announce=${new URL(lines.at(-1)!.url).host}`,
-        ...flags,
-      );
+  async function startBehindLine(name: string, ...flags: string[]): Promise<Member> {
+    const port = await freePort();
+    lines.push(await slowLine(port, 128 * 1024));
+    const mesh = [`--mesh-port=${port}`, `--mesh-announce=${new URL(lines.at(-1)!.url).host}`];
+    return start(name, '--replicas=2', ...mesh, ...flags);
+  }
+
+  function untilPartial(home: Member): Promise<unknown> {
+    const isPartial = async (): Promise<boolean> => {
+      const [{ uncopied, archiveUncopied }] = await home.nodes();
+      return uncopied === 0 && archiveUncopied === 1;
     };
-    const b = await behindLine('b');
-    const c = await behindLine('c', `--join=${b.address}`);
-    const a = await behindLine('a', `--join=${b.address}`);
-    const untilPartial = () =>
-      until(
-        'a partial copy',
-        async () => (await a.nodes())[0].uncopied === 0 && (await a.nodes())[0].archiveUncopied === 1,
-        PATIENT,
+    return until('a partial copy', isPartial, PATIENT);
+  }
+
+  /** Node a has finished tasks that need minutes to reach its copy. */
+  async function startWithPartialCopy(): Promise<[FinishedTasks, ...Member[]]> {
+    const finished = await startWithHistory(['ocr'], 16, 1);
+    const b = await startBehindLine('b');
+    const c = await startBehindLine('c', `--join=${b.address}`);
+    const a = await startBehindLine('a', `--join=${b.address}`);
+    await untilComplete([a, b, c]);
+    await untilPartial(a);
+    return [finished, a, b, c];
+  }
+
+  function declareLost({ name }: Member, via: Member): Promise<unknown> {
+    const declare = () =>
+      flowbus(`cluster declare-lost ${name} --yes`, via).then(
+        () => true,
+        () => false,
       );
+    return until(`the loss of ${name}`, declare, PATIENT);
+  }
+
+  it('are not taken over by a copy that lacks them, until their home is declared lost', async () => {
+    const [finished, a, b, c] = await startWithPartialCopy();
     const waits = () => (b.run!.err + c.run!.err).includes('lacks finished tasks of node a');
     const isTakenOver = async () =>
       (await b.nodes()).some(({ node, mailboxes }) => node !== 'a' && mailboxes === 1);
-    await untilComplete([a, b, c]);
-    await untilPartial();
 
     await stop(a);
     await until('the wait of the copy', waits, PATIENT);
     await a.start();
-    await untilPartial();
+    await untilPartial(a);
     assert.equal(await isTakenOver(), false);
     await finished.check(a);
 
     await stop(a);
-    const declare = () =>
-      flowbus('cluster declare-lost a --yes', b).then(
-        () => true,
-        () => false,
-      );
-    await until('the loss of a', declare, PATIENT);
+    await declareLost(a, b);
     await until('a takeover', isTakenOver, PATIENT);
+  });
+
+  it('do not run again on a partial copy, however long a third node takes to send them', async () => {
+    const [finished, a, b, c] = await startWithPartialCopy();
+    const [copy, third] = (await b.nodes())[0].copies === 1 ? [b, c] : [c, b];
+    await stop(third);
+    await stop(a);
+    // The third node now has the rows, as an earlier copy would.
+    cpSync(archiveDir(`${dir}/a`), archiveDir(`${dir}/${third.name}`), { recursive: true });
+    await third.start();
+    await declareLost(a, copy);
+
+    const ran: string[] = [];
+    await (await join(copy.url)).work('ocr', ({ id }) => void ran.push(id));
+    const asker = await join(copy.url, 'asker');
+    const submit = (id: string) => asker.task({ capability: 'ocr' }, id, { id, waitForWorker: true });
+    const isAccepted = (id: string) => submit(id).then(Boolean, () => false);
+    async function finish(id: string): Promise<void> {
+      await until(`the task ${id}`, () => isAccepted(id), PATIENT);
+      await (await submit(id)).result();
+    }
+    await finish('first');
+    for (const id of finished.tasks.keys()) void isAccepted(id);
+    await finish('last');
+    assert.deepEqual(ran, ['first', 'last']);
+    assert.ok((await copy.metric('flowbus_archive_tasks')) < finished.tasks.size, 'the copy is complete');
   });
 
   it("follow the manual's steps from one node to three, and back", async () => {
