@@ -29,7 +29,7 @@ export const REPLY_PREFIX = '_reply.';
 export const MAX_AGENT_ID_BYTES = 64;
 /** The type of an agent that names none. */
 export const DEFAULT_AGENT_TYPE = 'agent';
-/** The sender of messages that are published over HTTP, unless a token with rights names an agent. */
+/** The sender of messages that are published over HTTP, unless a token names an agent. */
 export const HTTP_SENDER = 'http';
 /** No agent may use these ids. The bus publishes presence as the first, and the HTTP API as the second. */
 const RESERVED_AGENT_IDS: ReadonlySet<string> = new Set(['flowbus', HTTP_SENDER]);

@@ -36,7 +36,7 @@ A second table lists what the agents offer. With --json, "offers" has each descr
 Below the list, standard error names each slow agent, with the publishers and topics that it holds back.
 With --json, the agent's record has the same facts in "slow". Make such an agent faster, or let it subscribe
 with whenSlow "skip" or "latest". It then misses messages while it is slow, and holds back no publisher.
-A token with rights needs admin "read" to see slow agents.
+A token needs admin "read" to see slow agents.
 
 With --slow, the list shows what each agent does, the worst first.
 Below the list, standard error says why an agent is stuck, and how to release its jobs.

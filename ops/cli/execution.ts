@@ -1,6 +1,7 @@
 /** Runs shell commands for messages, each in its own process session. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
+import { masked } from '../../lib/client/masking.js';
 import type { ShellCommand } from './command-check.js';
 import { endCommand, signalCommand, startWatchdog } from './processes.js';
 
@@ -49,7 +50,7 @@ function kill({ pid }: ChildProcess): void {
 function reasonOf(how: string, stderr: string): string {
   // Drop the first line if its beginning was cut off.
   const whole = stderr.length < MAX_REASON ? stderr : stderr.slice(stderr.indexOf('\n') + 1);
-  const text = whole.trim().replace(/\s+/g, ' ');
+  const text = masked(whole.trim().replace(/\s+/g, ' '));
   return `the command ${how}${text === '' ? '' : `: ${text}`}`;
 }
 

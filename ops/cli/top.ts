@@ -10,7 +10,7 @@ the newest dead letters, and the nodes with their shards. A larger terminal show
 Press q to quit. If the broker goes away, the command keeps trying.
 
 In a pipe, with --once or with --json, it prints one snapshot and ends.
-A token with rights needs admin "read" to see everything.
+A token needs admin "read" to see everything.
 
 Examples:
   flowbus top

@@ -68,12 +68,11 @@ function parse(words: string[]): Options | null {
 
 function explain({ message, status }: Lack, hasToken: boolean): string {
   const [url] = message.split(' ');
-  if (status === 403)
-    return `${url} refuses to list the nodes: a token with rights needs --admin read. ${message}`;
+  if (status === 403) return `${url} refuses to list the nodes: the token needs --admin. ${message}`;
   if (status !== 401) return `the cluster is not complete, so no node is restarted: ${message}`;
   return hasToken
-    ? `${url} refuses the token: make a new one with "flowbus token" and the secret of that node. ${message}`
-    : `${url} asks for a token: make one with "flowbus token", and give it as FLOWBUS_TOKEN or --token`;
+    ? `${url} refuses the token: make a new one with "flowbus token NAME --admin" and the secret of that node. ${message}`
+    : `${url} asks for a token: make one with "flowbus token NAME --admin", and give it as FLOWBUS_TOKEN or --token`;
 }
 
 async function restart(command: string, { name: url }: Endpoint): Promise<void> {

@@ -29,7 +29,10 @@ export async function checkSameInput(
   ask: AskCall,
   task: TaskRecord,
 ): Promise<void> {
-  const { address, createdAt } = task;
+  const { address, createdAt, conversation } = task;
+  // The same words mean something else in another conversation, whose reader must not get this result.
+  if (conversation !== null && (ask.conversation ?? conversation) !== conversation)
+    throw idTaken(task, 'in another conversation');
   const read = { call: 'read', task: address, createdAt, after: 0, input: true, history: true } as const;
   try {
     const { input } = await callTaskOnce(context, client, read);

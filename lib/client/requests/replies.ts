@@ -10,7 +10,7 @@ import type { Emitter } from '../events.js';
 import { masked } from '../masking.js';
 import type { Message, ReplyOptions } from '../message.js';
 import type { WriteOptions } from '../message-options.js';
-import type { Payload } from '../payload.js';
+import { type Payload, payloadOfResult } from '../payload.js';
 import type { Outbox } from '../sending/outbox.js';
 import type { OutgoingTopics } from '../sending/outgoing-topics.js';
 import type { AbandonedRequests } from './abandoned-requests.js';
@@ -97,7 +97,7 @@ export class Replies {
   /** Replies with a handler's return value. A failure to send becomes an `error` event. */
   answer(message: Message, value: unknown): void {
     try {
-      this.reply(message, value as Payload, undefined);
+      this.reply(message, payloadOfResult(value as Payload), undefined);
     } catch (cause) {
       this.report(message, cause);
       if (!(cause instanceof FlowbusError)) return;

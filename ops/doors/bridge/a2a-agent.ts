@@ -131,9 +131,14 @@ export class A2aAgent {
       const isNote = task.question === null && question === undefined;
       task = await this.#caller.change(task, isNote ? 'note' : 'answer', { id, question }, payload);
     } else {
+      const give = (conversation: string | null): Promise<TaskRecord> =>
+        this.#caller.give({ capability: this.#capability, id, conversation }, payload);
       // The caller will send the contextId that it gets. So the first task must have that conversation too.
-      const conversation = contextId || randomUUID();
-      task = await this.#caller.give({ capability: this.#capability, id, conversation }, payload);
+      task = await give(contextId || randomUUID()).catch((error: FlowbusError) => {
+        if (contextId || error.code !== 'TASK_ID_TAKEN') throw error;
+        // A repeated message has got its conversation already.
+        return give(null);
+      });
     }
     return isAtRest(task) ? this.#caller.read(task.address) : { task, step: null };
   }

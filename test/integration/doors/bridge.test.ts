@@ -212,6 +212,10 @@ describe('flowbus bridge (long)', () => {
     assert.deepEqual(statusOf(task), ['INPUT_REQUIRED', 'First?']);
     assert.deepEqual(await send(client, 'Go', { messageId: 'one' }), task);
     await assert.rejects(send(client, 'Stop', { messageId: 'one' }), /one exists with another input/);
+    await assert.rejects(
+      send(client, 'Go', { messageId: 'one', contextId: 'other' }),
+      /another conversation/,
+    );
     const answer = (text: string, metadata?: object) =>
       send(client, text, { messageId: text, taskId: task.id, contextId: task.contextId, metadata });
     for (const _ of [1, 2]) assert.deepEqual(statusOf(await answer('a')), ['INPUT_REQUIRED', 'Second?']);

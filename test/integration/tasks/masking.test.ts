@@ -7,6 +7,7 @@ import { filesWith } from '../../support/files-with.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';
+import { Run } from '../cli/run.js';
 
 const KEY = 'AIzaSy0123456789';
 
@@ -51,6 +52,16 @@ describe('an error that quotes an API key', () => {
     const letters = async () => (await fetch(`${node.url.replace('ws', 'http')}/v1/dead-letters`)).text();
     await until('the dead letter', async () => (await letters()).includes('key=*** has hung up'));
     assert.deepEqual(filesWith(KEY, dataDir), []);
+  });
+
+  it('is masked in a request that a command of sub --exec fails', async () => {
+    const script = `echo "https://llm.example.com/v1?key=${KEY} has hung up" >&2; exit 1`;
+    const command = new Run(['sub', '--direct', '--agent-id', 'shell', '--count', '1', '--exec', script], {
+      FLOWBUS_URL: node.url,
+    });
+    await command.until('subscription', () => command.err.includes('subscribed'));
+    await assert.rejects(asker.request('shell', 'x'), isMasked);
+    await command.exit();
   });
 
   it('is masked in a failed request', async () => {

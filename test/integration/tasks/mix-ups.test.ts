@@ -69,6 +69,18 @@ describe('a call that could be mistaken for another', () => {
       assert.equal((await (await ask(40)).result()).data, 40);
     });
 
+    it('is refused in another conversation, although the text is equal', async () => {
+      await worker.work(to.capability, (task) => `for ${task.conversation}`);
+      const ask = (conversation?: string) => asker.task(to, 'yes', { id: 'turn-2', conversation });
+      const { address } = await ask('ann');
+      await assert.rejects(ask('bob'), {
+        ...TAKEN,
+        details: { address },
+        message: /in another conversation/,
+      });
+      for (const same of ['ann', undefined]) assert.equal((await (await ask(same)).result()).data, 'for ann');
+    });
+
     it('finds its task by the value of JSON, with long integers told apart', async () => {
       await worker.work(to.capability, () => 'done');
       const { task } = await submit('{"order":12345678901234567890,"items":[1.0,"\\u00e9"]}');
@@ -186,6 +198,14 @@ describe('a call that could be mistaken for another', () => {
         message: /payload\.owed is of the class Map/,
       });
       await assert.rejects(asker.task(to, Readable.from(['x'])), { code: 'BAD_OPTION' });
+    });
+
+    it('is not the list that a handler returns from calls without results', async () => {
+      const mailBoth = () => Promise.all([Promise.resolve(), Promise.resolve()]);
+      await worker.work(to.capability, mailBoth);
+      assert.deepEqual((await (await asker.task(to, '')).result()).data, [null, null]);
+      worker.on('message', mailBoth);
+      assert.deepEqual((await asker.request(worker.agentId, '')).json(), [null, null]);
     });
 
     it('is refused in a .json file that is no JSON, unless it is sent as text', async () => {
