@@ -106,6 +106,22 @@ describe('Each run of a durable handler', function () {
       assert.deepEqual([runs, did.length], [['booked', 'booked'], 3]);
     });
 
+    it('begins no further try of a step inside it, and withdraws its question', async () => {
+      const task = await start(
+        async (task) => {
+          const charge = () =>
+            task.step('charge', () => fail(`${did.push('try')}`)(), { retry: { base: 1000 } });
+          await task
+            .step('book', () => Promise.all([charge(), task.ask('The clerk?')]), { timeout: 400 })
+            .catch(() => {});
+          return task.ask('The boss?');
+        },
+        { onQuestion: (question) => (question.text() === 'The boss?' ? 'yes' : undefined) },
+      );
+      assert.equal((await task.result()).text(), 'yes');
+      assert.ok(did.length <= 1, `${did}`);
+    });
+
     it('refuses a timeout that is no time', async () => {
       const task = await start((task) => task.step('book', () => {}, { timeout: 0 }));
       await assert.rejects(task.result(), /timeout is 0, but must be/);
@@ -117,6 +133,17 @@ describe('Each run of a durable handler', function () {
       const runs = await inTwoRuns(async (task) => {
         const slow = task.step('first carrier', () => until('the fallback', () => did.length > 0));
         const winner = await Promise.race([slow.then(() => 'first'), pause(200, 'second')]);
+        await act(task, `confirm ${winner}`);
+        return winner;
+      });
+      assert.deepEqual([runs, did], [['second', 'second'], ['confirm second']]);
+    });
+
+    it('lets the timer win again if the handler then reads the clock', async () => {
+      const runs = await inTwoRuns(async (task) => {
+        const slow = task.step('first carrier', () => until('the fallback', () => did.length > 0));
+        const winner = await Promise.race([slow.then(() => 'first'), pause(200, 'second')]);
+        await task.now();
         await act(task, `confirm ${winner}`);
         return winner;
       });
@@ -207,6 +234,18 @@ describe('Each run of a durable handler', function () {
       assert.deepEqual(did, ['reserve', 'release']);
     });
 
+    it('runs a failed branch again, although the other pauses before its step', async () => {
+      const task = await start(
+        async (task) => {
+          const shaky = task.step('shaky', () => assert.ok(task.attempt > 1));
+          await Promise.allSettled([shaky, pause(150).then(() => act(task, 'sibling'))]);
+          await shaky;
+        },
+        { retry: { base: 1, maxAttempts: 2 } },
+      );
+      await task.result();
+    });
+
     it('runs the caught failures of a loop again with failedSteps', async () => {
       const task = await start(async (task) => {
         const errors: unknown[] = [];
@@ -247,6 +286,36 @@ describe('Each run of a durable handler', function () {
         await task.retry();
         await (isCaught ? assert.rejects(task.result()) : task.result());
         assert.deepEqual(did, ['subtask', isCaught ? 'undo' : 'subtask']);
+      });
+  });
+
+  describe('with tools inside a step', () => {
+    const tool = (task: RunningTask, name: string) => task.tool(name, 17, () => void did.push(name));
+
+    it('runs none twice that a branch of a failed try comes to beside the next try', async () => {
+      let tries = 0;
+      const order = (task: RunningTask) =>
+        Promise.all([
+          ++tries === 1 && fail('503')(),
+          task.tool('quote', 17, () => until('the next try', () => tries > 1)).then(() => tool(task, 'pay')),
+        ]);
+      await inTwoRuns((task) => task.step('order', () => order(task), { retry: { base: 1 } }));
+      assert.deepEqual(did, ['pay']);
+    });
+
+    for (const [what, inside] of Object.entries({
+      'its last try has not come to': (task: RunningTask) =>
+        did.length === 0 && tool(task, 'book').then(fail('503')),
+      'a branch begins after its end': (task: RunningTask) => void pause(20).then(() => tool(task, 'book')),
+    }))
+      it(`does not stop for one that ${what}`, async () => {
+        await inTwoRuns(async (task, run) => {
+          await task.step('order', () => inside(task), { retry: { base: 1 } });
+          await until('the booking', () => did.length > 0);
+          await tool(task, 'mail');
+          if (run > 1) await tool(task, 'close');
+        });
+        assert.deepEqual(did, ['book', 'mail', 'close']);
       });
   });
 
@@ -311,6 +380,43 @@ describe('Each run of a durable handler', function () {
       assert.deepEqual(runs, Array(2).fill(['BadRequestError', 'APIConnectionTimeoutError']));
       assert.equal(refusing.arrivals.length, 1);
       assert.ok(silent.arrivals.length <= 1);
+    });
+
+    it('does not send a request again that its signal has aborted', async () => {
+      const model = Object.assign(server.account(), { hold: 1 });
+      const runs = await inTwoRuns(async (task) => {
+        const client = clientOf(task, model.url, { maxRetries: 2 });
+        const outcome = await client.create(request, { signal: AbortSignal.timeout(1500) }).catch(classOf);
+        model.hold = 0;
+        return outcome;
+      });
+      assert.deepEqual([runs, model.paid], [Array(2).fill('APIUserAbortError'), 0]);
+    });
+
+    it('gives equal requests their own answers if two transcripts share a name and change places', async () => {
+      const { url } = server.account();
+      const [first, replay] = await inTwoRuns(async (task, run) => {
+        const client = clientOf(task, url, { fetch: task.fetchWith({ name: 'judge' }) });
+        const verdicts = {} as Record<string, unknown>;
+        for (const content of run === 1 ? ['A', 'B'] : ['B', 'A'])
+          verdicts[content] = (
+            await client.create({ ...request, messages: [{ role: 'assistant', content }] })
+          ).choices;
+        return verdicts;
+      });
+      assert.deepEqual(replay, first);
+    });
+
+    it('keeps the name of a conversation in which the model says the same twice', async () => {
+      const model = server.account();
+      await inTwoRuns(async (task, run) => {
+        const client = clientOf(task, model.url, { fetch: task.fetchWith({ name: 'notes' }) });
+        for (const count of [1, 2, 3]) {
+          const messages = Array(count).fill({ role: 'assistant', content: 'Noted.' });
+          await client.create({ ...request, messages, user: `run ${run}` });
+        }
+      });
+      assert.equal(model.paid, 3);
     });
 
     it('gets the same start of a stream that it leaves early', async () => {

@@ -1,5 +1,5 @@
 /** What a replay must come to again. Each action has a key: the name of its step, or one of the keys below. */
-import { MODEL, TOOL_STEP } from '../../../wire/checkpoint-names.js';
+import { MODEL, NOW, TOOL_STEP } from '../../../wire/checkpoint-names.js';
 import type { Step } from '../../../wire/task.js';
 import { digestOf } from '../digest.js';
 
@@ -38,6 +38,7 @@ export function nameOfStep(name: string): string {
 /** For error messages. `flowbus task show` prints the numbers of events. */
 export function nameOfAction({ key, n, effect }: Action): string {
   if (!key.startsWith('@')) return `${nameOfStep(key)} (event ${n})`;
+  if (key.startsWith(NOW)) return `a call of task.now() (event ${n})`;
   if (key.startsWith(MODEL)) return `an LLM call (event ${n})`;
   return `${effect ?? (key.startsWith(QUESTION) ? 'a question' : 'a wait for notes')} (event ${n})`;
 }

@@ -52,9 +52,9 @@ export class Children {
   /** `submit` finds a subtask or a clean-up of an earlier run at once. For a new one it may have to wait long. */
   async add<T>(kind: ChildKind, to: string, id: string, submit: () => Promise<T>): Promise<T> {
     const run = this.#run;
-    const { replay, idleness, guard, scopes } = run;
+    const { replay, idleness, guard } = run;
     const [key, effect] = [keyOfChild(kind, id), effectOfChild(kind, to)];
-    scopes.began(key);
+    run.noteInScopes(key);
     replay.reach([key]);
     if (replay.children[kind].has(id)) return run.fetching(idleness.work(submit));
     run.noteStart(key);

@@ -3,8 +3,9 @@
  * The order of events cannot tell that, because parallel branches also end after the failure. So the error is *withheld*
  * while the other branches go on. If they come to all actions behind it, it runs again. Otherwise it is thrown again.
  */
+import type { Step } from '../../../wire/task.js';
 import type { Action } from './actions.js';
-import { CHECK_PAUSE, type ReplayGuard } from './guard.js';
+import { CHECK_PAUSE, PATIENCE, type ReplayGuard } from './guard.js';
 import type { Host } from './host.js';
 import { NEW, type Order } from './order.js';
 
@@ -37,10 +38,12 @@ export class Failures {
   readonly #guard: ReplayGuard;
   readonly #order: Order;
   /** By the number of an error: the later runs that have thrown it again. */
-  readonly #rethrown = new Map<number, Set<unknown>>();
+  readonly #rethrown = new Map<number, Set<Step | undefined>>();
   /** The errors after which this run could take another path than an earlier one. */
   readonly #forks = new Set<number>();
   readonly #withheld = new Set<Withheld>();
+  /** How long (ms) this run may still wait for branches that do work of their own, or pause before a retry. */
+  #patience = PATIENCE;
 
   constructor(attempt: Host, guard: ReplayGuard, order: Order) {
     this.#attempt = attempt;
@@ -93,7 +96,13 @@ export class Failures {
     const { n } = error;
     const isOpen = (): boolean => this.dependentOf(n) !== undefined;
     if (n > this.trustedFrom) this.#forks.add(n);
-    const stands = (n < this.stoppedRun && isOpen()) || (await this.#stands(error, isOpen));
+    const isSettled =
+      !error.isOfEarlierTry &&
+      this.#rethrown
+        .get(n)
+        ?.values()
+        .some((run) => run && run.n > this.failedAt);
+    const stands = ((isSettled || n < this.stoppedRun) && isOpen()) || (await this.#stands(error, isOpen));
     if (stands) this.rethrew(n);
     if (!stands || (!forks && this.#order.last <= n)) this.#forks.delete(n);
     return stands;
@@ -111,7 +120,7 @@ export class Failures {
     return promise;
   }
 
-  /** When the other branches get no further, the earliest error stands. Too little patience only leaves an error in place. */
+  /** When the other branches get no further, the earliest error stands. */
   async #decide(): Promise<void> {
     const withheld = this.#withheld;
     const progress = (): string => `${this.#guard.unmet.size} ${this.#order.last}`;
@@ -121,6 +130,10 @@ export class Failures {
       await this.#order.turn(NEW);
       const free = [...withheld].filter((one) => !one.isOpen());
       const isStuck = free.length === 0 && progress() === before;
+      if (isStuck && this.#patience > 0 && this.#attempt.isRunning) {
+        this.#patience -= CHECK_PAUSE;
+        continue;
+      }
       for (const one of isStuck ? [[...withheld].reduce((a, b) => (b.n < a.n ? b : a))] : free) {
         withheld.delete(one);
         one.resolve(isStuck);

@@ -41,10 +41,11 @@ export class Races {
     if (--this.#ticksLeft > 0) setTimeout(() => this.#tick(), TICK);
   }
 
-  /** Takes the late actions of earlier runs. */
+  /** Takes the late actions of earlier runs. Here a call, a failed step or a look at the clock counts as an action too. */
   restore(late: readonly Barrier[]): void {
     this.#barriers.push(...late.toSorted((a, b) => b.place - a.place));
-    for (const { action } of this.#barriers.toReversed()) this.#guard.unmetLate.set(action.n, action);
+    for (const { action } of this.#barriers.toReversed())
+      for (const unmet of [this.#guard.unmet, this.#guard.unmetLate]) unmet.set(action.n, action);
   }
 
   /** Whether a result with this place must wait for `pass`. */

@@ -62,14 +62,17 @@ export class Run {
 
   /** Rejects like `Replay.load`. */
   async load(): Promise<void> {
-    if (this.isFirstRun) return;
+    if (!this.isFirstRun) await this.#loadEarlierRuns();
+    this.races.noteResult();
+  }
+
+  async #loadEarlierRuns(): Promise<void> {
     await this.replay.load();
     const { checkpoints, modelAnswers, ends, late } = this.replay;
     const numbers = [...checkpoints.values(), ...modelAnswers.stored.values()].map(({ n }) => n);
     this.order.stored = [...numbers, ...ends.places.values()].sort((a, b) => a - b);
     const kept = new Set([...numbers, ...this.guard.unmet.keys()]);
     this.races.restore([...late.stored.values().filter(({ action }) => kept.has(action.n))]);
-    this.races.noteResult();
   }
 
   #beforeSuspension(): void {
@@ -114,6 +117,13 @@ export class Run {
 
   #hasOtherWork(ownCount: number): boolean {
     return this.idleness.working > ownCount || this.idleness.isWaiting;
+  }
+
+  /** The caller begins the step or the child with this key. */
+  noteInScopes(key: string): void {
+    for (const { actions } of this.scopes.around) actions.push(key);
+    if (this.scopes.isLeftBehind)
+      void this.bookkeeping.storeQuietly(USED, { step: null, answers: [], actions: [key] });
   }
 
   /** The handler asks for an action or an answer that no earlier run has stored. `ownCount` is that call's work so far. */

@@ -7,7 +7,7 @@ import type { Retry } from '../../../wire/retry.js';
 import type { Checkpoint, Step } from '../../../wire/task.js';
 import type { EncodedPayload } from '../../payload.js';
 import { digestOf } from '../digest.js';
-import { actionOfStep, nameOfStep } from './actions.js';
+import { actionOfStep, isToolIn, nameOfStep } from './actions.js';
 import type { Host } from './host.js';
 import { NEW } from './order.js';
 import { DRAIN_CHECK, type Run } from './run.js';
@@ -66,7 +66,7 @@ export class Steps {
     replay.checkpoints.delete(name);
     const outer = scopes.steps;
     for (const { inner } of outer) inner.push(name);
-    scopes.began(name);
+    this.#run.noteInScopes(name);
     const earlier = this.#inner.get(name);
     const scope = earlier?.scope ?? new Scope(name);
     if (!stored && !earlier) this.#run.noteStart(name);
@@ -83,6 +83,7 @@ export class Steps {
   now(): Promise<unknown> {
     this.hasReadClock = true;
     const { scopes } = this.#run;
+    if (scopes.around.at(-1)?.step === null) return Promise.resolve(new Date());
     const stem = NOW + digestOf(scopes.names.at(-1) ?? '');
     return this.call({ name: `${stem}-${scopes.count(stem)}`, fn: () => new Date() });
   }
@@ -99,9 +100,10 @@ export class Steps {
   }
 
   async #callStored(plan: StepPlan, scope: Scope, stored: Step): Promise<Result> {
-    const { replay, failures, idleness } = this.#run;
+    const { replay, failures, guard, idleness } = this.#run;
     const { name, threw = false } = stored.checkpoint!;
     Object.assign(scope, { storedAt: stored.n, hasFailed: threw });
+    guard.reach(stored.n);
     replay.reach([name]);
     const result = await idleness.work(async () => {
       const { payload, encoding } = await this.#run.fetching(this.#attempt.contentOf(stored));
@@ -151,6 +153,7 @@ export class Steps {
         attempt.end.throwIfFired();
         for (const inner of scope.inner) this.#names.delete(inner);
         if (scopes.refusal) throw scopes.refusal;
+        scopes.limit?.throwIfAborted();
         const result = await (plan.timeout === undefined
           ? scopes.run(scope, plan.fn)
           : this.#executeTimed(plan, scope));
@@ -170,7 +173,7 @@ export class Steps {
           asUnstorable(error as FlowbusError);
         if (!attempt.isRunning) throw error;
         const hasTries = retry !== undefined && tries < (retry.maxAttempts ?? RETRY.maxAttempts);
-        if (!hasTries || hasReturned || isUnstorable(error) || scopes.refusal)
+        if (!hasTries || hasReturned || isUnstorable(error) || scopes.refusal || scopes.limit?.aborted)
           return await this.#fail({ name, until: plan.until, ms: msSince(began), threw: true }, scope, error);
         await this.#backOff(tries, retry);
         // The next try is a replay of this step.
@@ -204,7 +207,7 @@ export class Steps {
     }, timeout);
     const signal = AbortSignal.any([limit.signal, this.#attempt.end.signal, scopes.limit ?? []].flat());
     try {
-      return await scopes.run(scope, () => Promise.race([expired, scopes.within(signal, () => fn(signal))]));
+      return await scopes.run(scope, () => Promise.race([expired, fn(signal)]), signal);
     } finally {
       clearTimeout(timer);
     }
@@ -223,6 +226,7 @@ export class Steps {
   #store(checkpoint: Checkpoint, scope: Scope, value: EncodedPayload): Promise<unknown> {
     const run = this.#run;
     const { text, inner } = scope;
+    if (run.replay.entered.has(checkpoint.name)) this.#leaveInnerActions(scope);
     // The stream mixes this text with some that a new attempt must drop.
     const keepsText = (checkpoint.midText || checkpoint.threw) && text !== '';
     if (!keepsText && !scope.hasUsed) return run.store(checkpoint, value);
@@ -231,6 +235,13 @@ export class Steps {
       keepsText && run.bookkeeping.storeQuietly(TEXT, { text, inner }),
       run.store(checkpoint, value),
     ]);
+  }
+
+  /** A step may end without the actions of its earlier tries or runs, as when it finds its work done. No replay comes to them. */
+  #leaveInnerActions({ step, actions }: Scope): void {
+    const { guard, replay } = this.#run;
+    for (const { key } of guard.unmet.values()) if (isToolIn(key, step!)) actions.push(key);
+    replay.reach([step!, ...actions]);
   }
 
   #noteEnd(scope: Scope, hasFailed: boolean): void {

@@ -85,8 +85,9 @@ export class Outcomes {
   }
 
   /** The next try of the enclosing step begins it anew. */
-  restart(named: Named): void {
+  restart(named: Origin): void {
     this.#conversations.delete(keyOf(named));
+    this.#failures.delete(keyOf(named) + named.digest);
   }
 
   /** Whether the name stands for several conversations, and so identifies none. */
