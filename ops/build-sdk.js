@@ -188,7 +188,9 @@ function bundleTesting() {
   return bundle(`dist/${TESTING}.cjs`, {
     entryPoints: [`dist/${TESTING}.js`],
     format: 'cjs',
-    banner: { js: "'use strict';\nconst moduleUrl = require('node:url').pathToFileURL(__filename).href;" },
+    banner: {
+      js: `${HIDDEN_GLOBALS}\nconst moduleUrl = require('node:url').pathToFileURL(__filename).href;`,
+    },
     define: { 'import.meta.url': 'moduleUrl' },
   });
 }
@@ -204,11 +206,11 @@ await Promise.all([
     { 'ciphers/aes': 'gcm', 'hashes/hmac': 'hmac', 'hashes/sha2': 'sha256' },
     ['@noble/ciphers', '@noble/hashes'],
   ),
-  bundleTesting(),
 ]);
 await Promise.all([
   bundleDependency('ws', '*'),
   // `#avsc` names this entry without a bundler too. The main one adds RPC, files and a parser that the SDK never uses.
   bundleDependency('avsc', '{ default }', 'avsc/etc/browser/avsc-types.js'),
   bundleCommonJs(),
+  bundleTesting(),
 ]);

@@ -19,6 +19,8 @@ export interface OnBehalf {
   readonly as?: string | undefined;
   /** For a list or a read: the caller's attempt at a task, whose earlier turns the call concerns. */
   readonly turnOf?: Parent | undefined;
+  /** For a list or a read: the caller acts as an admin, and gets the values of checkpoints. */
+  readonly inspect?: true | undefined;
 }
 
 export type ClientCall = (TaskCall | ListCall | PiecesCall | UnfollowCall | ServiceCall) & OnBehalf;
@@ -37,8 +39,14 @@ export function callFrom(f: Fields, body?: Body): ClientCall {
 export function withBehalf(call: ClientCall, f: Fields): ClientCall {
   const as = f.textOrNull('as', 1, MAX_AGENT_ID) ?? undefined;
   const turnOf = parentFrom(f, 'turnOf');
+  const isRead = call.call === 'list' || call.call === 'read';
+  if (f.booleanOrNull('inspect')) {
+    if (!isRead || as !== undefined || turnOf !== undefined)
+      f.refuse('inspect', 'absent, except in a list or a read without "as" and "turnOf"');
+    return Object.assign(call, { inspect: true } as const);
+  }
   if (as === undefined && turnOf === undefined) return call;
-  if (turnOf !== undefined && (as !== undefined || (call.call !== 'list' && call.call !== 'read')))
+  if (turnOf !== undefined && (as !== undefined || !isRead))
     f.refuse('turnOf', 'absent, except in a list or a read without "as"');
   return Object.assign(call, { as, turnOf });
 }

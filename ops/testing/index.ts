@@ -11,6 +11,13 @@ import { ASYNC_DISPOSE } from '../../lib/client/disposing.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { wake } from './wake.js';
 
+export {
+  checkReplay,
+  type ReplayCheckOptions,
+  type ReplayProblem,
+  type ReplayReport,
+} from './check-replay.js';
+
 /** Settings of the broker, named as in its configuration file. See docs/settings.md. */
 export type BrokerSettings = Readonly<Record<string, string | number | boolean | readonly string[]>>;
 

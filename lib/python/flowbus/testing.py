@@ -22,12 +22,13 @@ from typing import Any
 from urllib.parse import quote, urlsplit
 
 from . import _checks as check
+from ._check_replay import ReplayProblem, ReplayReport, check_replay, check_replay_sync
 from ._content import dumps
 from ._errors import FlowbusError
 from ._handles import BlockingTaskHandle, TaskHandle
 from ._threads import caller_loop, wait
 
-__all__ = ["Broker", "start_broker"]
+__all__ = ["Broker", "ReplayProblem", "ReplayReport", "check_replay", "check_replay_sync", "start_broker"]
 
 _DEFAULTS = {"port": 0, "shards": 1, "logLevel": "silent", "stopDelay": 0}
 # The broker has this long (s) to start, or to answer a request.

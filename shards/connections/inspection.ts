@@ -1,0 +1,34 @@
+/**
+ * The lists and reads with `inspect`, by which a deploy is checked. They show what the token could see over HTTP as an
+ * admin. Where HTTP would leave out tasks or values, these calls are refused, because a check would then find no fault.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { AdminRights } from '../../lib/security/admin-rights.js';
+import { type ListCall, mailboxOfTask, type ReadCall, topicOfTarget } from '../../lib/wire/task.js';
+import type { Session } from '../routing/session.js';
+import type { ConnectionContext } from './context.js';
+import { adminOf, type TaskClient } from './task-calls.js';
+
+/** Throws BAD_OPTION or FORBIDDEN. */
+export function inspectorOf(
+  { guard, adminNeedsClaim }: ConnectionContext,
+  session: Session,
+  call: ListCall | ReadCall,
+): TaskClient {
+  const to = call.call === 'list' ? call.filter.to : mailboxOfTask(call.task);
+  if (!to) throw new FlowbusError('BAD_OPTION', 'inspect needs the filter to, or the address of a task.');
+  const rights = guard.rightsOf(session.identity!);
+  const admin = new AdminRights(rights, adminNeedsClaim);
+  const client = { name: session.agent.agentId, rights, session, admin };
+  const topic = topicOfTarget(to);
+  if (adminOf(client, to) !== undefined && admin.mayRead(topic)) return client;
+  throw new FlowbusError(
+    'FORBIDDEN',
+    `${client.name} may not read the checkpoints of the tasks for ${to}. Its token needs admin: "read", and the right to subscribe to ${topic} or to claim that capability.`,
+  );
+}
+
+/** It has the values of checkpoints. It neither waits, nor acts for an attempt. */
+export function inspectingRead({ task, createdAt, after, only, input, history }: ReadCall): ReadCall {
+  return { call: 'read', task, createdAt, after, only, input, history, values: true };
+}
