@@ -319,7 +319,7 @@ paths:
         - name: question
           in: query
           description: >-
-            The `n` of the question. Only a task's first question needs none. The refusal `NO_QUESTION` shows the open
+            The `n` of the question. It is optional only for a task's first question. The refusal `NO_QUESTION` shows the open
             question.
           schema: { type: integer, minimum: 1 }
         - $ref: '#/components/parameters/changeId'
@@ -2234,7 +2234,7 @@ components:
     WaitReason:
       type: string
       description: |
-        - `no-worker`, `busy`: no worker serves the task's target, or all workers are busy that have not refused the task.
+        - `no-worker`, `busy`: no worker serves the task's target, or each worker is busy or has refused the task.
         - `key`: an earlier task holds its key.
         - `delay`: its `delay`, or its handler, has postponed it.
         - `backoff`: an attempt has failed, and the next one is not due yet.

@@ -29,6 +29,7 @@ import { standInValueOf } from '../wire/stand-in.js';
 import type { Body } from '../wire/task.js';
 import { textOrHex } from '../wire/text.js';
 import { contextOfMessage, type Encryption } from './encryption/encryption.js';
+import { parseExactly } from './exact-json.js';
 import type { Payload } from './payload.js';
 
 /** Options of `msg.reply()`. */
@@ -239,11 +240,11 @@ export class Message {
   json<T = unknown>(): T {
     const text = this.text();
     try {
-      return JSON.parse(text) as T;
+      return parseExactly(text) as T;
     } catch (cause) {
       throw new FlowbusError(
         'BAD_JSON',
-        `The payload of a message on ${this.topic} from ${this.from} is not JSON: ${describe(cause)}`,
+        `The payload of a message on ${this.topic} from ${this.from} cannot be read as JSON: ${describe(cause)}`,
         { cause },
       );
     }

@@ -128,7 +128,7 @@ export interface ConnectOptions {
   /**
    * Encrypts payloads and the contents of tasks for the holders of this key: 32 bytes, or their base64. In a list,
    * the first key encrypts and all decrypt. A list that begins with `'plain'` only decrypts. Default: none.
-   * `undefined` is refused, here and for the two options above.
+   * `undefined` is refused, as it is for `signingKey` and `trustedKeys`.
    */
   encryptionKey?: EncryptionKey | readonly EncryptionKey[] | undefined;
   /**

@@ -156,7 +156,16 @@ function unpackKinds(from: Unpacker): StepKind[] | undefined {
 function packStep(out: Packer, call: StepCall): void {
   const { failure, final, misfit, ms, usage, waits, fresh, failedSteps, budget, question } = call;
   const hasRare =
-    (failure ?? final ?? ms ?? usage ?? waits ?? fresh ?? failedSteps ?? budget ?? question) !== undefined;
+    (failure ??
+      final ??
+      call.misfit ??
+      ms ??
+      usage ??
+      waits ??
+      fresh ??
+      failedSteps ??
+      budget ??
+      question) !== undefined;
   out.json(
     hasRare ? { failure, final, misfit, ms, usage, waits, fresh, failedSteps, budget, question } : null,
   );

@@ -255,7 +255,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     if (deed === 'answer')
       command.option(
         '--question <number>',
-        "the question's event number; only a task's first needs none",
+        "the question's event number; optional for a task's first question",
         parseCount,
       );
   }

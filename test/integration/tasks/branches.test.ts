@@ -290,7 +290,8 @@ describe('Each run of a durable handler', function () {
   });
 
   describe('with tools inside a step', () => {
-    const tool = (task: RunningTask, name: string) => task.tool(name, 17, () => void did.push(name));
+    const tool = (task: RunningTask, name: string): Promise<void> =>
+      task.tool(name, 17, () => void did.push(name));
 
     it('runs none twice that a branch of a failed try comes to beside the next try', async () => {
       let tries = 0;
@@ -304,9 +305,10 @@ describe('Each run of a durable handler', function () {
     });
 
     for (const [what, inside] of Object.entries({
-      'its last try has not come to': (task: RunningTask) =>
+      'its last try has not come to': (task: RunningTask): unknown =>
         did.length === 0 && tool(task, 'book').then(fail('503')),
-      'a branch begins after its end': (task: RunningTask) => void pause(20).then(() => tool(task, 'book')),
+      'a branch begins after its end': (task: RunningTask): unknown =>
+        void pause(20).then(() => tool(task, 'book')),
     }))
       it(`does not stop for one that ${what}`, async () => {
         await inTwoRuns(async (task, run) => {

@@ -200,6 +200,17 @@ describe('a call that could be mistaken for another', () => {
       await assert.rejects(asker.task(to, Readable.from(['x'])), { code: 'BAD_OPTION' });
     });
 
+    it('is refused by its reader if it is an integer that would be rounded', async () => {
+      await worker.work(to.capability, (task) => task.data as object);
+      const { task } = await post(
+        `/v1/tasks?capability=${to.capability}&wait=60000`,
+        '{"rows":[{"order":9007199254740993}]}',
+      );
+      assert.match(task.error.message, /9007199254740993 at "order" would be rounded/);
+      const large = { bytes: 2 ** 60, stars: 1e30 };
+      assert.deepEqual((await (await asker.task(to, large)).result()).json(), large);
+    });
+
     it('is not the list that a handler returns from calls without results', async () => {
       const mailBoth = () => Promise.all([Promise.resolve(), Promise.resolve()]);
       await worker.work(to.capability, mailBoth);

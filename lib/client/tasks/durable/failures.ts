@@ -26,7 +26,10 @@ interface Withheld {
 export class Failures {
   /** The number of the last event that has ended an attempt, other than by a crash. */
   failedAt = 0;
-  /** The errors before this event are not withheld. That may have changed the winner of a race, and so caused a stop. */
+  /**
+   * After the retry of a stopped task: the event with which the stopped run began. Earlier errors are not withheld,
+   * because withholding may have changed the winner of a race.
+   */
   stoppedRun = 0;
   /** An operator has let all failures before this event run again. */
   releasedAt = 0;
@@ -89,8 +92,8 @@ export class Failures {
   }
 
   /**
-   * Whether the handler gets the error again. With `forks`, it must then come to the same actions as before. Without, it
-   * must only if the error comes later than it did.
+   * Whether the handler gets the error again. If it does, it must come to the same actions as before. That always holds
+   * with `forks`, and otherwise only if the error now comes later than it did.
    */
   async throwsAgain(error: Doubted, forks = false): Promise<boolean> {
     const { n } = error;

@@ -43,7 +43,7 @@ export class Outcomes {
   /** By name, and in the order of their events. */
   readonly unused = new Map<string, Outcome>();
   /** By `keyOf`: the stored outcomes of a conversation, by their positions. */
-  readonly #turns = new Map<string, Outcome[]>();
+  readonly #byPosition = new Map<string, Outcome[]>();
   /** The keys of the names that have stood for several conversations in an earlier run. */
   readonly #shared = new Set<string>();
   /** The events of the failures behind which an equal request has had an answer. */
@@ -59,7 +59,7 @@ export class Outcomes {
     if (origin.isShared) this.#shared.add(keyOf(origin));
     if (origin.name === undefined) return;
     this.askAgain(origin);
-    this.#turns.getOrInsert(keyOf(origin), [])[origin.position!] = outcome;
+    this.#byPosition.getOrInsert(keyOf(origin), [])[origin.position!] = outcome;
   }
 
   /** The handler has got this outcome for the request. */
@@ -74,9 +74,9 @@ export class Outcomes {
     return this.#failures.get(keyOf(request) + request.digest);
   }
 
-  /** A turn that is asked again ends the earlier course of its conversation. */
+  /** A request that is sent again drops the later outcomes of its conversation. */
   askAgain(origin: Origin): void {
-    if (origin.name !== undefined) this.#turns.get(keyOf(origin))?.splice(origin.position!);
+    if (origin.name !== undefined) this.#byPosition.get(keyOf(origin))?.splice(origin.position!);
   }
 
   conversationOf(named: Named): Conversation {
@@ -96,10 +96,10 @@ export class Outcomes {
   }
 
   /** The unused outcome with the request's name and position. */
-  turnOf(now: Origin): Outcome | undefined {
+  atPositionOf(now: Origin): Outcome | undefined {
     if (now.name === undefined || this.isShared(now)) return undefined;
-    const turn = this.#turns.get(keyOf(now))?.[now.position!];
-    return turn && this.unused.get(turn.name) === turn ? turn : undefined;
+    const outcome = this.#byPosition.get(keyOf(now))?.[now.position!];
+    return outcome && this.unused.get(outcome.name) === outcome ? outcome : undefined;
   }
 
   /** The first unused outcome that the request could stand for, and for which `holds`. */

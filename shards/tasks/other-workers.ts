@@ -11,7 +11,11 @@ import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
 
 /** Ends the run with another step than the worker's `failed`, and returns true, if another worker can try the task. */
-export function handsOver(index: TaskIndex, task: Task, { failure, misfit, run, seq }: StepCall): boolean {
+export function passesToOtherWorker(
+  index: TaskIndex,
+  task: Task,
+  { failure, misfit, run, seq }: StepCall,
+): boolean {
   const { isDurable } = task.head;
   // A parent would meet the same stopped subtask on any worker.
   const hasDiverged = isDurable && isStop(failure!) && !isStopAbove(failure!.message);
