@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import NamedTuple
 
-from ._checkpoint_names import MODEL, TOOL_STEP
+from ._checkpoint_names import MODEL, NOW, TOOL_STEP
 
 A_TOOL = "a tool"
 """The LLM chooses among tools, so any tool may stand for any other. Children may if they have one target."""
@@ -23,10 +23,9 @@ class Action(NamedTuple):
 
     def __str__(self) -> str:
         """`flowbus task show` prints the numbers of events."""
-        if self.key.startswith((MODEL, QUESTION)):
-            what = "an LLM call" if self.key.startswith(MODEL) else "a question"
-        else:
-            what = name_of_step(self.key) if self.effect in (None, A_TOOL) else str(self.effect)
+        own = {MODEL: "an LLM call", QUESTION: "a question", NOW: "a call of task.now()"}
+        what = next((name for start, name in own.items() if self.key.startswith(start)), None)
+        what = what or (name_of_step(self.key) if self.effect in (None, A_TOOL) else self.effect)
         return f"{what} (event {int(self.n)})"
 
 

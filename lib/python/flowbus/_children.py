@@ -14,7 +14,7 @@ from ._errors import FlowbusError
 from ._handles import ENDS, TaskHandle
 from ._idleness import Wait
 from ._line import Event
-from ._scopes import Scope
+from ._scopes import Scope, Try
 from ._stops import is_stopped
 from ._threads import R
 
@@ -133,7 +133,7 @@ class Children:
         durable = self._durable
         durable.idleness.listening[child] = question
         with durable.idleness.count("answering"):
-            with (scope := Scope(None)).entered():
+            with (scope := Scope(None)).entered(Try(durable)):
                 answer = await on_question()
             if scope.has_used:
                 await self._attempt.work(durable.store_used(scope))

@@ -25,7 +25,7 @@ from ._idleness import HOP, Idleness, Wait
 from ._line import Event
 from ._order import NEW, UNPLACED, Order
 from ._races import Races
-from ._scopes import Scope, entered_scopes, expiries, is_in_handler
+from ._scopes import Scope, Try, entered_scopes, entered_tries, is_in_handler
 from ._step_run import StepRun
 from ._threads import R, caller_loop, shielded
 
@@ -99,10 +99,25 @@ class Durable:
         """The unfinished steps around the caller, also between two of their tries."""
         return [scope for scope in entered_scopes.get() if scope in self.unfinished]
 
+    @property
+    def tries(self) -> list[Try]:
+        """Those around the caller, also if they have ended."""
+        return [each for each in entered_tries.get() if each.owner is self]
+
+    @property
+    def expiry(self) -> FlowbusError | None:
+        """The error of a step around the caller whose `timeout` is over."""
+        return next((each.expiry for each in self.tries if each.expiry), None)
+
     def check_caller(self, call: str | None = None) -> None:
-        """Raises if the caller's step has timed out. A replay counts a `call`, so its step must be known."""
-        for expiry in filter(None, expiries.get()):
-            raise expiry[0].copy()
+        """A try that has failed does nothing further, or it would act beside the next one.
+
+        A replay counts a `call`, so the step around that must be known.
+        """
+        if expiry := self.expiry:
+            raise expiry.copy()
+        if (tries := self.tries) and tries[-1].error is not None:
+            raise tries[-1].error
         if call is None or is_in_handler.get() or self.around:
             return
         if step := next((scope.step for scope in self.running if scope.has_context), None):
@@ -129,6 +144,8 @@ class Durable:
         self.races.note_start(key, is_new=is_new)
         for scope in self.around:
             scope.actions.append(key)
+        if any(each.has_ended for each in self.tries[-1:]):  # No replay has a branch that a step has left.
+            self.bookkeeping.store_soon(USED, {"step": None, "answers": [], "actions": [key]})
 
     def before_next_try(self, reset: Callable[[], object]) -> None:
         """Calls `reset` once, when a step around the caller begins its next try."""
@@ -275,6 +292,8 @@ class Durable:
         self.check_caller("task.now()")
         self.has_read_clock, stem = True, NOW + digest_of(self.step_name)
         now = datetime.datetime.now(datetime.timezone.utc)
+        if any(scope.step is None for scope in self.around[-1:]):  # `on_question` is never replayed.
+            return now
         return await self.step(f"{stem}-{self.count(stem)}", lambda: asyncio.sleep(0, now))
 
     async def store_step(self, scope: Scope, checkpoint: Event, value: Content) -> int:

@@ -13,13 +13,14 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from ._actions import Action
+from ._guard import PATIENCE
 from ._order import NEW
 
 if TYPE_CHECKING:
     from ._durable import Durable
 
 # The other branches get no further if they take no result for this long (s). They may run in threads.
-_STUCK_AFTER = 0.2
+_STUCK_AFTER = 0.1
 
 
 class Failures:
@@ -38,6 +39,8 @@ class Failures:
         # The errors after which this run could take another path than an earlier one.
         self._forks: set[float] = set()
         self._withheld: dict[asyncio.Future[bool], tuple[float, Callable[[], object]]] = {}
+        # How long (s) this run may still wait for branches that do work of their own.
+        self._patience = float(PATIENCE)
         self._deciding: asyncio.Task[None] | None = None
 
     def note_run(self, n: float) -> None:
@@ -69,9 +72,10 @@ class Failures:
         # The retries of release 0.4.0 could leave the path behind an error.
         if n > self._durable.history.old.last:
             self._forks.add(n)
-        stands = (n < self.stopped_run and self.dependent_of(n) is not None) or await self._stands(
-            n, is_of_earlier_try, lambda: self.dependent_of(n)
-        )
+        later = (self._guard.runs[run]["n"] for run in self.later_runs.get(n, ()) if run >= 0)
+        is_settled = not is_of_earlier_try and max(later, default=0) > self.failed_at
+        stands = (is_settled or n < self.stopped_run) and self.dependent_of(n) is not None
+        stands = stands or await self._stands(n, is_of_earlier_try, lambda: self.dependent_of(n))
         if stands:
             self.raised_again(n)
         if not stands or (not forks and self._durable.order.last <= n):
@@ -109,6 +113,9 @@ class Failures:
             await order.turn(NEW)
             free = [verdict for verdict, (_, find_open) in withheld.items() if find_open() is None]
             is_stuck = bool(withheld) and not free and before == (len(unmet), order.last)
+            if is_stuck and self._patience > 0:
+                self._patience -= _STUCK_AFTER
+                continue
             for verdict in [min(withheld, key=lambda each: withheld[each][0])] if is_stuck else free:
                 del withheld[verdict]
                 verdict.set_result(is_stuck)

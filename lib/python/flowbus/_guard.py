@@ -73,7 +73,14 @@ class ReplayGuard:
             "Otherwise make in a step what differs between runs, such as a time or a random id.",
         )
 
-    async def hold(self, find_open: Callable[[], Action | None], reason: str, advice: str = "") -> None:
+    async def hold(
+        self,
+        find_open: Callable[[], Action | None],
+        reason: str,
+        advice: str = "",
+        *,
+        may_be_late: bool = False,
+    ) -> None:
         """Gives the other branches the time to come to each open action. Otherwise it stops the task."""
         if find_open() is None:
             return
@@ -81,15 +88,17 @@ class ReplayGuard:
         for scope in steps:
             scope.held_calls += 1
         try:
-            if await attempt.act(self._wait(find_open, _KEEP_SLOT)) and (
-                left := await attempt.wait(self._wait(find_open), lambda: True)
+            if await attempt.act(self._wait(find_open, may_be_late, _KEEP_SLOT)) and (
+                left := await attempt.wait(self._wait(find_open, may_be_late), lambda: True)
             ):
                 raise self.diverge(f"{reason} It has not come to {left}.", advice)
         finally:
             for scope in steps:
                 scope.held_calls -= 1
 
-    async def _wait(self, find_open: Callable[[], Action | None], limit: float = 0) -> Action | None:
+    async def _wait(
+        self, find_open: Callable[[], Action | None], may_be_late: bool, limit: float = 0
+    ) -> Action | None:
         """Returns the action that is still open after `limit`, or else when the patience is over."""
         durable, began, extra = self._durable, time.monotonic(), 0.0
         while (action := find_open()) is not None:
@@ -98,7 +107,7 @@ class ReplayGuard:
                 extra = max(extra, min(waited, _MOST_STEP_PATIENCE))
             if durable.history.old.is_old_task:  # Release 0.4.0 has not noted which actions were late.
                 extra = max(extra, min(self.took_until(action.n, action.at), _MOST_STEP_PATIENCE))
-            if late := next(iter(self.unmet_late.values()), None):
+            if late := action if may_be_late else next(iter(self.unmet_late.values()), None):
                 extra = max(extra, self.took_until(late.n, late.at))
             if waited > (limit or PATIENCE + extra):
                 break

@@ -103,6 +103,8 @@ class History:
         """Text and progress are dropped meanwhile."""
         self._attempt, self._guard, self._failures = durable.attempt, durable.guard, durable.failures
         self._questions: list[StoredQuestion] = []
+        # The keys of the actions of an `on_question`, or of a branch that a step has left behind.
+        self._never_replayed: list[str] = []
         # The last checkpoint, or the waits of the last suspension. Followers have the text up to there.
         self._catch_up_points: list[Event] = []
         self._catch_up_at = 0
@@ -142,6 +144,7 @@ class History:
                 self._apply(name, event)
         unanswered = [each.step.n for each in self._questions if not each.answer]
         self.drop_answers([n for n in unanswered if n != record["question"]])
+        self.reach(self._never_replayed)
         self.is_behind = bool(self._catch_up_points)
         if self._is_resumed:
             return
@@ -216,11 +219,11 @@ class History:
             return self.answers.add(name, event)
         self.checkpoints[name] = event
         self.known.add(name)
-        if "threw" in checkpoint:
-            return
-        if not name.startswith(NOW):
+        if "threw" in checkpoint or name.startswith(NOW):
+            self.late.apply(Action(name, n, event["at"]), name)
+        else:
             self._add_action(action_of_step(name, n, event["at"]), name)
-        if "midText" not in checkpoint:
+        if not checkpoint.keys() & {"threw", "midText"}:
             self._catch_up_points, self._catch_up_at = [{"for": "worker", "name": name}], n
 
     def _add_action(self, action: Action, late_key: str) -> None:
@@ -249,7 +252,7 @@ class History:
         step, actions = used["step"], used.get("actions", [])
         if step is None:  # `on_question` is never replayed.
             self.drop_answers(used["answers"])
-            self.reach(actions)
+            self._never_replayed += actions
         else:  # A step that has failed and run again may have left the actions of its earlier runs behind.
             self.used[step] = used | {"actions": self.used.get(step, {}).get("actions", []) + actions}
 
@@ -257,6 +260,8 @@ class History:
         """The handler has come to these actions, and so to those inside them. `unstored` are inside too."""
         inner = self._listed_in([*keys, *unstored]).union(unstored)
         self.skipped |= inner
+        for key in inner & self.late.stored.keys():
+            self._guard.reach(self.late.stored[key][1].n)
         for action in filter(None, map(self.actions.get, [*keys, *inner, *self._timed_in(keys)])):
             self._guard.reach(action.n)
 

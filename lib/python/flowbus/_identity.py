@@ -36,8 +36,10 @@ def items_of(fields: Event) -> list[Any]:
 
 
 def is_from_model(item: Any) -> bool:
-    is_call = str(field_at(item, "type")).endswith(("_call", "reasoning", "reference"))
-    return is_call or field_at(item, "role") in ("assistant", "model")
+    return isinstance(item, dict) and (
+        item.get("role") in ("assistant", "model")
+        or str(item.get("type")).endswith(("_call", "reasoning", "reference"))
+    )
 
 
 def schemas_of(fields: Event) -> list[Any]:
@@ -65,8 +67,8 @@ def anchor_of(fields: Event) -> str | None:
     """
     if fields.get("conversation"):
         return None
-    reply = next(filter(is_from_model, reversed(items_of(fields))), None)
-    return digest_of(json.dumps([fields.get("previous_response_id"), reply]))
+    replies = list(filter(is_from_model, items_of(fields)))
+    return digest_of(json.dumps([fields.get("previous_response_id"), len(replies), replies[-1:]]))
 
 
 def shape_of(request: ModelRequest) -> str:

@@ -41,7 +41,8 @@ class StoredCall:
 
     name: str
     """The name of its checkpoint."""
-    request: ModelRequest
+    has_state: bool
+    """The request names something that its provider keeps."""
     origin: Origin
     anchor: str | None
     is_open: bool = False
@@ -76,7 +77,8 @@ class AnswerStore:
             origin.outline = outline_of(request, step)
         # Other query parameters may hold a key.
         target = f"{enclosing}\n{place} {url.params.get('alt', '')}\n".encode()
-        call = StoredCall(self._take_name(target + body), request, origin, anchor)
+        has_state = bool(state_of(request.fields) or request.fields.get("cachedContent"))
+        call = StoredCall(self._take_name(target + body), has_state, origin, anchor)
 
         def find_again() -> None:
             outcomes.restart(origin)
@@ -154,7 +156,10 @@ class AnswerStore:
         def fits(then: Origin) -> bool:
             return (then.name is None or is_rival(then, now)) and can_read(then, now)
 
-        own = self._outcomes.turn_of(now), unused.get(call.name), unused.get(log.reuses.get(call.name, ""))
+        # An equal request of the same name comes first, in case two conversations share that name unnoticed.
+        same, turn = unused.get(call.name), self._outcomes.turn_of(now)
+        own = [same, turn] if same and same.origin.name == now.name else [turn, same]
+        own.append(unused.get(log.reuses.get(call.name, "")))
         found = next((one for one in own if one and fits(one.origin)), None)
         while found is None:
             if (other := self._other_for(now, by_position)) is None:
@@ -216,6 +221,12 @@ class AnswerStore:
             rival = next(outcomes.rivals_of(origin), None)
             return durable.guard.action_behind(rival.n) if rival else None
 
+        if not replaced and (failed := outcomes.repeats_of(origin)):
+            # An earlier run has not made this repeat. Its caller may have been cancelled between two tries.
+            reason = "The handler repeats a request to an LLM, although it has acted on its failure."
+            await durable.guard.hold(
+                lambda: durable.failures.dependent_of(failed[-1]), reason, may_be_late=True
+            )
         if outcomes.unused:
             await self._attempt.act(durable.order.turn(NEW))
             reason = "A request to an LLM differs from one whose answer the handler has acted on."
@@ -248,8 +259,8 @@ class AnswerStore:
         if not origin.status:
             self._history.answers.replayed(outcome.name)
             self._history.passed_checkpoint(outcome.n, outcome.name)
-            if can_stream(origin.format, call.request.format):
-                kind, body = as_stream(call.request.format, body)
+            if can_stream(origin.format, call.origin.format):
+                kind, body = as_stream(str(call.origin.format), body)
         return origin, kind, body
 
     async def until_aborted(self, outcome: Outcome) -> None:
@@ -258,10 +269,10 @@ class AnswerStore:
             asyncio.sleep(PATIENCE + self._durable.guard.took_until(outcome.n, outcome.at))
         )
 
-    async def put(self, call: StoredCall, kind: str, body: bytes, usage: Event, keeps_prompt: bool) -> int:
+    async def put(self, call: StoredCall, kind: str, body: bytes, usage: Event, prompt: Event | None) -> int:
         """Returns the number of the checkpoint."""
         checkpoint = {"name": call.name, "ms": usage["ms"]}
-        n = await self._put(call, checkpoint, kind, body, keeps_prompt, usage=usage)
+        n = await self._put(call, checkpoint, kind, body, prompt, usage=usage)
         self._history.answers.has_new = True
         return n
 
@@ -272,7 +283,7 @@ class AnswerStore:
             call.origin = dataclasses.replace(call.origin, **{"status": BROKEN, **failure})
             checkpoint = {"name": call.name.replace(MODEL, FAILED)}
             with contextlib.suppress(FlowbusError), self._durable.idleness.count("working"):
-                n = await shielded(self._put(call, checkpoint, kind, body, False))
+                n = await shielded(self._put(call, checkpoint, kind, body, None))
                 await self._durable.stored(n, is_slow=True)
 
     async def _put(
@@ -281,7 +292,7 @@ class AnswerStore:
         checkpoint: Event,
         kind: str,
         body: bytes,
-        keeps_prompt: bool,
+        prompt: Event | None,
         **fields: object,
     ) -> int:
         call.is_open, origin = False, call.origin
@@ -289,8 +300,8 @@ class AnswerStore:
         answer, is_small = (kind, body, origin), len(body) < _MOST_SYNC_COMPRESSION
         value = encode_answer(*answer) if is_small else await asyncio.to_thread(encode_answer, *answer)
         async with self._durable.turn:
-            if keeps_prompt:
-                await self._prompts.put(call.name, call.request.fields)
+            if prompt is not None:
+                await self._prompts.put(call.name, prompt)
             n = await self._durable.store(checkpoint | {"midText": True}, Content("bytes", value), **fields)
         call.outcome = Outcome(n, time.time() * 1000, call.name, origin, value)
         self._outcomes.gave(call.outcome, origin)
@@ -303,10 +314,9 @@ class AnswerStore:
 
 
 def _advice_for(call: StoredCall) -> str:
-    fields, name = call.request.fields, call.origin.name
-    if state_of(fields) or fields.get("cachedContent"):
+    if call.has_state:
         return "Create in a step what the provider keeps, such as a conversation or a cache."
-    if name is None:
+    if (name := call.origin.name) is None:
         return (
             "To let requests change, name each conversation with http_client(httpx, name=...). "
             "Read the clock with task.now()."

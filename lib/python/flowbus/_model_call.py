@@ -352,8 +352,8 @@ class ModelCall:
         """`body` is None unless the answer is whole."""
         if self._answers and self._stored and body is not None:
             try:
-                keeps_prompt = self._route.keep_prompts
-                self._stored_in = await self._answers.put(self._stored, kind, body, usage, keeps_prompt)
+                prompt = self._model.fields if self._model and self._route.keep_prompts else None
+                self._stored_in = await self._answers.put(self._stored, kind, body, usage, prompt)
                 return
             except FlowbusError as error:
                 if error.code == "TASK_LOST":  # The handler must not act on this answer.

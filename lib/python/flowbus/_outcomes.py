@@ -83,6 +83,7 @@ class Outcomes:
     def restart(self, origin: Origin) -> None:
         """The next try of the enclosing step begins the conversation anew."""
         self._conversations.pop(_key_of(origin), None)
+        self._failures.pop((_key_of(origin), origin.digest), None)
 
     def is_shared(self, origin: Origin) -> bool:
         """Whether the name stands for several conversations, and so identifies none."""

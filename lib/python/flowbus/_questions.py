@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import time
 from typing import Any
@@ -30,11 +31,10 @@ class Questions:
         stored = await _find(durable, question) if durable else None
         if stored is not None and stored.answer is not None:
             n, answer = stored.step.n, stored.answer
+            self._note_in_scopes(n)
         else:
             async with self._turn:
                 n, answer = await self._pose(question, stored, timeout)
-        for scope in durable.around if durable else ():
-            scope.answers.append(n)
         content = None if answer["from"] == BUS else await self._attempt.content_of(answer)
         if content is not None and not content.encrypted and not isinstance(question, Unencrypted):
             self._check_plain_answer(answer)
@@ -43,6 +43,15 @@ class Questions:
         if content is None:
             raise FlowbusError("TIMEOUT", "Nobody has answered the question within its timeout.")
         return content.data
+
+    def _note_in_scopes(self, n: int) -> None:
+        for scope in self._attempt.durable.around if self._attempt.durable else ():
+            scope.answers.append(n)
+
+    async def _withdraw(self, n: int) -> None:
+        """The question of a step that has timed out would hold up all later ones."""
+        with contextlib.suppress(FlowbusError):
+            await self._attempt.store({"kind": "unanswered", "question": n})
 
     def _check_plain_answer(self, answer: Event) -> None:
         """The broker refuses a plain answer to an encrypted task, but encryption must not rely on the broker.
@@ -74,7 +83,12 @@ class Questions:
             n, until = (await attempt.store({"kind": "question"}, question))["n"], time.time() + timeout
         answer = self._answer_to(n, until)
         if durable is not None:
-            return n, await durable.idleness.wait(Wait("answer", n=n, until=until), answer)
+            self._note_in_scopes(n)
+            unanswered = [n]
+            for each in durable.tries:
+                each.on_expiry.append(lambda: unanswered and attempt.calls.line.spawn(self._withdraw(n)))
+            event = await durable.idleness.wait(Wait("answer", n=n, until=until), answer)
+            return unanswered.pop(), event
         with attempt.without_clock():
             # A child lends its slot, because its parent may need that for a new attempt first.
             return n, await (
@@ -95,6 +109,7 @@ class Questions:
 
 async def _find(durable: Durable, question: Content) -> StoredQuestion | None:
     """Returns None when the question may be asked. A timeout is a failure like that of a step."""
+    durable.check_caller()
     stored = durable.history.take_question(question.payload)
     durable.races.note_start(QUESTION, is_new=stored is None)
     with durable.idleness.count("working"):

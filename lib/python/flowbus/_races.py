@@ -100,13 +100,16 @@ class Races:
         is_alone = not durable.has_other_work(own_count=0)
         if is_new and (has_cancelled or not (is_alone or self._ticks_left or durable.around)):
             durable.history.late.add(key, durable.order.furthest)
+            for scope in durable.around:  # A replay that skips the step must not wait for this.
+                scope.actions.append(key)
         elif is_alone:
             self.note_result()
 
     def restore(self, late: list[tuple[float, Action]]) -> None:
-        """Takes the late actions of earlier runs."""
+        """Takes the late actions of earlier runs. A call, a failed step or `now` counts as one too."""
         self._barriers = sorted(late, reverse=True)
         self._guard.unmet_late = {action.n: action for _, action in reversed(self._barriers)}
+        self._guard.unmet.update(self._guard.unmet_late)
 
     def holds(self, place: float) -> bool:
         """Whether a result with this place must wait for `let_pass`."""

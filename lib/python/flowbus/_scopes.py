@@ -61,18 +61,31 @@ class Scope:
         self.text.write(text)
 
     @contextlib.contextmanager
-    def entered(self) -> Iterator[None]:
-        token = entered_scopes.set((*entered_scopes.get(), self))
+    def entered(self, this_try: Try) -> Iterator[None]:
+        scopes_token = entered_scopes.set((*entered_scopes.get(), self))
+        tries_token = entered_tries.set((*entered_tries.get(), this_try))
         try:
             yield
+        except Exception as error:
+            this_try.error = error
+            raise
         finally:
-            entered_scopes.reset(token)
+            this_try.has_ended = True
+            entered_scopes.reset(scopes_token)
+            entered_tries.reset(tries_token)
 
 
-entered_scopes: contextvars.ContextVar[tuple[Scope, ...]] = contextvars.ContextVar(
-    "flowbus_scopes", default=()
-)
-expiries: contextvars.ContextVar[tuple[list[FlowbusError], ...]] = contextvars.ContextVar(
-    "flowbus_expiries", default=()
-)
-"""One list for each try with a timeout around the caller. It gets the error when the time is over."""
+@dataclasses.dataclass(eq=False)
+class Try:
+    """One call of a step's function. Its branches may outlast it, as in a `gather` that has failed."""
+
+    owner: object
+    has_ended: bool = False
+    error: Exception | None = None
+    expiry: FlowbusError | None = None
+    """Set when its `timeout` is over."""
+    on_expiry: list[Callable[[], object]] = dataclasses.field(default_factory=list)
+
+
+entered_scopes = contextvars.ContextVar[tuple[Scope, ...]]("flowbus_scopes", default=())
+entered_tries = contextvars.ContextVar[tuple[Try, ...]]("flowbus_tries", default=())

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ._actions import action_of_step, name_of_step
+from ._actions import action_of_step, is_tool_in, name_of_step
 from ._checkpoint_names import NOW
 from ._checkpoints import as_unstorable, decode_value, encode_error, is_unstorable
 from ._content import Content
@@ -17,7 +17,7 @@ from ._idleness import Wait
 from ._line import Event
 from ._order import NEW
 from ._repeating import backoff, jittered
-from ._scopes import Scope, expiries
+from ._scopes import Scope, Try
 from ._threads import on_line, shielded
 from ._trace import During
 
@@ -44,7 +44,7 @@ class StepRun:
     def __init__(self, durable: Durable, name: str, tries: Tries = _ONCE) -> None:
         self._durable, self.name = durable, name
         self._tries, self._backoff, self.timeout = tries
-        self._expiry: list[FlowbusError] = []
+        self._try = Try(durable)
         self._began = time.monotonic()
         self._working = contextlib.ExitStack()
         self._closed = asyncio.Event()
@@ -77,14 +77,13 @@ class StepRun:
         if durable.steps:
             durable.inner[name] = self
         if (event := history.checkpoints.get(name)) is not None:
+            durable.guard.reach(event["n"])
             history.reach([name])
             has_failed = "threw" in event["checkpoint"]
             with durable.idleness.count("working"):
                 if not has_failed or await durable.failures.raises_again(event["n"], forks=True):
-                    self._result, self._failed_at = (
-                        await self._skip(event),
-                        event["n"] if has_failed else None,
-                    )
+                    self._result = await self._skip(event)
+                    self._failed_at = event["n"] if has_failed else None
                     return self._result
             del history.checkpoints[name]
             history.entered.setdefault(name, 0)
@@ -124,10 +123,8 @@ class StepRun:
         if is_first:
             await self._before_run()
         durable.history.passed(Wait("worker", self.name))
-        if durable.attempt.ended is not None:
-            raise durable.attempt.ended.copy()
-        if durable.refusal is not None:
-            raise durable.refusal.copy()
+        if reason := durable.attempt.ended or durable.refusal or durable.expiry:
+            raise reason.copy()
         if not self._closed.is_set():
             durable.names.difference_update(self.scope.inner)
             self.scope.restart()
@@ -142,23 +139,17 @@ class StepRun:
         await durable.attempt.act(durable.order.turn(entered_at or NEW))
         await durable.flush()
 
-    @contextlib.contextmanager
-    def entered(self) -> Iterator[None]:
+    def entered(self) -> contextlib.AbstractContextManager[None]:
         """Covers one try."""
-        self._expiry = []
-        token = expiries.set(expiries.get() if self.timeout is None else (*expiries.get(), self._expiry))
-        try:
-            with self.scope.entered():
-                yield
-        finally:
-            expiries.reset(token)
+        self._try = Try(self._durable)
+        return self.scope.entered(self._try)
 
     def expire(self) -> FlowbusError:
-        error = FlowbusError(
-            "TIMEOUT", f"The timeout of {self.timeout:g} s has ended {name_of_step(self.name)}."
-        )
-        self._expiry.append(error)
-        return error.copy()
+        problem = f"The timeout of {self.timeout:g} s has ended {name_of_step(self.name)}."
+        self._try.expiry = FlowbusError("TIMEOUT", problem)
+        for react in list(self._try.on_expiry):
+            self._durable.attempt.calls.line.loop.call_soon_threadsafe(react)
+        return self._try.expiry.copy()
 
     def span(self) -> During:
         """Covers one try, so a replay records none."""
@@ -200,7 +191,7 @@ class StepRun:
         is_final = is_final or is_unstorable(error)
         if durable.attempt.ended is not None:
             raise error
-        if is_final or self._tries == 0 or durable.refusal or any(expiries.get()):
+        if is_final or self._tries == 0 or durable.refusal or durable.expiry:
             stored = encode_error(error)
             self._result, self._failed_at = stored, durable.order.furthest
             # The handler must get the step's error, even if the task has no room for it.
@@ -230,8 +221,11 @@ class StepRun:
     async def _store(self, fields: Event, value: Content) -> int:
         """The function has had its effects, so this goes on even if the caller is cancelled."""
         checkpoint = {"name": self.name, "ms": round((time.monotonic() - self._began) * 1000), **fields}
-        n = await shielded(
-            self._durable.attempt.work(self._durable.store_step(self.scope, checkpoint, value))
-        )
-        await self._durable.stored(n)
+        durable, actions = self._durable, self.scope.actions
+        if self.name in durable.history.entered:
+            # It may end without the actions of its earlier tries or runs. No replay comes to them.
+            actions += [one.key for one in durable.guard.unmet.values() if is_tool_in(one.key, self.name)]
+            durable.history.reach([self.name, *actions])
+        n = await shielded(durable.attempt.work(durable.store_step(self.scope, checkpoint, value)))
+        await durable.stored(n)
         return n

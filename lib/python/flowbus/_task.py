@@ -109,6 +109,8 @@ class Task(Content[Data]):
         if not isinstance(text, str):
             check.refuse("The text", "a string", text)
         if text and (durable := self._scope.durable) is not None:
+            if durable.expiry:
+                return None
             durable.has_model_text |= durable.has_called_model and not durable.steps
             if durable.steps and self._is_heard:
                 return await self._scope.act(durable.write(text))

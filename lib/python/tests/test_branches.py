@@ -314,3 +314,84 @@ async def test_a_request_with_todays_date_and_no_name_gets_one_warning(run, mode
 
     await run(work, durable=True)
     assert caplog.text.count("today's date") == 1
+
+
+async def test_a_branch_of_a_failed_try_runs_no_tool_beside_the_next_try(twice):
+    did, tries = [], []
+
+    async def work(task):
+        async def pay():
+            await task.tool("quote", 17, until, lambda: len(tries) > 1)
+            await task.tool("pay", 17, did.append, "pay")
+
+        async def fail_once():
+            await asyncio.sleep(0.2)
+            tries.append(1)
+            assert len(tries) > 1
+
+        await task.step("order", lambda: asyncio.gather(pay(), fail_once()), retry=2, backoff=0)
+        await task.notes(wait=3600)
+
+    await twice(work)
+    assert did == ["pay"]
+
+
+@pytest.mark.parametrize("case", ["earlier try", "branch", "after a timer"])
+async def test_what_a_finished_step_has_left_behind_stops_no_replay(twice, model, case):
+    did, branches = [], []
+
+    async def work(task):
+        async def book():
+            await asyncio.sleep(0.05)
+            await task.tool("book", 17, did.append, "book")
+
+        async def order():
+            if case == "branch":
+                branches.append(asyncio.ensure_future(book()))
+            elif case == "after a timer":
+                await asyncio.wait([slow := asyncio.ensure_future(task.sleep("slow", 60))], timeout=0.2)
+                slow.cancel()
+                await asyncio.wait([slow])
+                await chat(task, model)
+                await book()
+            elif not did:
+                await book()
+                raise Declined
+
+        await task.step("order", order, retry=2, backoff=0)
+        await until(lambda: did)
+        await task.tool("mail", 17, did.append, "mail")
+        await task.notes(wait=3600)
+        await task.tool("close", 17, did.append, "close")
+
+    await twice(work)
+    assert did == ["book", "mail", "close"]
+
+
+async def test_a_step_that_times_out_withdraws_its_question(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        def work(task):
+            with pytest.raises(TimeoutError):
+                task.step("book", task.ask, "The clerk?", timeout=2)
+            return task.ask("The boss?")
+
+        handle = await bus.task(capability(name), on_question=lambda it: "yes" if "boss" in it.data else None)
+        assert (await handle.result()).data == "yes"
+
+
+async def test_a_failed_branch_runs_again_although_the_other_pauses_before_its_step(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            async def sibling():
+                await asyncio.sleep(0.5)
+                await task.step("sibling", int)
+
+            shaky = asyncio.ensure_future(task.step("shaky", lambda: 1 / (task.attempt - 1)))
+            await sibling()
+            return await shaky
+
+        assert (await (await bus.task(capability(name), retry=2)).result()).data == 1

@@ -69,7 +69,7 @@ async def test_a_larger_budget_goes_on_from_the_stored_answer(url, name, model, 
     assert task.record.usage.models == {"m": flowbus.ModelUsage(calls=2, input=200, output=40, estimated=0)}
 
 
-async def test_a_stream_that_breaks_off_fails_and_stores_nothing(url, name, model, call):
+async def test_a_stream_that_breaks_off_fails_and_stores_no_answer(url, name, model, call):
     model.control(faults=["cut", "reset", "error"])
     async with flowbus.connect(url) as bus:
 
@@ -81,5 +81,6 @@ async def test_a_stream_that_breaks_off_fails_and_stores_nothing(url, name, mode
 
         task = await bus.task(flowbus.capability(name))
         await task.result()
-        assert [step.kind async for step in task] == ["begin", "usage", "usage", "usage", "done"]
+        names = [step.checkpoint["name"].split()[0] async for step in task if step.checkpoint]
+        assert names == ["@rules", "@failed", "@failed", "@failed"]
         assert task.record.usage.estimated == task.record.usage.tokens > 0
