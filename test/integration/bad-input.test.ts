@@ -468,6 +468,7 @@ describe('bad input', function () {
       'TASK_LOST',
       'TASK_ENDED',
       'NO_QUESTION',
+      'TASK_ID_TAKEN',
       'TASK_NOT_FAILED',
       'NO_TIMED_WAIT',
       'TASK_CLEANED_UP',

@@ -224,7 +224,7 @@ describe('the deployment files', () => {
       assert.deepEqual(selector.matchLabels, named('StatefulSet').spec.template.metadata.labels);
       assert.deepEqual([port, path, authorization.type], ['agents', '/metrics', 'Bearer']);
       const { name, key } = authorization.credentials;
-      assert.ok(text.includes(`create secret generic ${name} --from-literal=${key}=`));
+      assert.ok(text.includes(`create secret generic ${name} --from-file=${key}=`));
     });
 
     it('have ports, probes and a disruption budget that fit the broker', async () => {
