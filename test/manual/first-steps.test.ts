@@ -119,7 +119,7 @@ describe('the first example of the security page', function () {
     const [, block] =
       /^```sh\n([\s\S]*?)\n```$/m.exec(read('docs/guides/security.md')) ?? assert.fail('no example');
     const [secret, start, token] = block.replaceAll('\\\n', '').split('\n');
-    assert.equal(await project.type(secret).exit(), 0);
+    assert.equal(await project.type(`sh -c '${secret}'`).exit(), 0);
     await project.startBroker(`--shards 1 ${start.replace('flowbus start ', '')}`);
     const made = project.type(token);
     assert.equal(await made.exit(), 0, made.err);
