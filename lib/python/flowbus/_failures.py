@@ -8,6 +8,7 @@ is raised again.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import defaultdict
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -102,11 +103,15 @@ class Failures:
         finally:
             self._withheld.pop(verdict, None)
 
+    @property
+    def is_withholding(self) -> bool:
+        return bool(self._withheld)
+
     async def _decide(self) -> None:
         """When the other branches get no further, the earliest error stands."""
         withheld, unmet, order = self._withheld, self._guard.unmet, self._durable.order
         while withheld:
-            before = len(unmet), order.last
+            before, began = (len(unmet), order.last), time.monotonic()
             await asyncio.sleep(_STUCK_AFTER)
             if self._durable.attempt.ended is not None:
                 return
@@ -114,7 +119,7 @@ class Failures:
             free = [verdict for verdict, (_, find_open) in withheld.items() if find_open() is None]
             is_stuck = bool(withheld) and not free and before == (len(unmet), order.last)
             if is_stuck and self._patience > 0:
-                self._patience -= _STUCK_AFTER
+                self._patience -= time.monotonic() - began
                 continue
             for verdict in [min(withheld, key=lambda each: withheld[each][0])] if is_stuck else free:
                 del withheld[verdict]

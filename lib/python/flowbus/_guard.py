@@ -103,6 +103,8 @@ class ReplayGuard:
         durable, began, extra = self._durable, time.monotonic(), 0.0
         while (action := find_open()) is not None:
             waited = time.monotonic() - began
+            if durable.failures.is_withholding:  # The actions behind an error cannot come meanwhile.
+                extra = max(extra, waited)
             if any(scope.waits + scope.held_calls == 0 for scope in durable.running):
                 extra = max(extra, min(waited, _MOST_STEP_PATIENCE))
             if durable.history.old.is_old_task:  # Release 0.4.0 has not noted which actions were late.

@@ -127,14 +127,15 @@ export class Failures {
   async #decide(): Promise<void> {
     const withheld = this.#withheld;
     const progress = (): string => `${this.#guard.unmet.size} ${this.#order.last}`;
+    this.#guard.isWithholding = true;
     while (withheld.size > 0) {
-      const before = progress();
+      const [before, began] = [progress(), performance.now()];
       await this.#attempt.pauseUntil(Date.now() + CHECK_PAUSE).catch(() => undefined);
       await this.#order.turn(NEW);
       const free = [...withheld].filter((one) => !one.isOpen());
       const isStuck = free.length === 0 && progress() === before;
       if (isStuck && this.#patience > 0 && this.#attempt.isRunning) {
-        this.#patience -= CHECK_PAUSE;
+        this.#patience -= performance.now() - began;
         continue;
       }
       for (const one of isStuck ? [[...withheld].reduce((a, b) => (b.n < a.n ? b : a))] : free) {
@@ -142,5 +143,6 @@ export class Failures {
         one.resolve(isStuck);
       }
     }
+    this.#guard.isWithholding = false;
   }
 }
