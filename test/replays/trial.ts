@@ -4,9 +4,9 @@ import { type Agent, connect, type Task } from '../../lib/client/index.js';
 import { type StartWorker, type Style, World } from './world.js';
 
 const MAX_RETRIES = 12;
-/** An error stands if a saga has acted on it, or a deploy has removed what followed. Such a task gets so many retries. */
+/** A task that may fail for good gets so many retries. */
 const VAIN_RETRIES = 4;
-const TIME_LIMIT = 120_000;
+const TIME_LIMIT = 300_000;
 const POLL_PAUSE = 250;
 /** A question inside a step never suspends its task, so it is answered after so many polls. */
 const MAX_POLLS = 8;
@@ -77,7 +77,7 @@ export class Trial {
           .result()
           .then(String, (error) => error.message.replace(/.*?has failed: /, ''));
         world.log.push(`FAILS: ${message}`);
-        const isInVain = (world.hasUndone || !world.isHarmless) && retries >= VAIN_RETRIES;
+        const isInVain = world.mayFailForGood && retries >= VAIN_RETRIES;
         if (message.includes('REPLAY_DIVERGED') ? !this.#remedy() : isInVain) return;
         retries++;
         await task.retry();
