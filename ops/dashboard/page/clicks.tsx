@@ -13,8 +13,8 @@ export function dropStrayClicks(): void {
   const check = (event: MouseEvent): void => {
     const { clientX: x, clientY: y, timeStamp: at } = event;
     const control = (event.target as Element).closest('button, a');
-    // A click by keyboard has no place.
-    if (control === null || event.detail === 0) return;
+    // A click by keyboard has no place. On a phone, the navigation scrolls its next link under the finger.
+    if (control === null || event.detail === 0 || control.closest('nav')) return;
     if (control === last.control || at - last.at > REST || Math.hypot(x - last.x, y - last.y) > SLIP) {
       last = { control, x, y, at };
       return;
