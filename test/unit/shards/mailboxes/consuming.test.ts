@@ -144,6 +144,33 @@ describe('consumers of two shards', () => {
     assert.deepEqual([subscriber.texts, other.subscriber.texts], [[], ['a', 'b', 'c']]);
   });
 
+  for (const home of [0, 1]) {
+    for (const isOldGone of [true, false]) {
+      const when = isOldGone ? 'after' : 'before';
+      it(`need no flush on shard ${home} to return to their jobs ${when} their old session ends`, async () => {
+        const old = open(0, 'c');
+        const { group } = await groupOn(home, 0, old.session);
+        assured(0, open(0, 'p').session, 'work.x', 'a');
+        run();
+        if (isOldGone) shards[0].sessions.lost(old.session, true);
+        run();
+        const flush = Promise.withResolvers<boolean>();
+        shards[home].mailboxes.flushed = () => flush.promise;
+        const answers: string[] = [];
+        const ask = (agentId: string): Promise<unknown> => {
+          const { session } = open(1, `${agentId}-again`);
+          const request = spec(session, group, 'work.*', { consumer: agentId, isBack: true });
+          return shards[1].consuming.consume(session, request).then(() => answers.push(agentId));
+        };
+        const requests = [ask('idle'), ask('c')];
+        for (let turn = 0; turn < 10; turn++) await answered(Promise.resolve());
+        assert.deepEqual(answers, ['c']);
+        flush.resolve(true);
+        await answered(Promise.all(requests));
+      });
+    }
+  }
+
   describe('that leave before they are answered', () => {
     const options = { lease: 60_000 };
 
