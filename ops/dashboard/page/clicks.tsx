@@ -9,14 +9,18 @@ const SLIP = 16;
 
 /** The first click of a double click may open or close a dialog. The second must not hit whatever is there by then. */
 export function dropStrayClicks(): void {
-  let last = { control: null as Element | null, x: 0, y: 0, at: -REST };
+  let last = { control: null as Element | null, dialog: null as Element | null, x: 0, y: 0, at: -REST };
   const check = (event: MouseEvent): void => {
-    const { clientX: x, clientY: y, timeStamp: at } = event;
+    const { clientX: x, clientY: y, timeStamp: at, detail } = event;
     const control = (event.target as Element).closest('button, a');
-    // A click by keyboard has no place. On a phone, the navigation scrolls its next link under the finger.
-    if (control === null || event.detail === 0 || control.closest('nav')) return;
-    if (control === last.control || at - last.at > REST || Math.hypot(x - last.x, y - last.y) > SLIP) {
-      last = { control, x, y, at };
+    // A click by keyboard has no place.
+    if (control === null || detail === 0) return;
+    const dialog = control.closest('dialog');
+    // The system counts only quick double clicks.
+    const isSlowRepeat =
+      dialog !== last.dialog && at - last.at <= REST && Math.hypot(x - last.x, y - last.y) <= SLIP;
+    if (control === last.control || (detail === 1 && !isSlowRepeat)) {
+      last = { control, dialog, x, y, at };
       return;
     }
     event.preventDefault();
