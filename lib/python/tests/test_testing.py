@@ -46,6 +46,22 @@ async def test_the_test_of_the_guide_passes_with_the_program_on_the_path(tmp_pat
     assert failed.find("BAD_CONFIG") and "def start_broker" not in "".join(failed.lines)
 
 
+async def test_one_broker_serves_a_whole_session(tmp_path):
+    (tmp_path / "pytest.ini").write_text(f"[pytest]\nflowbus_scope = session\nflowbus_program = {PROGRAM}")
+    (tmp_path / "test_session.py").write_text(
+        "import flowbus, pytest\n"
+        "@pytest.fixture(scope='session')\n"
+        "def bus(flowbus_broker):\n"
+        "    with flowbus.sync.connect() as bus: yield bus\n"
+        "def test_first(bus): bus.task('nobody', wait_for_worker=True)\n"
+        "def test_second(bus): assert len(bus.tasks()) == 1\n"
+    )
+    variables = {"PYTHONPATH": str(CHECKOUT / "lib/python"), "PYTEST_ADDOPTS": "", "TMPDIR": str(tmp_path)}
+    with Child([sys.executable, "-m", "pytest", "-p", "flowbus.pytest_plugin"], variables, tmp_path) as run:
+        assert await run.exit_code(55) == 0, run.lines
+    assert list(tmp_path.glob("flowbus-test-*")) == []
+
+
 async def test_an_admin_skips_a_sleep_and_a_question_until_the_broker_is_stopped(tmp_path, monkeypatch):
     (secret := tmp_path / "secret").write_text("s" * 32)
     command = [PROGRAM, "token", "root", "--admin", "--auth-secret-file", secret]
