@@ -481,6 +481,10 @@ paths:
           in: query
           description: Selects the schedules with this name.
           schema: { type: string }
+        - name: tenant
+          in: query
+          description: Selects the schedules of this tenant.
+          schema: { type: string }
         - $ref: '#/components/parameters/filterCapability'
         - $ref: '#/components/parameters/filterAgent'
         - $ref: '#/components/parameters/filterOwner'
@@ -2451,6 +2455,7 @@ components:
         name: { type: string, description: The name that its owner gave it. }
         to: { type: string, description: 'The target of its tasks, as `capability:<capability>` or `agent:<agentId>`.' }
         owner: { type: string, description: The agent that created it. }
+        tenant: { type: string, description: The tenant of its tasks. }
         cron: { type: string, description: The pattern of its due times. }
         timeZone: { type: string, description: The time zone of `cron`. }
         every: { type: integer, format: int64, description: The interval between two runs. }

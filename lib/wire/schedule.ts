@@ -9,6 +9,7 @@ import {
   type Body,
   MAX_SLEEP,
   MAX_TASK_PAGE,
+  MAX_TENANT,
   type TaskRecord,
   type TaskState,
 } from './task.js';
@@ -44,6 +45,8 @@ export interface ScheduleRecord extends Timing {
   readonly name: string;
   readonly to: string;
   readonly owner: string;
+  /** The tenant of its tasks. Absent if they have none. */
+  readonly tenant?: string | undefined;
   readonly paused: boolean;
   /** Null while it is paused. */
   readonly nextAt: number | null;
@@ -92,6 +95,7 @@ export interface SchedulesCall {
   readonly name?: string | undefined;
   readonly to?: string | undefined;
   readonly owner?: string | undefined;
+  readonly tenant?: string | undefined;
   readonly cursor: string | null;
   readonly limit: number;
 }
@@ -144,6 +148,7 @@ export function schedulesCallFrom(f: Fields): SchedulesCall {
     name: optional(f, 'name', scheduleNameFrom),
     to: optional(f, 'to', targetFrom),
     owner: ownerFrom(f),
+    tenant: optional(f, 'tenant', () => nameFrom(f, 'tenant', MAX_TENANT)),
     cursor: f.textOrNull('cursor', 1, MAX_CURSOR),
     limit: f.integerOrNull('limit', 1, MAX_TASK_PAGE) ?? MAX_TASK_PAGE,
   };

@@ -80,10 +80,10 @@ function runRow(run: ScheduleRun): string[] {
 }
 
 function details({ schedule }: Answer): string[] {
-  const { runs, overlap, nextAt } = schedule;
+  const { runs, overlap, nextAt, tenant = '' } = schedule;
   const [name, to, owner, when, time, , problem] = row(schedule);
   const next = nextAt === null ? time : `${time} UTC`;
-  const facts = { name, to, owner, when, overlap: overlap ? 'allowed' : '', next, problem };
+  const facts = { name, to, owner, tenant, when, overlap: overlap ? 'allowed' : '', next, problem };
   const table = columns([['DUE (UTC)', 'STATE', 'TASK OR REASON'], ...runs.map(runRow)]);
   return [
     ...columns(Object.entries(facts).filter(([, value]) => value)),
@@ -112,7 +112,7 @@ async function set([name, ...words]: string[], options: SetOptions, output: Outp
 }
 
 function ls(options: ListOptions, output: Output): Promise<Exit> {
-  const query = queryOf(options, [...FILTERS, 'name']);
+  const query = queryOf(options, [...FILTERS, 'name', 'tenant']);
   const itemsOf = (page: SchedulePage) => page.schedules;
   return list({ what: 'schedules', path: SCHEDULES, query, itemsOf, head: HEAD, row }, options, output);
 }
@@ -157,6 +157,7 @@ export function addSchedule(program: Command, output: Output, done: (exit: Exit)
   addTaskOptions(setCommand);
   withFilters(add<ListOptions>('ls', 'list schedules by name', (_words, options) => ls(options, output)))
     .option('--name <name>', 'only schedules with this name')
+    .option('--tenant <name>', 'only schedules of this tenant')
     .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount);
   for (const { name: action, method, summary, lines } of COMMANDS)
     withFilters(

@@ -1,10 +1,12 @@
 /** Lists the schedules of a shard, and merges the page with those of others. */
 import { insideOf } from '../../lib/security/admin-rights.js';
 import type { SchedulePage, ScheduleRecord } from '../../lib/wire/schedule.js';
+import type { Template } from '../control/queries/schedules.js';
 import type { Query } from '../control/query.js';
 import { Role } from '../mailboxes/role.js';
 import type { Steps } from '../queues/chores.js';
 import { addToPage, cutPage } from '../queues/pages.js';
+import { jsonOf } from '../tasks/messages.js';
 import type { Tasks } from '../tasks/tasks.js';
 import { keyOf, type Schedule } from './schedule.js';
 import type { ScheduleStore } from './store.js';
@@ -24,6 +26,7 @@ export function recordOf(tasks: Tasks, schedule: Schedule): ScheduleRecord | nul
     name,
     to: home.notice.name,
     owner,
+    tenant: tenantOf(schedule),
     ...timing,
     paused,
     nextAt: paused ? null : nextAt,
@@ -32,12 +35,16 @@ export function recordOf(tasks: Tasks, schedule: Schedule): ScheduleRecord | nul
   };
 }
 
+function tenantOf({ stored }: Schedule): string | undefined {
+  return jsonOf<Template>(stored!.entry).ask.tenant;
+}
+
 export function* pageOfShard(
   tasks: Tasks,
   { byHome }: ScheduleStore,
   query: Query<'schedules'>,
 ): Steps<SchedulePage> {
-  const { name, to, owner, cursor, limit, scope } = query;
+  const { name, to, owner, tenant, cursor, limit, scope } = query;
   const isInside = insideOf(scope);
   const first: Schedule[] = [];
   for (const [{ notice, role }, schedules] of byHome) {
@@ -47,6 +54,7 @@ export function* pageOfShard(
       const { state, key } = schedule;
       if (state === null || key <= (cursor ?? '')) continue;
       if ((name ?? state.name) !== state.name || (owner ?? state.owner) !== state.owner) continue;
+      if (tenant !== undefined && tenant !== tenantOf(schedule)) continue;
       addToPage(first, schedule, limit, (a, b) => (a.key < b.key ? -1 : 1));
     }
   }

@@ -156,6 +156,19 @@ describe('schedules over HTTP and the command line', () => {
     assert.equal(await flowbus('schedule ls --name poll --json'), '');
   });
 
+  it('lists the schedules of one tenant', async () => {
+    const agent = await joinWith(node, 'shell', SUBMITS);
+    for (const [name, tenant] of [['a1', 'acme'], ['a2', 'acme'], ['g', 'globex'], ['none']])
+      await agent.schedule(name, { capability: name }, '', { tenant, every: 3_600_000, waitForWorker: true });
+    const shown = (found: readonly ScheduleRecord[]) => found.map(({ name, tenant }) => `${name} ${tenant}`);
+    assert.deepEqual(shown(await agent.schedules({ tenant: 'acme' })), ['a1 acme', 'a2 acme']);
+    assert.deepEqual(shown((await clientOf('shell')('GET ?tenant=globex')).schedules), ['g globex']);
+    assert.deepEqual((await owner('GET ?tenant=globex')).schedules, []);
+    assert.equal((await owner('GET ?tenant=')).status, 400);
+    assert.equal(JSON.parse(await flowbus('schedule ls --tenant globex --json')).name, 'g');
+    for (const schedule of await agent.schedules()) await schedule.remove();
+  });
+
   it('encrypts the payload, and passes on the options of a task', async () => {
     const encryptionKey = randomBytes(32).toString('base64');
     const file = `${tempDir('keys')}/keys`;

@@ -54,6 +54,8 @@ export interface ScheduleListOptions {
   name?: string | undefined;
   /** Only schedules for this target. */
   to?: string | CapabilityTarget | undefined;
+  /** Only schedules whose tasks have this tenant. */
+  tenant?: string | undefined;
 }
 
 /** Its fields are the record as its latest call saw it. After a removal, the other calls reject with UNKNOWN_SCHEDULE. */
@@ -110,7 +112,7 @@ export class Schedules {
   }
 
   async list(options: ScheduleListOptions = {}): Promise<Schedule[]> {
-    checkCallOptions(options, ['name', 'to']);
+    checkCallOptions(options, ['name', 'to', 'tenant']);
     if (options.to === undefined) return this.#list(options);
     return lookUp(
       options.to,

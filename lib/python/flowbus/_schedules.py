@@ -40,6 +40,7 @@ class _Fields:
     name: str
     to: str
     owner: str
+    tenant: str | None
     cron: str | None
     time_zone: str | None
     every: float | None
@@ -93,6 +94,7 @@ class Schedule(_Fields):
 
     def _adopt(self, record: Event) -> None:
         self.name, self.to, self.owner = record["name"], record["to"], record["owner"]
+        self.tenant = record.get("tenant")
         self.cron, self.time_zone = record.get("cron"), record.get("timeZone")
         self.every, self.overlap = _seconds(record.get("every")), bool(record.get("overlap"))
         self.paused, self.next_at = record["paused"], _seconds(record["nextAt"])
@@ -193,13 +195,14 @@ async def schedule(
 
 @on_line
 async def schedules(
-    self: Asker, *, name: str | None = None, to: check.Target | None = None
+    self: Asker, *, name: str | None = None, to: check.Target | None = None, tenant: str | None = None
 ) -> list[Schedule]:
     """The schedules of this agent or its owner, sorted by name. All filters must match."""
     scope = self._scope
     op = check.given(
         op="schedules",
         name=None if name is None else check.text("name", name, _MOST_NAME),
+        tenant=None if tenant is None else check.text("tenant", tenant, 64),
         # The handles change only its own schedules.
         owner=scope.calls.line.owner or scope.calls.line.agent_id,
     )

@@ -153,5 +153,7 @@ async def test_the_tenant_reaches_the_record_and_the_handler(url, name):
         made = await bus.schedule("s", capability(name), every=3600, tenant="acme")
         for task in (await bus.task(capability(name), tenant="acme"), await made.run()):
             assert ((await task.result()).data, task.record.tenant) == (["acme", "other"], "acme")
+        await bus.schedule("other", capability(name), every=3600)
+        assert [(one.name, one.tenant) for one in await bus.schedules(tenant="acme")] == [("s", "acme")]
         plain = await bus.task(leaf)
         assert ((await plain.result()).data, plain.record.tenant) == (None, None)

@@ -25,9 +25,10 @@ export const SCHEDULE_PARAMETERS: readonly string[] = [...TIMING, ...FILTERS];
 
 export const findSchedules = handler(async (call, caller) => {
   const { query } = call;
-  checkNames(query, [...FILTERS, 'name', 'cursor', 'limit']);
+  checkNames(query, [...FILTERS, 'name', 'tenant', 'cursor', 'limit']);
   const page = { cursor: textOf(query, 'cursor'), limit: Math.min(limitOf(query), MAX_TASK_PAGE) };
-  return caller.repeat(listSchedules, filterOf(call, textOf(query, 'name'), page));
+  const tenant = optionText(call.req, query, 'tenant');
+  return caller.repeat(listSchedules, filterOf(call, textOf(query, 'name'), { tenant, ...page }));
 });
 
 export const showSchedule = handler(async (call, caller) => {
@@ -65,9 +66,9 @@ export function changeSchedule(action: ChangeScheduleCall['action']) {
 }
 
 /** An empty target or owner is refused, so that an unset variable cannot select another schedule. */
-function filterOf({ req, query }: HttpCall, name: string | null, page = {}): SchedulesCall {
+function filterOf({ req, query }: HttpCall, name: string | null, others = {}): SchedulesCall {
   const [capability, agent, owner] = FILTERS.map((filter) => optionText(req, query, filter));
-  return schedulesCallFrom(new Parameters({ name, to: targetOf(capability, agent), owner, ...page }));
+  return schedulesCallFrom(new Parameters({ name, to: targetOf(capability, agent), owner, ...others }));
 }
 
 /** Rejects unless the client sees exactly one such schedule. */

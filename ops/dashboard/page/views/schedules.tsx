@@ -99,10 +99,11 @@ function Buttons({ schedule }: { schedule: ScheduleRecord }) {
 }
 
 function Details({ schedule }: { schedule: ScheduleRecord }) {
-  const { name, to, owner, overlap, problem, runs } = schedule;
+  const { name, to, owner, tenant = null, overlap, problem, runs } = schedule;
   const facts = {
     To: to,
     Owner: owner,
+    Tenant: tenant,
     When: showTiming(schedule),
     Overlap: overlap ? 'allowed' : 'a run is skipped while the previous one is open',
     'Next run': nextOf(schedule),
@@ -143,17 +144,21 @@ function AllSchedules() {
   // The parameter `name` opens one schedule.
   const [name, setName] = useFilter('search');
   const [owner, setOwner] = useFilter('owner');
-  const filter = { name: useSettled(name), owner: useSettled(owner) };
+  const [tenant, setTenant] = useFilter('tenant');
+  const filter = { name: useSettled(name), owner: useSettled(owner), tenant: useSettled(tenant) };
   const { polled, buttons } = usePages<SchedulePage>('schedules', filter);
   const tools = (
     <>
       <Search label="Exact name" value={name} onChange={setName} />
       <Search label="Owner" value={owner} onChange={setOwner} />
+      <Search label="Tenant" value={tenant} onChange={setTenant} />
       {buttons}
     </>
   );
   const empty =
-    name || owner ? 'No schedule matches.' : 'No schedules were found. "flowbus schedule set" creates one.';
+    name || owner || tenant
+      ? 'No schedule matches.'
+      : 'No schedules were found. "flowbus schedule set" creates one.';
   return (
     <Panel title="Schedules" tools={tools}>
       <Loaded polled={polled}>
