@@ -277,15 +277,17 @@ export class StoredLimit {
 }
 
 /**
- * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule or a link.
+ * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule, a link or a value.
  * A part stays with the bus, because its stand-in counts for it.
  */
 export function payerOf({ from, bytes, start, end }: Sent): string {
   if (from !== BUS_NAME) return from;
   const schedule = keptMarkOf<{ owner: string; status: string }>('schedule', bytes, start, end);
   if (schedule !== null) return schedule.status === 'removed' ? from : schedule.owner;
-  const link = keptMarkOf<{ owner: string }>('link', bytes, start, end);
-  return link?.owner ?? readMark({ bytes, start, end })?.task.asker ?? from;
+  const kept =
+    keptMarkOf<{ owner: string }>('link', bytes, start, end) ??
+    keptMarkOf<{ owner: string }>('promise', bytes, start, end);
+  return kept?.owner ?? readMark({ bytes, start, end })?.task.asker ?? from;
 }
 
 /** A stand-in counts with its parts. */
