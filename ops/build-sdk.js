@@ -6,6 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import { basename, dirname, join } from 'node:path';
 import { build, transform } from 'esbuild';
+import './build-codecs.js';
 import { replaceFile } from './replace-file.js';
 
 const ENTRIES = ['index', 'browser'];

@@ -1,4 +1,5 @@
 /** The labels of a task, by which lists find it. Browsers load this file, so it must not import from Node. */
+import { isObject, isText, type Optional } from './calls/kinds.js';
 import type { Fields } from './fields.js';
 import { utf8Size } from './text.js';
 
@@ -23,10 +24,9 @@ export function showLabels(labels: Labels = {}): string | null {
 }
 
 /** Undefined if there are none. */
-export function labelsFrom(f: Fields): Labels | undefined {
-  const given = f.any('labels') ?? undefined;
-  if (given === undefined) return undefined;
-  if (typeof given !== 'object' || Symbol.iterator in given) f.refuse('labels', 'an object of texts');
+function labelsFrom(f: Fields): Labels | undefined {
+  const given = f.any('labels');
+  if (!isObject(given) || Symbol.iterator in given) f.refuse('labels', 'an object of texts');
   const entries = Object.entries(given);
   for (const [name, value] of entries) {
     if (!NAME.test(name))
@@ -34,7 +34,12 @@ export function labelsFrom(f: Fields): Labels | undefined {
     if (typeof value !== 'string' || !VALUE.test(value))
       f.refuse('labels', `texts: the value of "${name}" is no text, is empty or has a control character`);
   }
-  const labels = Object.fromEntries(entries);
+  const labels = Object.fromEntries(entries) as Labels;
   if (exceedsLabelsLimit(labels)) f.refuse('labels', LABELS_LIMIT);
   return entries.length === 0 ? undefined : labels;
 }
+
+export const LABELS: Optional<Labels> = {
+  read: labelsFrom,
+  holds: (value) => isObject(value) && Object.values(value).every(isText),
+};

@@ -1,13 +1,30 @@
-/** A broker or a node of an older release would drop these options without a word. Browsers load this file. */
+/** A broker or a node of an older release would drop some fields without a word. Browsers load this file. */
 import { FlowbusError } from '../errors.js';
+import { newerIn } from './calls/kinds.js';
+import { SUBMISSION, TABLES } from './calls/tasks.js';
 
 /** The first protocol number that has them all. */
 export const NEWER_CALLS_PROTOCOL = 2;
 
-/** The refusal of a call that `who`, whose protocol is below that number, cannot carry out. Null if it can. */
-export function refusalOfOlder(who: string, call: object): FlowbusError | null {
-  const { failedSteps, inspect } = call as { failedSteps?: boolean; inspect?: boolean };
-  if (!failedSteps && !inspect) return null;
-  const what = inspect ? 'check replays' : 'retry failed steps';
+interface AnyCall {
+  readonly call: string;
+  readonly inspect?: boolean | undefined;
+}
+
+/** What an older release cannot do for this call, as the rows that are `newer` say it. */
+export function newerPartOf(call: AnyCall): string | undefined {
+  if (call.call === 'schedule') return newerIn(SUBMISSION, call);
+  return Object.hasOwn(TABLES, call.call)
+    ? newerIn(TABLES[call.call as keyof typeof TABLES], call)
+    : undefined;
+}
+
+export function tooOldTo(who: string, what: string): FlowbusError {
   return new FlowbusError('BROKER_TOO_OLD', `${who} cannot ${what}. Upgrade it to 0.5.0 first.`);
+}
+
+/** The refusal of a call that `who`, whose protocol is below that number, cannot carry out. Null if it can. */
+export function refusalOfOlder(who: string, call: AnyCall): FlowbusError | null {
+  const what = call.inspect ? 'check replays' : newerPartOf(call);
+  return what === undefined ? null : tooOldTo(who, what);
 }

@@ -7,6 +7,7 @@
  * Browsers load this file, so it must not import from Node.
  */
 import { FlowbusError } from '../errors.js';
+import { count, type Optional, record } from './calls/kinds.js';
 import type { Fields } from './fields.js';
 import { readU32, writeU32 } from './frame.js';
 
@@ -53,17 +54,15 @@ function checkPart(name: string, value: number | undefined, most: number): void 
     throw new FlowbusError('BAD_OPTION', `retry.${name} must be a whole number from 1 to ${most}.`);
 }
 
+export const RETRY: Optional<Retry> = record<Retry>({
+  maxAttempts: { ...count(1, MAX_ATTEMPTS), parameter: 'maxAttempts' },
+  base: count(1, MAX_RETRY_BASE),
+  cap: count(1, MAX_RETRY_CAP),
+});
+
 /** The object in the field `retry`; null when null or absent. */
 export function retryFrom(f: Fields): Retry | null {
-  const retry = f.object('retry');
-  if (retry === null) return null;
-  const part = (name: keyof Retry, most: number): number | undefined =>
-    retry.integerOrNull(name, 1, most) ?? undefined;
-  return {
-    maxAttempts: part('maxAttempts', MAX_ATTEMPTS),
-    base: part('base', MAX_RETRY_BASE),
-    cap: part('cap', MAX_RETRY_CAP),
-  };
+  return f.object('retry') && RETRY.read(f, 'retry')!;
 }
 
 /** Writes settings that `checkRetry` has accepted. */

@@ -2,6 +2,7 @@
  * Schedules: the broker submits a task at each due time. See "Schedules" in docs/implementers/protocol.md. Browsers load this file,
  * so it must not import from Node. Times are milliseconds since the Unix epoch.
  */
+import { submissionFrom } from './calls/rules.js';
 import { MAX_AGENT_ID } from './control.js';
 import type { Fields } from './fields.js';
 import {
@@ -13,7 +14,7 @@ import {
   type TaskRecord,
   type TaskState,
 } from './task.js';
-import { nameFrom, optional, submissionFrom, targetFrom } from './task-parser.js';
+import { nameFrom, optional, targetFrom } from './task-parser.js';
 
 /** It has either `cron` or `every`. */
 export interface Timing {

@@ -1,4 +1,15 @@
 /** The usage and the budgets of tasks. Browsers load this file, so it must not import from Node. */
+import {
+  closedRecord,
+  count,
+  type Optional,
+  readerOf,
+  record,
+  refined,
+  required,
+  text,
+  trueOrAbsent,
+} from './calls/kinds.js';
 import type { Fields } from './fields.js';
 
 /** One call of a model. `input` and `output` are tokens. */
@@ -63,25 +74,31 @@ export function tokensLeft({
 }
 
 /** Vendors choose the names of models, so an odd one is cleaned instead of refused. A long one keeps its end. */
-export function callUsageFrom(f: Fields): CallUsage {
+function modelFrom(f: Fields): string {
   const model = f.any('model');
   if (typeof model !== 'string' || model === '') f.refuse('model', 'the name of a model');
-  return {
-    model: model.slice(-MAX_MODEL_NAME).replace(/[^\w .:/@+-]/g, '_'),
-    input: f.integerOrNull('input', 0, MAX_CALL_TOKENS) ?? 0,
-    output: f.integerOrNull('output', 0, MAX_CALL_TOKENS) ?? 0,
-    estimated: f.booleanOrNull('estimated') || undefined,
-    ms: f.integerOrNull('ms', 0, Number.MAX_SAFE_INTEGER) ?? undefined,
-  };
+  return model.slice(-MAX_MODEL_NAME).replace(/[^\w .:/@+-]/g, '_');
 }
 
-/** Undefined if the field `budget` sets no limit. A mistyped limit is refused, because it would limit nothing. */
-export function budgetFrom(f: Fields): Budget | undefined {
-  const budget = f.object('budget');
-  if (budget === null) return undefined;
-  if (Object.keys(f.any('budget') as object).some((name) => name !== 'tokens' && name !== 'tasks'))
-    f.refuse('budget', 'an object with no fields but tokens and tasks');
-  const tokens = budget.integerOrNull('tokens', 0, Number.MAX_SAFE_INTEGER) ?? undefined;
-  const tasks = budget.integerOrNull('tasks', 0, MAX_TREE) ?? undefined;
-  return hasLimit({ tokens, tasks }) ? { tokens, tasks } : undefined;
+export const CALL_USAGE: Optional<CallUsage> = record<CallUsage>({
+  model: required(text(modelFrom)),
+  input: required(count(0, MAX_CALL_TOKENS), 0),
+  output: required(count(0, MAX_CALL_TOKENS), 0),
+  estimated: trueOrAbsent,
+  ms: count(),
+});
+
+const readCallUsage = readerOf(CALL_USAGE.fields!);
+
+export function callUsageFrom(f: Fields): CallUsage {
+  return readCallUsage(f, {} as CallUsage);
 }
+
+/** A budget that sets no limit counts as absent. */
+export const BUDGET: Optional<Budget> = refined(
+  closedRecord<Budget>({
+    tokens: count(),
+    tasks: count(0, MAX_TREE),
+  }),
+  (budget) => (hasLimit(budget) ? budget : undefined),
+);

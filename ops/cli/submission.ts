@@ -4,6 +4,8 @@ import { type Command, Option } from 'commander';
 import { contextOfMessage } from '../../lib/client/encryption/encryption.js';
 import type { EncodedPayload } from '../../lib/client/payload.js';
 import { FlowbusError } from '../../lib/errors.js';
+import { parametersOf } from '../../lib/wire/calls/kinds.js';
+import { SHARED_OPTIONS } from '../../lib/wire/calls/tasks.js';
 import { LANES } from '../../lib/wire/frame.js';
 import { topicOfTarget } from '../../lib/wire/task.js';
 import type { Budget } from '../../lib/wire/usage.js';
@@ -34,11 +36,7 @@ export interface SubmissionOptions extends PayloadOptions, MessageOptions {
 
 /** The options that become parameters of the same name. */
 export const BUDGET_OPTIONS = ['budgetTokens', 'budgetTasks'];
-const ASK_OPTIONS = [
-  ...BUDGET_OPTIONS,
-  ...['agent', 'priority', 'key', 'delay', 'deadline', 'conversation', 'tenant', 'label', 'waitForWorker'],
-  ...['maxAttempts', 'retryBase', 'retryCap'],
-];
+const ASK_OPTIONS = ['agent', 'priority', 'label', ...parametersOf(SHARED_OPTIONS)];
 
 export function budgetOption(limit: keyof Budget): Option {
   const help =

@@ -6,6 +6,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { ArchiveLoss, NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { Logger } from '../../lib/telemetry/log.js';
+import { NEWER_CALLS_PROTOCOL } from '../../lib/wire/newer-calls.js';
 import {
   type ControlMessage,
   encodeControlMessage,
@@ -228,9 +229,11 @@ export class OwnStatus {
   }
 
   tellConnectedNodes(peers = this.#exchange.peers): void {
+    const introduced = [...this.#connected.values()].filter(({ protocol }) => protocol !== 0);
     const bytes = encodeControlMessage({
       t: 'connected-nodes',
-      nodes: [...this.#connected.values()].flatMap(({ name, protocol }) => (protocol ? name : [])),
+      nodes: introduced.map(({ name }) => name),
+      olderNode: introduced.find(({ protocol }) => protocol < NEWER_CALLS_PROTOCOL)?.name ?? null,
       replicas: Math.max(
         this.#told.replicas,
         ...[...this.#connected.values()].map(({ status }) => status?.replicas ?? 1),

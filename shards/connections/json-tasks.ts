@@ -1,5 +1,6 @@
 /** Translates the JSON protocol's operations on tasks into calls, and their answers back. See "Tasks" in docs/json.md. */
 import { randomUUID } from 'node:crypto';
+import { askCallFrom, readCallFrom, stepCallFrom } from '../../lib/wire/calls/rules.js';
 import { type ClientCall, withBehalf } from '../../lib/wire/client-call.js';
 import { Fields } from '../../lib/wire/fields.js';
 import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
@@ -7,14 +8,7 @@ import { unpackPieces } from '../../lib/wire/pieces.js';
 import { isService, SERVICE_PARSERS, type ServiceName } from '../../lib/wire/service.js';
 import type { Body, TaskAnswer } from '../../lib/wire/task.js';
 import { generatedId } from '../../lib/wire/task-ids.js';
-import {
-  askCallFrom,
-  jsonPieceCallFrom,
-  listCallFrom,
-  readCallFrom,
-  signatureFrom,
-  stepCallFrom,
-} from '../../lib/wire/task-parser.js';
+import { jsonPieceCallFrom, listCallFrom, signatureFrom } from '../../lib/wire/task-parser.js';
 import { bodyAsJson, stepsAsJson } from '../payloads/json-content.js';
 import type { OpenCall } from './client-calls.js';
 import type { WaitingMessage } from './moved-socket.js';

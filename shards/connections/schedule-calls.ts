@@ -19,6 +19,7 @@ import type { Declaration, Template } from '../control/queries/schedules.js';
 import { neverServed, unavailable } from '../mailboxes/errors.js';
 import type { ConnectionContext } from './context.js';
 import { createMailbox } from './empty-mailboxes.js';
+import { checkNodesFor } from './older-nodes.js';
 import {
   adminOf,
   callTaskOnce,
@@ -42,6 +43,7 @@ export async function callSchedule(
 ): Promise<ScheduleAnswer> {
   const { to, name } = call;
   const owner = (call.action !== 'set' && call.owner) || client.name;
+  checkNodesFor(context, call);
   pay(context, client, call);
   const isAdmin = adminOf(client, to) === 'change';
   if (call.action === 'set' || (!isAdmin && (call.action === 'run' || call.action === 'resume')))

@@ -1,6 +1,9 @@
-/** Turns the parameters of `/v1/tasks` into calls. lib/wire/task-parser.ts has the rules. Bad input throws BAD_OPTION. */
+/** Turns the parameters of `/v1/tasks` into calls. lib/wire/calls/ has the rules. Bad input throws BAD_OPTION. */
 import { randomUUID } from 'node:crypto';
 import { FlowbusError } from '../../../lib/errors.js';
+import { parameterOf, parametersOf, type Row, type Rows } from '../../../lib/wire/calls/kinds.js';
+import { askCallFrom, readCallFrom, stepCallFrom } from '../../../lib/wire/calls/rules.js';
+import { OWN_OPTIONS, RETRY_OPTIONS, SHARED_OPTIONS } from '../../../lib/wire/calls/tasks.js';
 import { Extension, GREATEST_SIZE } from '../../../lib/wire/extensions.js';
 import { Fields } from '../../../lib/wire/fields.js';
 import {
@@ -15,17 +18,9 @@ import {
   TASK_STATES,
 } from '../../../lib/wire/task.js';
 import { generatedId } from '../../../lib/wire/task-ids.js';
-import {
-  askCallFrom,
-  listCallFrom,
-  readCallFrom,
-  signatureFrom,
-  stepCallFrom,
-  taskFilterFrom,
-} from '../../../lib/wire/task-parser.js';
-import { MAX_TREE } from '../../../lib/wire/usage.js';
+import { listCallFrom, signatureFrom, taskFilterFrom } from '../../../lib/wire/task-parser.js';
 import type { HttpCall } from './answer.js';
-import { laneOf, optionText, retryOf, switchOf } from './publish.js';
+import { laneOf, optionText, switchOf } from './publish.js';
 import {
   ACCESS_TOKEN,
   badParameter,
@@ -37,32 +32,29 @@ import {
   textOf,
 } from './query.js';
 
+type Given = Pick<HttpCall, 'req' | 'query'>;
 export type AskerStep = (typeof ASKER_STEPS)[number] | 'wake';
 
 /** The longest `wait` (ms). Nothing is sent meanwhile, so only this limit ends the wait of a dead client. */
 const MAX_WAIT = 3_600_000;
 
-const BUDGET_PARAMETERS = ['budgetTokens', 'budgetTasks'];
 /** The parameters that a task and a schedule share, besides the lists `header` and `label`. */
 export const SUBMISSION_PARAMETERS: readonly string[] = [
-  ...['capability', 'agent', 'key', 'priority', 'delay', 'deadline', 'conversation', 'tenant'],
-  ...['maxAttempts', 'retryBase', 'retryCap', 'waitForWorker', 'signature'],
-  ...BUDGET_PARAMETERS,
+  ...['capability', 'agent', 'priority', 'signature'],
+  ...parametersOf(SHARED_OPTIONS),
 ];
-const ASK_PARAMETERS = [...SUBMISSION_PARAMETERS, 'id', 'wait'];
+const ASK_PARAMETERS = [...SUBMISSION_PARAMETERS, ...parametersOf(OWN_OPTIONS), 'wait'];
 const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
   answer: ['id', 'signature', 'question'],
   note: ['id', 'signature'],
   cancelled: [],
   wake: ['id'],
-  retry: ['id', 'fresh', 'failedSteps', ...BUDGET_PARAMETERS],
+  retry: ['id', ...parametersOf(RETRY_OPTIONS)],
 };
 /** The parameters of a POST. Each may also be given as the header `flowbus-<name>`. */
 export const TASK_PARAMETERS: readonly string[] = [
   ...ASK_PARAMETERS,
-  ...STEP_PARAMETERS.answer,
-  'fresh',
-  'failedSteps',
+  ...Object.values(STEP_PARAMETERS).flat(),
 ];
 
 /** The filters whose parameter is their field's text. */
@@ -118,10 +110,29 @@ function labelsOf(query: URLSearchParams): Record<string, string> | null {
   return labels;
 }
 
-function budgetOf({ req, query }: Pick<HttpCall, 'req' | 'query'>): object {
-  const limit = (name: string, most: number): number | null =>
-    new Parameters({ [name]: numberIn(optionText(req, query, name)) }).integerOrNull(name, 0, most);
-  return { tokens: limit('budgetTokens', Number.MAX_SAFE_INTEGER), tasks: limit('budgetTasks', MAX_TREE) };
+/** The fields that the request gives for these rows. `owner` is the parameter of the record that has them. */
+export function valuesOf(call: Given, rows: Rows, owner?: string): Record<string, unknown> {
+  const values: Record<string, unknown> = {};
+  for (const [name, row] of Object.entries(rows)) {
+    const parameter = parameterOf(name, row, owner);
+    const value = fieldOf(call, row, parameter);
+    if (value === undefined) continue;
+    // The parser of the call would name the field of the record, and not the parameter.
+    if (owner !== undefined) row.read(new Parameters({ [parameter]: value }), parameter);
+    values[name] = value;
+  }
+  return values;
+}
+
+function fieldOf(call: Given, row: Row<unknown>, parameter: string): unknown {
+  const { req, query } = call;
+  const fields = row.fields && valuesOf(call, row.fields, parameter);
+  const hasFields = fields !== undefined && Object.keys(fields).length > 0;
+  const text = row.url ? optionText(req, query, parameter) : null;
+  if (text === null) return hasFields ? fields : undefined;
+  if (row.url === 'flag') return switchOf(req, query, parameter) && (fields ?? true);
+  if (row.isNullable && text === '') return null;
+  return row.url === 'number' ? numberIn(text) : text;
 }
 
 /** The body of the call is still empty. */
@@ -130,7 +141,8 @@ export function askCallOf({ req, query }: HttpCall): AskCall {
   const { traceparent } = req.headers;
   const values = {
     ...submissionOf({ req, query }),
-    id: optionText(req, query, 'id') ?? generatedId(),
+    id: generatedId(),
+    ...valuesOf({ req, query }, OWN_OPTIONS),
     // A proxy may add this header. One of an unknown version must not fail the request.
     traceparent: traceparent?.length === GREATEST_SIZE[Extension.traceparent] ? traceparent : null,
   };
@@ -138,23 +150,16 @@ export function askCallOf({ req, query }: HttpCall): AskCall {
 }
 
 /** The target and the options of a task, as the parser of a call takes them. */
-export function submissionOf({ req, query }: Pick<HttpCall, 'req' | 'query'>): object {
+export function submissionOf({ req, query }: Given): object {
   const text = (name: string): string | null => optionText(req, query, name);
   const to = targetOf(text('capability'), text('agent'));
   if (to === null) throw new FlowbusError('BAD_OPTION', 'Name the target with "capability" or with "agent".');
   return {
     to,
     lane: laneOf(req, query),
-    key: text('key'),
-    delay: numberIn(text('delay')),
-    deadline: numberIn(text('deadline')),
-    conversation: text('conversation'),
+    ...valuesOf({ req, query }, SHARED_OPTIONS),
     labels: labelsOf(query),
-    tenant: text('tenant'),
-    budget: budgetOf({ req, query }),
     headers: pairsOf(query, 'header'),
-    retry: retryOf(req, query),
-    waitForWorker: switchOf(req, query, 'waitForWorker'),
   };
 }
 
@@ -163,19 +168,8 @@ export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body
   // The token makes the step safe to repeat, for the client and for this door.
   const token = optionText(req, query, 'id') ?? randomUUID();
   const question = numberIn(optionText(req, query, 'question'));
-  const [fresh, failedSteps] = ['fresh', 'failedSteps'].map((name) => switchOf(req, query, name));
-  return stepCallFrom(
-    new Parameters({
-      task: fromPath(rest),
-      kind,
-      token,
-      question,
-      fresh,
-      failedSteps,
-      budget: budgetOf({ req, query }),
-    }),
-    body,
-  );
+  const options = valuesOf({ req, query }, RETRY_OPTIONS);
+  return stepCallFrom(new Parameters({ task: fromPath(rest), kind, token, question, ...options }), body);
 }
 
 /** `names` are the parameters that the route has. */

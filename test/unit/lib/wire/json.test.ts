@@ -122,11 +122,7 @@ describe('JSON protocol', () => {
       base: 500,
       cap: 5000,
     });
-    assert.deepEqual(retryIn(parse({ ...op, retry: { cap: 1 } })), {
-      maxAttempts: undefined,
-      base: undefined,
-      cap: 1,
-    });
+    assert.deepEqual(retryIn(parse({ ...op, retry: { cap: 1 } })), { cap: 1 });
     assert.equal(retryIn(parse({ ...op, retry: null })), null);
   });
 

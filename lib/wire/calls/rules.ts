@@ -1,0 +1,74 @@
+/**
+ * Parses `ask`, `read` and `step` by their tables, and adds the rules that span fields. Every door uses it, and so do the
+ * options of the SDK. A new rule for a plain ask, read, checkpoint or `done` must go into usual-calls.ts too. Browsers
+ * load this file, so it must not import from Node.
+ */
+import type { Fields, Writable } from '../fields.js';
+import { Encoding } from '../frame.js';
+import { type Body, MAX_LATER, MAX_READ_WAIT, PROPOSED_STEPS } from '../task.js';
+import { MAX_NUMBER, textEndFrom } from '../task-parser.js';
+import { blankAsk, blankRead, blankStep } from './codecs.js';
+import { readerOf, type Values } from './kinds.js';
+import { type AskCall, RETRY_OPTIONS, type ReadCall, type StepCall, SUBMISSION, TABLES } from './tasks.js';
+
+type Submission = Values<typeof SUBMISSION> & Pick<AskCall, 'body'>;
+
+const EMPTY_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
+const STEPS_WITH_DATA: readonly string[] = ['progress', 'text', 'question', 'answer', 'note'];
+
+const readAsk = readerOf(TABLES.ask);
+const readSubmission = readerOf(SUBMISSION);
+const readRead = readerOf(TABLES.read);
+const readRetry = readerOf(RETRY_OPTIONS);
+const stepReaders = new Map(PROPOSED_STEPS.map((kind) => [kind, readerOf(TABLES.step, kind)]));
+
+export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
+  const call = readAsk(f, blankAsk());
+  call.body = body;
+  checkSubmission(f, call);
+  if (call.onCancel) makeCleanUp(f, call);
+  return call;
+}
+
+/** The fields that a schedule shares with an ask. */
+export function submissionFrom(f: Fields, body: Body = EMPTY_BODY): Submission {
+  const submission = readSubmission(f, { body } as Submission);
+  checkSubmission(f, submission);
+  return submission;
+}
+
+function checkSubmission(f: Fields, { delay = 0, deadline }: Submission): void {
+  if (deadline !== undefined && deadline <= delay)
+    f.refuse('deadline', 'longer than delay: both begin when the task is asked for');
+}
+
+function makeCleanUp(f: Fields, call: Writable<AskCall>): void {
+  if (call.parent === undefined) f.refuse('parent', 'given for a clean-up');
+  for (const name of ['delay', 'deadline', 'budget'] as const)
+    if (call[name] !== undefined) f.refuse(name, 'absent for a clean-up');
+  call.waitForWorker = true;
+}
+
+export function readCallFrom(f: Fields): ReadCall {
+  const call = readRead(f, blankRead());
+  if (call.follow) call.wait = MAX_READ_WAIT;
+  return call;
+}
+
+export function stepCallFrom(f: Fields, body?: Body): StepCall {
+  const kind = f.oneOf('kind', PROPOSED_STEPS);
+  if (kind === 'later') f.integer('ms', 0, MAX_LATER);
+  if (kind === 'unanswered') f.integer('question', 1, MAX_NUMBER);
+  const call = stepReaders.get(kind)!(f, blankStep());
+  if (kind === 'done' || kind === 'checkpoint') call.body = body ?? EMPTY_BODY;
+  else if (STEPS_WITH_DATA.includes(kind))
+    call.body = body ?? f.refuse('data', `given for an event of the kind ${kind}`);
+  if (kind === 'usage' && call.usage === undefined)
+    f.refuse('usage', 'an object with a model, input and output');
+  if (call.onDemand || call.textEnd !== undefined) textEndFrom(f, body!);
+  return call;
+}
+
+export function retryFieldsFrom(f: Fields): Values<typeof RETRY_OPTIONS> {
+  return readRetry(f, {});
+}

@@ -1,0 +1,266 @@
+/**
+ * The calls `ask`, `read` and `step`, with one row for each field. Their types, their parsers, the checks between nodes,
+ * their compact encoding and the names of their options all follow from these tables. rules.ts has the rules that span
+ * fields. Browsers load this file, so it must not import from Node.
+ */
+import {
+  Extension,
+  GREATEST_SIZE,
+  MAX_DELAY,
+  MAX_EXTENSION_SIZE,
+  MAX_HEADER_NAME,
+  MAX_HEADERS,
+  MAX_KEY,
+} from '../extensions.js';
+import { LANE_COUNT, LANE_NORMAL } from '../frame.js';
+import { LABELS } from '../labels.js';
+import { RETRY } from '../retry.js';
+import {
+  ASKER_STEPS,
+  type Body,
+  type Checkpoint,
+  MAX_CONVERSATION,
+  MAX_DEADLINE,
+  MAX_READ_WAIT,
+  MAX_SLEEP,
+  MAX_TASK_ID,
+  MAX_TENANT,
+  MAX_WAITS,
+  mailboxOfTask,
+  type Parent,
+  PROPOSED_STEPS,
+  STEP_KINDS,
+  TASK_CAUSES,
+  type TaskFailure,
+  WAIT_KINDS,
+  type Wait,
+  WORKER_STEPS,
+} from '../task.js';
+import { LATEST_DATE, nameFrom, parentFrom, targetFrom, taskIdFrom, taskNameFrom } from '../task-parser.js';
+import { BUDGET, CALL_USAGE } from '../usage.js';
+import {
+  choice,
+  choices,
+  count,
+  flag,
+  internal,
+  isObject,
+  isText,
+  newer,
+  type Optional,
+  on,
+  type Row,
+  record,
+  records,
+  refined,
+  required,
+  text,
+  trueOrAbsent,
+  type Values,
+} from './kinds.js';
+
+const TRACE_SIZE = GREATEST_SIZE[Extension.traceparent];
+const OTHER_STEPS = [...ASKER_STEPS, 'wake'];
+
+const name = (greatest = MAX_TASK_ID): Optional<string> => text((f, field) => nameFrom(f, field, greatest));
+const isAddress = (value: unknown): boolean => isText(value) && mailboxOfTask(value) !== null;
+
+/** The door replaces an id by the address. */
+const TASK: Row<string> = required({ read: taskNameFrom, holds: isAddress });
+const PARENT: Optional<Parent> = {
+  read: parentFrom,
+  holds: (value) => isObject(value) && isAddress(value.task) && isText(value.run),
+};
+const HEADERS: Optional<Readonly<Record<string, string>>> = {
+  read: (f, field) => f.textsByName(field, MAX_HEADERS, MAX_HEADER_NAME, MAX_EXTENSION_SIZE)!,
+  holds: isObject,
+};
+
+export const CHECKPOINT: Optional<Checkpoint> = record<Checkpoint>({
+  name: required(name()),
+  ms: required(count(), 0),
+  threw: trueOrAbsent,
+  midText: trueOrAbsent,
+  until: count(0, LATEST_DATE),
+});
+
+/** Any text will do, because a worker does not choose what its code throws. The home shortens it. */
+const anyText: Optional<string> = {
+  read: (f, field) => (typeof f.any(field) === 'string' ? (f.any(field) as string) : f.refuse(field, 'text')),
+  holds: (value) => typeof value === 'string',
+};
+
+export const FAILURE: Optional<TaskFailure> = record<TaskFailure>({
+  // Only brokers name the other causes.
+  cause: required({ ...choice(TASK_CAUSES), read: choice(['error', 'timeout']).read }, 'error'),
+  message: required(anyText),
+  stack: anyText,
+});
+
+const WAITS = records<Wait>(
+  MAX_WAITS,
+  { for: required(choice(WAIT_KINDS)), name: name(), n: count() },
+  (wait, f) => {
+    if (wait.for === 'subtask' && !isAddress(wait.name)) f.refuse('name', 'the address of a subtask');
+    if (wait.n === undefined && (wait.for === 'answer' || wait.for === 'note'))
+      f.refuse('n', 'the number of an event');
+    return wait;
+  },
+);
+
+/** The options of a task and of a schedule, in the SDK and over HTTP. `TaskOptions` explains each to users. */
+export const SHARED_OPTIONS = {
+  key: text((f, field) => f.text(field, 1, MAX_KEY)),
+  /** Milliseconds from now. */
+  delay: refined(count(0, MAX_DELAY), (ms) => ms || undefined),
+  /** Milliseconds from now. */
+  deadline: count(1, MAX_DEADLINE),
+  conversation: name(MAX_CONVERSATION),
+  labels: LABELS,
+  tenant: name(MAX_TENANT),
+  budget: BUDGET,
+  headers: HEADERS,
+  /** HTTP has a header for it. */
+  traceparent: {
+    read: (f, field) => f.text(field, TRACE_SIZE, TRACE_SIZE),
+    holds: isText,
+  } as Optional<string>,
+  /** Without it, the first `failed` of a worker ends the task. */
+  retry: RETRY,
+  /** Creates the mailbox if there is none. */
+  waitForWorker: flag,
+};
+
+/** The options that a task has, but no schedule. */
+export const OWN_OPTIONS = {
+  id: required(text(taskIdFrom)),
+};
+
+/** The fields that a schedule shares with an ask. */
+export const SUBMISSION = {
+  to: required(text(targetFrom)),
+  lane: required(
+    { ...count(0, LANE_COUNT - 1), holds: (value) => count().holds(value) && (value as number) < LANE_COUNT },
+    LANE_NORMAL as number,
+  ),
+  ...SHARED_OPTIONS,
+};
+
+const ASK = {
+  ...SUBMISSION,
+  ...OWN_OPTIONS,
+  /** Makes it a subtask. */
+  parent: PARENT,
+  /** Only stores the call in `parent`, as a clean-up. The answer has the parent's record. */
+  onCancel: trueOrAbsent,
+};
+
+const READ = {
+  /** An address, or an id that only one of the caller's tasks has. */
+  task: TASK,
+  after: required(count(), 0),
+  /** Leaves out other kinds of steps, except for the one that ends the task. */
+  only: choices(STEP_KINDS),
+  /** How long the home waits for a step if the task is open and has none to give (ms). */
+  wait: count(0, MAX_READ_WAIT),
+  /** Keeps the read open, so that each new step comes in a further answer. See `TaskAnswer.more`. */
+  follow: flag,
+  /** Steps of text name their position, and with `follow` the pieces come too. `only` does not apply. */
+  live: flag,
+  /** The reader shows pieces, so it can wait for the steps that repeat them. See `StepCall.onDemand`. */
+  patient: flag,
+  /** A worker names its run. It gets TASK_LOST as soon as the task has ended or is no longer its own. */
+  run: name(),
+  parent: PARENT,
+  /** Names a read with `follow`. */
+  tag: internal(count()),
+  /** Takes the `unfollow` of the read with this tag to the home, which would otherwise count the task's end as read. */
+  ends: internal(count()),
+  /** Asks for the values of checkpoints. The door grants that to an admin who may see the mailbox's payloads. */
+  values: internal(flag),
+  /** Asks for `input` in place of steps. */
+  input: flag,
+  /** With `input`: also for a task that is done. */
+  history: flag,
+  /** With `parent`: delivers the child's job to a worker that is stopping, despite its prefetch. No steps come. */
+  take: flag,
+  /** With `run`: the handler has ended after it was told to stop. So the next task of its key may begin. */
+  stopped: flag,
+  /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No steps come. */
+  spends: flag,
+  /** Picks one of the tasks that have had this address. Without it, the newest is read. */
+  createdAt: count(),
+};
+
+/** The options of a step of the kind `retry`, in the SDK and over HTTP. */
+export const RETRY_OPTIONS = {
+  /** The handler shall ignore the checkpoints and answers so far. */
+  fresh: on(['retry'], flag),
+  /** The handler shall run all failed steps again, also those whose errors it has caught. */
+  failedSteps: on(['retry'], newer('retry failed steps', flag)),
+  /** Replaces these limits. What the task has used so far still counts. */
+  budget: on(['retry'], BUDGET),
+};
+
+const STEP = {
+  task: TASK,
+  kind: required(choice(PROPOSED_STEPS)),
+  /** `begin` needs the task's job, and a run that is new. Each step renews the lease. */
+  run: on(WORKER_STEPS, required(name())),
+  /** Rises with each step of a run. A number that is not above the last one marks a repeat. */
+  seq: on(WORKER_STEPS, count()),
+  /** The worker needs no record. The answer may then be a `Receipt`. */
+  brief: on(
+    WORKER_STEPS.filter((kind) => kind !== 'begin'),
+    flag,
+  ),
+  /** The step is a repeat if the task has a step with the same token. */
+  token: on(OTHER_STEPS, name()),
+  parent: on(OTHER_STEPS, PARENT),
+  /** See `Piece`. */
+  textEnd: on(['text'], count(1)),
+  /** The home may store the run's pieces when a reader needs them, and cuts those from later steps. */
+  onDemand: on(['text'], flag),
+  /** The handler replays checkpoints, so it can resume a suspended attempt. */
+  durable: on(['begin'], flag),
+  checkpoint: on(['checkpoint'], required(CHECKPOINT)),
+  failure: on(['failed'], required(FAILURE)),
+  /** No attempt follows, despite the task's `retry`. */
+  final: on(['failed'], flag),
+  /** The input does not fit this worker's schema, so the other workers shall try first. */
+  misfit: on(['failed'], flag),
+  /** The milliseconds until the task is handed out again. */
+  ms: on(['later', 'suspended'], count(0, MAX_SLEEP)),
+  usage: on(['usage', 'checkpoint'], CALL_USAGE),
+  waits: on(['suspended'], required(WAITS)),
+  ...RETRY_OPTIONS,
+  /** The number of the question. An answer needs it for any but the task's first. */
+  question: on(['answer', 'unanswered'], count(1)),
+};
+
+export const TABLES: { ask: typeof ASK; read: typeof READ; step: typeof STEP } = {
+  ask: ASK,
+  read: READ,
+  step: STEP,
+};
+
+/** Creates a task, or finds the one with the same asker, `to` and `id`. The answer comes when it is safe. */
+export interface AskCall<Data = Uint8Array> extends Values<typeof ASK> {
+  readonly call: 'ask';
+  /** Its signature is that of a message on the mailbox's address. */
+  readonly body: Body<Data>;
+}
+
+/** Reads the record and the steps behind `after`, as many as fit into a frame. */
+export interface ReadCall extends Values<typeof READ> {
+  readonly call: 'read';
+}
+
+/** Adds a step. The answer comes when it is safe. Cancelling a task that has ended changes nothing. */
+export interface StepCall<Data = Uint8Array> extends Values<typeof STEP> {
+  readonly call: 'step';
+  /** For `progress`, `text`, `question`, `done`, `checkpoint`, `answer` and `note`. */
+  readonly body?: Body<Data> | undefined;
+}
+
+export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | StepCall<Data>;
