@@ -13,6 +13,7 @@ import { OffsetIndex } from './offset-index.js';
 import type { EntryIndex } from './ready-lane.js';
 import { ReadyLane } from './ready-lane.js';
 import { SetAside } from './set-aside.js';
+import { isAtLimit, limitOf, type TenantLimit } from './tenant-limits.js';
 
 /** A message may skip the queue this many milliseconds before its deadline. */
 const HORIZON = 1000;
@@ -48,7 +49,7 @@ class Deadlines {
   urgent(wall: number): MailboxEntry | null {
     for (let passed = 0; passed < MAX_SKIPPED && this.#ahead.first <= wall + HORIZON; passed++) {
       const entry = this.#ahead.peek()!;
-      if (entry.state === EntryState.ready && entry.key === '') return entry;
+      if (entry.state === EntryState.ready && entry.key === '' && !isAtLimit(entry)) return entry;
       this.#ahead.pop(wall + HORIZON);
       this.#passed.push(entry, entry.deadline - entry.clockShift);
     }
@@ -109,25 +110,39 @@ export class EntryLanes {
   append(entry: MailboxEntry): void {
     this.watch(entry);
     this.#laneOf(entry).append(entry);
-    this.bypass?.add(entry.offset);
+    this.#added(entry);
   }
 
   /** Puts a returned message ahead of the messages that were never handed out. */
   prepend(entry: MailboxEntry): void {
     this.#laneOf(entry).prepend(entry);
-    this.bypass?.add(entry.offset);
+    this.#added(entry);
   }
 
   /** Puts an undelivered message back in its old position, in offset order among others like it. */
   restore(entry: MailboxEntry): void {
     this.#laneOf(entry).restore(entry);
+    this.#added(entry);
+  }
+
+  #added(entry: MailboxEntry): void {
+    limitOf(entry)?.countQueued(1);
     this.bypass?.add(entry.offset);
+  }
+
+  /** Call this when `limit.isFull` has changed. */
+  follow(limit: TenantLimit): void {
+    for (const lane of this.#lanes) {
+      const first = lane instanceof FairLane ? lane.follow(limit) : null;
+      if (first !== null && !limit.isFull) this.bypass?.add(first.offset);
+    }
   }
 
   /** Adds a stand-in that was removed from its lane. From now on only its readers see it. */
   setAside(entry: MailboxEntry): void {
     this.#aside ??= new SetAside();
     this.#aside.add(entry);
+    limitOf(entry)?.countQueued(1);
   }
 
   get hasSetAside(): boolean {
@@ -137,6 +152,13 @@ export class EntryLanes {
   remove(entry: MailboxEntry): void {
     if (entry.state === EntryState.setAside) this.#aside!.remove(entry);
     else this.#laneOf(entry).remove(entry);
+    limitOf(entry)?.countQueued(-1);
+  }
+
+  /** Like `first`, but it also finds a message whose tenant is at its limit. */
+  any(lane: number): MailboxEntry | null {
+    const own = this.#lanes[lane];
+    return this.first(lane) ?? (own instanceof FairLane ? own.any : null);
   }
 
   /** The first message of a lane; null when there is none. */
@@ -159,6 +181,11 @@ export class EntryLanes {
 
   isFirstOfKey(entry: MailboxEntry): boolean {
     return this.#lanes[entry.lane]!.isFirstOfKey(entry);
+  }
+
+  isDeferred(entry: MailboxEntry): boolean {
+    const lane = this.#lanes[entry.lane];
+    return lane instanceof FairLane && lane.isDeferred(entry);
   }
 
   /** See `FairLane.defer`. */
@@ -220,7 +247,7 @@ export class EntryLanes {
       if (party === null) return known;
       this.#lanes[lane] = new FairLane(this.#index, known);
     } else if (party !== null) this.#lanes[lane] ??= new FairLane(this.#index, null);
-    else if (known?.head == null) this.#lanes[lane] = new ReadyLane(this.#index);
+    else if (known?.any == null) this.#lanes[lane] = new ReadyLane(this.#index);
     return this.#lanes[lane]!;
   }
 

@@ -4,12 +4,15 @@
  *
  * A message whose turn comes while an earlier one of its key is still in the lane is deferred: it leaves its queue,
  * and returns to the front when it is the first of its key.
+ *
+ * The tasks with a limit have a queue apart from their tenant's other tasks. It takes no turns while that limit is full.
  */
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import { KeyOrder } from './key-order.js';
 import type { MailboxEntry } from './mailbox-entry.js';
 import { type EntryIndex, ReadyLane } from './ready-lane.js';
 import { Rotation } from './rotation.js';
+import { ageBeginOf, limitOf, type TenantLimit } from './tenant-limits.js';
 
 /** `fresh` searches at most this many queues. */
 const MAX_SEARCHED = 1000;
@@ -22,23 +25,26 @@ interface Queue {
 }
 
 const askerOf = ({ party }: MailboxEntry): string => party?.asker ?? '';
-const tenantOf = ({ party }: MailboxEntry): string => party?.tenant ?? '';
+const tenantOf = (entry: MailboxEntry): string => limitOf(entry)?.name ?? entry.party?.tenant ?? '';
 
 export class FairLane {
   readonly #askers: Rotation<Rotation<Queue>>;
-  /** The queues by when their first message became ready, without clock changes. */
+  /** The queues of the limits that are full. Null until the first. */
+  #held: Map<TenantLimit, Queue> | null = null;
+  /** The queues by `ageBeginOf` their first message. */
   readonly #byAge = new DeadlineHeap<Queue>();
   readonly #packable = new Set<ReadyLane>();
   readonly #keys = new KeyOrder();
+  readonly #newQueue: () => Queue;
 
   /** `jobs` is the lane as it was before its first task. */
   constructor(index: EntryIndex, jobs: ReadyLane | null) {
-    const newQueue = (): Queue => ({
+    this.#newQueue = () => ({
       ready: new ReadyLane(index),
       since: Number.POSITIVE_INFINITY,
       heapAt: -1,
     });
-    this.#askers = new Rotation(() => new Rotation(newQueue));
+    this.#askers = new Rotation(() => new Rotation(this.#newQueue));
     if (jobs?.head == null) return;
     const queue = this.#join(jobs.head);
     queue.ready = jobs;
@@ -49,6 +55,11 @@ export class FairLane {
   /** The message whose turn it is. */
   get head(): MailboxEntry | null {
     return this.#askers.first?.first?.ready.head ?? null;
+  }
+
+  /** Like `head`, but it also finds a message whose tenant is at its limit. */
+  get any(): MailboxEntry | null {
+    return this.head ?? this.#held?.values().next().value?.ready.head ?? null;
   }
 
   /** The oldest among the first messages of all queues. */
@@ -99,6 +110,10 @@ export class FairLane {
     return this.#keys.isFirst(entry);
   }
 
+  isDeferred(entry: MailboxEntry): boolean {
+    return this.#keys.isDeferred(entry);
+  }
+
   /** Defers the message unless it is the first of its key. Returns whether it did. */
   defer(entry: MailboxEntry): boolean {
     if (this.#keys.isFirst(entry)) return false;
@@ -111,6 +126,23 @@ export class FairLane {
     this.#askers.endTurn(askerOf(entry))?.endTurn(tenantOf(entry));
   }
 
+  /** Takes the queue of a limit out of the turns, or puts it back. Returns its first message, or null. */
+  follow(limit: TenantLimit): MailboxEntry | null {
+    const { asker, name, isFull } = limit;
+    const queue = isFull ? this.#askers.get(asker)?.takeOut(name) : this.#held?.get(limit);
+    if (queue === undefined) return null;
+    if (isFull) {
+      this.#held ??= new Map();
+      this.#held.set(limit, queue);
+      this.#leaveIfEmpty(asker);
+    } else {
+      this.#held!.delete(limit);
+      this.#askers.join(asker).putBack(name, queue);
+    }
+    this.#updateAge(queue);
+    return queue.ready.head;
+  }
+
   pack(): number {
     if (this.#packable.size === 0) return 0;
     let work = 0;
@@ -120,7 +152,10 @@ export class FairLane {
   }
 
   #join(entry: MailboxEntry): Queue {
-    return this.#askers.join(askerOf(entry)).join(tenantOf(entry));
+    const limit = limitOf(entry);
+    if (!limit?.isFull) return this.#askers.join(askerOf(entry)).join(tenantOf(entry));
+    this.#held ??= new Map();
+    return this.#held.getOrInsertComputed(limit, this.#newQueue);
   }
 
   #grown(queue: Queue): void {
@@ -129,20 +164,27 @@ export class FairLane {
   }
 
   #dequeue(entry: MailboxEntry): void {
-    const tenants = this.#askers.get(askerOf(entry))!;
-    const queue = tenants.get(tenantOf(entry))!;
+    const queue = this.#join(entry);
     queue.ready.remove(entry);
     this.#updateAge(queue);
     if (queue.ready.head !== null) return;
     this.#packable.delete(queue.ready);
-    tenants.leave(tenantOf(entry));
-    if (tenants.first === undefined) this.#askers.leave(askerOf(entry));
+    const limit = limitOf(entry);
+    if (limit?.isFull) this.#held!.delete(limit);
+    else {
+      this.#askers.get(askerOf(entry))!.leave(tenantOf(entry));
+      this.#leaveIfEmpty(askerOf(entry));
+    }
+  }
+
+  #leaveIfEmpty(asker: string): void {
+    if (this.#askers.get(asker)!.first === undefined) this.#askers.leave(asker);
   }
 
   /** Returns whether the queue's time has changed. */
   #updateAge(queue: Queue): boolean {
     const { head } = queue.ready;
-    const since = head === null ? Number.POSITIVE_INFINITY : head.readyAt - head.clockShift;
+    const since = head === null ? Number.POSITIVE_INFINITY : ageBeginOf(head);
     if (since === queue.since) return false;
     queue.since = since;
     this.#byAge.delete(queue);

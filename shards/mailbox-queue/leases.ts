@@ -7,6 +7,7 @@ import type { Fifo } from '../../lib/queues/fifo.js';
 import type { TimingWheel } from '../queues/timing-wheel.js';
 import type { Consumer } from './consumer.js';
 import { EntryState, type MailboxEntry } from './mailbox-entry.js';
+import { limitOf } from './tenant-limits.js';
 
 export class Leases {
   /** By offset. The prefetch of the consumers bounds the size. Both maps are made on first use. */
@@ -63,6 +64,7 @@ export class Leases {
     this.#held ??= new CountedMap();
     this.#held.add(entry.offset, entry);
     this.#wheel.add(entry, due);
+    limitOf(entry)?.beginLease();
   }
 
   /**
@@ -106,6 +108,7 @@ export class Leases {
     entry.state = EntryState.ready;
     this.#held!.delete(entry.offset);
     this.#wheel.cancel(entry);
+    limitOf(entry)?.endLease(entry);
   }
 
   /** The lease was over before its consumer was done. */

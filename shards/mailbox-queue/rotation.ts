@@ -37,9 +37,7 @@ export class Rotation<T> {
     if (known !== undefined) return known;
     const seat = this.#spare ?? new Seat(this.#create());
     this.#spare = null;
-    seat.name = name;
-    this.#seats.set(name, seat);
-    this.#append(seat);
+    this.#seat(name, seat);
     return seat.member;
   }
 
@@ -48,6 +46,19 @@ export class Rotation<T> {
     this.#spare = this.#seats.get(name)!;
     this.#seats.delete(name);
     this.#unlink(this.#spare);
+  }
+
+  /** Like `leave`, for a member that `putBack` may add again. */
+  takeOut(name: string): T | undefined {
+    const seat = this.#seats.get(name);
+    if (seat === undefined) return undefined;
+    this.#seats.delete(name);
+    this.#unlink(seat);
+    return seat.member;
+  }
+
+  putBack(name: string, member: T): void {
+    this.#seat(name, new Seat(member));
   }
 
   /** Moves a member behind all others, and returns it. */
@@ -63,6 +74,12 @@ export class Rotation<T> {
   *[Symbol.iterator](): Generator<T> {
     for (let seat = this.#first!, left = this.#seats.size; left > 0; left--, seat = seat.next)
       yield seat.member;
+  }
+
+  #seat(name: string, seat: Seat<T>): void {
+    seat.name = name;
+    this.#seats.set(name, seat);
+    this.#append(seat);
   }
 
   #append(seat: Seat<T>): void {

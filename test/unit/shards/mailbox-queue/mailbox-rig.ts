@@ -41,6 +41,7 @@ export class Rig {
   dues = 0;
   readonly owner = {
     clockShift: 0,
+    wallTime: () => this.wall,
     room: Number.POSITIVE_INFINITY,
     onDead: (entry: MailboxEntry, cause: Cause) => this.died.push([entry.offset, cause]),
     onDoneLate: (entry: MailboxEntry) => this.doneLate.push(entry.offset),
