@@ -123,6 +123,8 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
         areCopiesWhole: parts.every((one) => one.areCopiesWhole),
       };
     }
+    case 'archive-references':
+      return { op: query.op, stored: withOp(query.op).flatMap(({ stored }) => stored) };
     case 'archive-partial':
       return mergePartialCopies(withOp('archive-partial'));
     case 'slow': {

@@ -10,6 +10,7 @@ type Path = readonly string[];
 /** Where each query and answer has its payload. */
 const PATHS = new Map<Query['op'] | Answer['op'] | undefined, Path>([
   ['archive-piece', ['ask', 'data']],
+  ['archive-references', ['ask', 'data']],
   ['put', ['ask', 'letter', 'frame']],
   ['part', ['answer', 'part', 'data']],
   ['show', ['answer', 'letter', 'frame']],

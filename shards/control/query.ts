@@ -20,6 +20,7 @@ import * as work from './queries/work.js';
 import {
   address,
   byField,
+  bytes,
   type Check,
   count,
   flag,
@@ -113,6 +114,7 @@ const QUERIES = {
   'task-waits': { ask: work.waits, by: 'work', at: 'allShards', timeout: 500 },
   'archive-offer': { ask: tasks.offer, by: 'archive', at: 'anyShard' },
   'archive-piece': { ask: tasks.piece, by: 'archive', at: 'anyShard' },
+  'archive-references': { ask: object({ data: bytes }), by: 'archive', at: 'allShards' },
   'archive-recall': { ask: tasks.recall, by: 'archive', at: 'allShards', timeout: SHORT },
   'archive-find': { ask: tasks.find, by: 'archive', at: 'anyShard', timeout: SHORT },
   'archive-partial': { ask: tasks.partial, by: 'archive', at: 'allShards', timeout: SHORT },
@@ -159,6 +161,7 @@ const ANSWERS = {
   work: work.summaryAnswer,
   'task-waits': work.waitsAnswer,
   'archive-wanted': tasks.wantedAnswer,
+  'archive-references': object({ stored: list(count) }),
   'archive-recall': tasks.recallAnswer,
   'archive-find': tasks.findAnswer,
   'archive-partial': tasks.partialAnswer,

@@ -1,18 +1,8 @@
 /** The shards of a node share one archive, and the shard that stores another node's rows need not be their next home. */
 import assert from 'node:assert/strict';
-import { carryOut, Store } from '../../../../shards/archive/store.js';
 import { skipTime } from '../../../support/skip-time.js';
-import type { Node } from '../cluster.js';
 import { answered, begin, cluster, eachWithCluster, open, settingsOf, skipUntil } from './mailbox-cluster.js';
-import { BODY, call, MAILBOX, step, submit, work } from './task-calls.js';
-
-function openArchive({ name, shards }: Node): void {
-  const { dataDir } = settingsOf(name);
-  for (const { archive } of shards) {
-    const store = new Store({ dataDir, flushes: false });
-    archive.open({ dataDir, log: { warn() {} }, runner: async (one) => carryOut(store, one) });
-  }
-}
+import { BODY, call, MAILBOX, openArchive, step, submit, work } from './task-calls.js';
 
 describe('an archived task', () => {
   eachWithCluster();

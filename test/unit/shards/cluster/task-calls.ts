@@ -2,13 +2,22 @@
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { type StepCall, type TaskAnswer, type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
+import { carryOut, Store } from '../../../../shards/archive/store.js';
 import type { ConsumeSpec } from '../../../../shards/control/consume-spec.js';
 import { answerOf } from '../../../../shards/tasks/forward.js';
 import type { Node } from '../cluster.js';
-import { type Agent, answered, consume } from './mailbox-cluster.js';
+import { type Agent, answered, consume, settingsOf } from './mailbox-cluster.js';
 
 export const MAILBOX = 'capability:ocr';
 export const BODY = { encoding: Encoding.text, data: utf8('x') };
+
+export function openArchive({ name, shards }: Node): void {
+  const { dataDir } = settingsOf(name);
+  for (const { archive } of shards) {
+    const store = new Store({ dataDir, flushes: false });
+    archive.open({ dataDir, log: { warn() {} }, runner: async (one) => carryOut(store, one) });
+  }
+}
 
 export function work(agent: Agent, options: Partial<ConsumeSpec> = {}): Promise<number> {
   return consume(agent, 'ocr', topicOfTarget(MAILBOX), { kind: 'capability', ...options });
