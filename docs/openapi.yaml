@@ -76,6 +76,12 @@ paths:
         - $ref: '#/components/parameters/retryBase'
         - $ref: '#/components/parameters/retryCap'
         - $ref: '#/components/parameters/conversation'
+        - name: after
+          in: query
+          description: >-
+            The id of the turn that this one follows, to edit or regenerate those in between. An empty value starts the
+            conversation over.
+          schema: { type: string }
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/label'
         - $ref: '#/components/parameters/budgetTokens'
@@ -131,6 +137,12 @@ paths:
         - $ref: '#/components/parameters/filterError'
         - $ref: '#/components/parameters/filterSubtasks'
         - $ref: '#/components/parameters/filterHistory'
+        - name: turns
+          in: query
+          description: >-
+            Gives only the turns of `conversation` that no edit has replaced. It needs a target, and takes only the filters
+            `tenant`, `asker` and `state`. The default is your own turns without a tenant. `counts` covers only the page.
+          schema: { type: boolean, default: false }
         - name: mine
           in: query
           description: Gives an admin only the tasks that it submitted itself.
@@ -2179,6 +2191,8 @@ components:
         parent: { type: [string, 'null'], description: 'For a subtask, the address of its parent.' }
         depth: { type: integer, description: The number of tasks above it. }
         conversation: { type: [string, 'null'], description: The conversation that it was submitted with. }
+        after: { type: [string, 'null'], description: 'The id of the turn that it follows, or null if it starts its conversation over.' }
+        afterCreatedAt: { $ref: '#/components/schemas/Time', description: When that turn was created. }
         state: { $ref: '#/components/schemas/TaskState' }
         worker: { type: [string, 'null'], description: 'The agent that works on it, or that did so last.' }
         attempts: { type: integer, description: The number of attempts that have begun. }

@@ -59,6 +59,7 @@ export function connectionContext(
     adminNeedsClaim: config.adminNeedsClaim,
     ownUserOnly: isOwnUserOnly(config),
     wantsGrants: wantsGrants(config),
+    archiveAge: config.archiveAge,
     gate: new Gate({
       host: config.host,
       allowedOrigins: config.allowedOrigins,

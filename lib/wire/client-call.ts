@@ -35,9 +35,9 @@ export function withBehalf(call: ClientCall, f: Fields): ClientCall {
   const turnOf = parentFrom(f, 'turnOf');
   const isRead = call.call === 'list' || call.call === 'read';
   if (f.booleanOrNull('inspect')) {
-    if (!isRead || as !== undefined || turnOf !== undefined)
-      f.refuse('inspect', 'absent, except in a list or a read without "as" and "turnOf"');
-    return Object.assign(call, { inspect: true } as const);
+    if (!isRead || as !== undefined || (turnOf !== undefined && call.call === 'read'))
+      f.refuse('inspect', 'absent, except in a list without "as", or a read without "as" and "turnOf"');
+    return Object.assign(call, { inspect: true } as const, turnOf && { turnOf });
   }
   if (as === undefined && turnOf === undefined) return call;
   if (turnOf !== undefined && (as !== undefined || !isRead))

@@ -9,11 +9,13 @@ export const NEWER_CALLS_PROTOCOL = 2;
 interface AnyCall {
   readonly call: string;
   readonly inspect?: boolean | undefined;
+  readonly turns?: boolean | undefined;
 }
 
 /** What an older release cannot do for this call, as the rows that are `newer` say it. */
 export function newerPartOf(call: AnyCall): string | undefined {
   if (call.call === 'schedule') return newerIn(SUBMISSION, call);
+  if (call.call === 'schedules' && 'tenant' in call && call.tenant) return 'list schedules by tenant';
   return Object.hasOwn(TABLES, call.call)
     ? newerIn(TABLES[call.call as keyof typeof TABLES], call)
     : undefined;
@@ -25,6 +27,7 @@ export function tooOldTo(who: string, what: string): FlowbusError {
 
 /** The refusal of a call that `who`, whose protocol is below that number, cannot carry out. Null if it can. */
 export function refusalOfOlder(who: string, call: AnyCall): FlowbusError | null {
-  const what = call.inspect ? 'check replays' : newerPartOf(call);
+  // These two need only a newer door, whatever the other nodes run.
+  const what = call.inspect ? 'check replays' : call.turns ? 'list turns' : newerPartOf(call);
   return what === undefined ? null : tooOldTo(who, what);
 }

@@ -161,6 +161,7 @@ function fieldsOf(task: TaskRecord): string[][] {
     tenant,
     parent,
     conversation,
+    after: task.after === null ? 'none, it starts over' : (task.after ?? null),
     labels,
     worker,
     attempts,

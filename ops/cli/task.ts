@@ -34,6 +34,7 @@ import { escapeControl, shellWord } from './text.js';
 
 interface RunOptions extends SubmissionOptions {
   readonly id?: string;
+  readonly after?: string;
   readonly detach?: boolean;
 }
 
@@ -88,6 +89,7 @@ async function run(words: readonly string[], options: RunOptions, output: Output
   const { id = generatedId(), json = false } = options;
   const { client, encryption, query, payload } = await submissionOf(words, options, output);
   query.set('id', id);
+  if (options.after !== undefined) query.set('after', options.after);
   const follower = new TaskFollower(client, encryption, output, json);
   const asked = follower.repeat(() => client.ask<Answer>('POST', TASKS, query, payload));
   const followed = asked.then(async ({ task, duplicate }) => {
@@ -161,14 +163,14 @@ function ls(given: ListOptions & { all?: boolean }, output: Output): Promise<Exi
     task.error?.message ?? '',
     showWaiting(task, Date.now()) ?? '',
   ];
-  const query = filterQueryOf(options, ['mine', 'history']);
+  const query = filterQueryOf(options, ['mine', 'history', 'turns']);
   const itemsOf = ({ tasks }: TaskPage) =>
     tasks.map((task): TaskRecord & { exact: string } => {
       const exact = exactNameOf(task);
       // A script that passes the address on must not reach the newer task.
       return { ...task, address: task.superseded ? exact : task.address, exact };
     });
-  const isRecent = ['history', 'since', 'until', 'parent'].every((name) => !query.has(name));
+  const isRecent = ['history', 'since', 'until', 'parent', 'turns'].every((name) => !query.has(name));
   const hint = isRecent ? 'Add --history to search older ones' : undefined;
   return list({ what: 'tasks', hint, path: TASKS, query, itemsOf, head: HEAD, row }, options, output);
 }
@@ -197,6 +199,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
   )
     .option('--agent <id>', 'submit it to this agent, instead of a capability')
     .option('--id <id>', 'name of the task; the same id and payload find it again (default: random)')
+    .option('--after <id>', 'the turn of its conversation that it follows; an empty id starts over')
     .option('--detach', 'print the address of the task, and end');
   addTaskOptions(runCommand);
   withFilters(add<ListOptions>('ls', 'list tasks, newest first', (_words, options) => ls(options, output)))
@@ -207,6 +210,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       ),
     )
     .option('--mine', 'only your own tasks, although you are an admin')
+    .option('--turns', 'only the turns of --conversation that no edit has replaced; needs its target')
     .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount);
   add<ShowOptions>('show <task>', 'show the tree, timeline, text and result of a task', ([name], options) =>
     showTask(name, options, output),

@@ -12,11 +12,13 @@ import { isStopped } from '../../lib/wire/stops.js';
 import {
   type AskCall,
   hasEnded,
+  type ListCall,
   type ReadCall,
   type Step,
   type StepKind,
   type TaskAnswer,
   type TaskCall,
+  type TaskPage,
   type TaskRecord,
 } from '../../lib/wire/task.js';
 import { utf8 } from '../../lib/wire/text.js';
@@ -58,8 +60,10 @@ export class DryLine {
     this.record = { ...stored, ...running, attempts, steps: this.#lastStep, updatedAt: fields.at };
   }
 
-  list(): Promise<never> {
-    return this.#listener.park('a read of the earlier turns');
+  /** A handler lists only its earlier turns. */
+  list(call: ListCall): Promise<TaskPage> {
+    const inspecting = { ...call, inspect: true };
+    return this.#listener.reading(this.#line.list(inspecting, { patience: ASK_PATIENCE }));
   }
 
   async call(call: TaskCall, { onPush }: CallOptions = {}): Promise<TaskAnswer> {
@@ -115,8 +119,8 @@ export class DryLine {
     };
   }
 
-  #read({ task, after, only, input, history }: ReadCall): Promise<TaskAnswer> {
-    const call = { call: 'read', task, after, only, input, history, inspect: true } as const;
+  #read({ task, createdAt, after, only, input, history }: ReadCall): Promise<TaskAnswer> {
+    const call = { call: 'read', task, createdAt, after, only, input, history, inspect: true } as const;
     return this.#listener.reading(this.#line.call(call, { patience: ASK_PATIENCE }));
   }
 }

@@ -1,5 +1,7 @@
 /** Finds the tasks that the archive may remove. The children of `keepingParents` are never among them. */
+import type { TaskRecord } from '../../lib/wire/task.js';
 import { ANY_WORTH, asBytes, type Database, HAS_CHOSEN_ID, type Value, Worth } from './database.js';
+import { RECORD, recordIn } from './lookups.js';
 import { TOMBSTONES } from './rows.js';
 
 /** A task that may be removed, unless `parent` still needs it. */
@@ -8,6 +10,8 @@ export interface Candidate {
   readonly parent: string | null;
   readonly size: number;
   readonly worth: number;
+  /** The record of an expired task with a conversation. See needed-turns.ts. */
+  readonly turn?: TaskRecord | undefined;
 }
 
 export interface Surplus {
@@ -65,14 +69,29 @@ function largestWith(db: Database, { mailboxes = `name != '${TOMBSTONES}'`, task
 }
 
 /** Some tasks that had ended by this time, or whose mailbox was removed. */
-export function expiredIn(db: Database, endedBy: number, keepingParents: readonly string[]): Candidate[] {
-  return candidates(
-    db,
-    `SELECT seq, iif(ended > removed, ${asBytes('parent')}, NULL), size, worth
+export function expiredIn(
+  db: Database,
+  endedBy: number,
+  keepingParents: readonly string[],
+  neededTurns: readonly number[],
+): Candidate[] {
+  const rows = db.all<[number, Buffer | null, number, number, number, Buffer, number]>(
+    `SELECT seq, iif(ended > removed, ${asBytes('parent')}, NULL), size, worth, ended > removed, ${RECORD}
      FROM mailboxes m CROSS JOIN tasks INDEXED BY by_end
-     WHERE mailbox = m.id AND ${ANY_WORTH} AND ended <= max(?1, removed) AND ${NOT_NEEDED}`,
-    [endedBy, JSON.stringify(keepingParents)],
+     WHERE mailbox = m.id AND ${ANY_WORTH} AND ended <= max(?1, removed) AND ${NOT_NEEDED}
+       AND seq NOT IN (SELECT value FROM json_each(?3)) LIMIT ${CANDIDATES}`,
+    [endedBy, JSON.stringify(keepingParents), JSON.stringify(neededTurns)],
   );
+  return rows.map(([seq, parent, size, worth, hasMailbox, ...stored]) => {
+    const record = hasMailbox && parent === null ? recordIn(...stored) : null;
+    return {
+      seq,
+      parent: parent?.toString() ?? null,
+      size,
+      worth,
+      turn: record?.conversation ? record : undefined,
+    };
+  });
 }
 
 function candidates(db: Database, sql: string, values: readonly Value[]): Candidate[] {

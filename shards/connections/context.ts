@@ -40,6 +40,8 @@ export interface ConnectionContext {
   readonly helloTimeout: number;
   /** The default for agents that name no interval (ms). */
   readonly heartbeatInterval: number;
+  /** How long a finished task is kept (ms). */
+  readonly archiveAge: number;
   readonly adminNeedsClaim: boolean;
   /** The node refuses the other users of its machine. */
   readonly ownUserOnly: boolean;

@@ -4,6 +4,7 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { AdminRights } from '../../lib/security/admin-rights.js';
+import type { OnBehalf } from '../../lib/wire/client-call.js';
 import { type ListCall, mailboxOfTask, type ReadCall, topicOfTarget } from '../../lib/wire/task.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
@@ -13,9 +14,10 @@ import { adminOf, type TaskClient } from './task-calls.js';
 export function inspectorOf(
   { guard, adminNeedsClaim }: ConnectionContext,
   session: Session,
-  call: ListCall | ReadCall,
+  call: (ListCall | ReadCall) & OnBehalf,
 ): TaskClient {
-  const to = call.call === 'list' ? call.filter.to : mailboxOfTask(call.task);
+  const task = call.call === 'read' ? call.task : call.turnOf?.task;
+  const to = task === undefined ? (call as ListCall).filter.to : mailboxOfTask(task);
   if (!to) throw new FlowbusError('BAD_OPTION', 'inspect needs the filter to, or the address of a task.');
   const rights = guard.rightsOf(session.identity!);
   const admin = new AdminRights(rights, adminNeedsClaim);

@@ -33,6 +33,7 @@ export async function checkSameInput(
   // The same words mean something else in another conversation, whose reader must not get this result.
   if (conversation !== null && (ask.conversation ?? conversation) !== conversation)
     throw idTaken(task, 'in another conversation');
+  if (ask.after !== undefined && ask.after !== task.after) throw idTaken(task, 'after another turn');
   const read = { call: 'read', task: address, createdAt, after: 0, input: true, history: true } as const;
   try {
     const { input } = await callTaskOnce(context, client, read);

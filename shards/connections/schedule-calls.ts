@@ -97,8 +97,10 @@ async function withoutMailbox(
 export async function listSchedules(
   context: ConnectionContext,
   client: ScheduleClient,
-  { call: _call, as: _as, ...filter }: SchedulesCall & OnBehalf,
+  call: SchedulesCall & OnBehalf,
 ): Promise<SchedulePage> {
+  checkNodesFor(context, call);
+  const { call: _call, as: _as, ...filter } = call;
   const { admin, name } = client;
   const isAdmin = admin?.refusal('topics', 'read') === null && filter.owner !== name;
   if (!isAdmin && (filter.owner ?? name) !== name) return { schedules: [], cursor: null, missing: [] };

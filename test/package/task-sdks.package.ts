@@ -10,6 +10,7 @@ import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { assertSeedsPass } from '../replays/sample.js';
 import { tempDir } from '../support/temp-dir.js';
+import { until } from '../support/until.js';
 import { LAST_VERSION, lastRelease } from './last-release.js';
 import { ROOT } from './project.js';
 import { TaskStock } from './task-stock.js';
@@ -57,6 +58,33 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
     for (let waits = 0; waits < 2; waits++) await wake(broker.url, task, undefined);
     assert.equal((await task.result()).text(), 'TIMEOUT');
   });
+
+  for (const [begins, resumes] of [names, names.toReversed()])
+    it(`give an edit its turns in a worker of ${begins}, and the same in a replay by one of ${resumes}`, async () => {
+      const broker = await start('today');
+      const asker = await agents.join(TODAY, [broker], 'asker');
+      const handler = async (task: RunningTask) => {
+        const turns = (await task.turns()).map(({ input, result }) => `${input}>${result}`).join();
+        return task.data === 'edit'
+          ? [await task.step('first', () => turns), turns, await task.ask('Go?')]
+          : 'ok';
+      };
+      const work = async (release: keyof typeof releases) =>
+        (await agents.join(releases[release], [broker])).work('chat', handler, {
+          durable: true,
+          suspendAfter: 0,
+        });
+      const say = (id: string, after?: string) =>
+        asker.task({ capability: 'chat' }, id, { id, conversation: 'c', key: 'c', after });
+      const first = await work(begins);
+      for (const id of ['a', 'b', 'c']) await say(id);
+      const edit = await say('edit', 'b');
+      await until('the suspension', async () => (await edit.refresh()).suspended !== undefined);
+      await first.stop();
+      await work(resumes);
+      await edit.answer('yes');
+      assert.deepEqual((await edit.result()).json(), ['a>ok,b>ok', 'a>ok,b>ok', 'yes']);
+    });
 
   for (const release of names) {
     it(`ask each other's workers on the broker of ${release}, and read each other's tasks`, async () => {

@@ -29,7 +29,7 @@ import { checkInput } from './capability.js';
 import type { ServiceLine } from './on-behalf.js';
 import { type Task, taskOf } from './task.js';
 
-const TASK_ONLY_OPTIONS = ['id', 'onQuestion', 'compress'] as const;
+const TASK_ONLY_OPTIONS = ['id', 'after', 'onQuestion', 'compress'] as const;
 const OPTIONS = [
   'cron',
   'timeZone',

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 _PARKED = {
     "question": "a new question",
     "unanswered": "the timeout of a question",
-    "tasks": "a read of the earlier turns",
     "quota": "a call under a quota",
 }
 
@@ -63,6 +62,8 @@ class DryCalls(TaskCalls):
     ) -> Event:
         if op["op"] in ("task", "onCancel"):
             return await self._find_child(op)
+        if op["op"] == "tasks":  # A handler lists only its earlier turns.
+            return await self._inspect(op | self._behalf)
         if op["op"] not in ("read", "step") or op.get("kind") in _PARKED:
             await self._run.park(_PARKED.get(op.get("kind") or op["op"], "a change of its links"))
         is_own = op["task"] == self.record["address"]
@@ -109,6 +110,8 @@ class DryCalls(TaskCalls):
         return {"task": self.record, "steps": steps, "after": self.record["steps"]}
 
     async def _read(self, op: Event) -> Event:
-        fields = {name: op[name] for name in ("task", "after", "only", "input", "history") if name in op}
-        read = {"op": "read", **fields, "inspect": True}
-        return await self._run.reading(self._real.call(read, patience=PATIENCE))
+        names = ("task", "createdAt", "after", "only", "input", "history")
+        return await self._inspect({"op": "read"} | {name: op[name] for name in names if name in op})
+
+    async def _inspect(self, op: Event) -> Event:
+        return await self._run.reading(self._real.call(op | {"inspect": True}, patience=PATIENCE))

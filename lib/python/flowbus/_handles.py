@@ -69,6 +69,8 @@ class TaskRecord:
     usage: TaskUsage | None = None
     """None until there is something to count."""
     tenant: str | None = None
+    after: str | None = None
+    """The id of the turn that it follows, if it was submitted with one."""
 
 
 class Step(Content[Data]):

@@ -15,6 +15,7 @@ from . import _checks as check
 from ._attempt import Attempt
 from ._content import Content, encode
 from ._durable import Durable
+from ._earlier_turns import EarlierTurns
 from ._encryption import Unencrypted
 from ._errors import FlowbusError
 from ._generics import Data
@@ -28,7 +29,7 @@ from ._step_call import run_blocking_step, run_step
 from ._step_run import StepRun, Tries
 from ._threads import Blocking, R, blocking, blocking_as, on_line
 from ._tools import MOST_TOOL_NAME, ToolRun, Tools
-from ._turns import EarlierTurns, Turn
+from ._turns import Turn
 from ._usage import MOST_TOKENS
 
 _YEAR = 366 * 86_400

@@ -3,11 +3,12 @@
 import asyncio
 import os
 
+import httpx
 import pytest
 from test_durable import DURABLE, answer, suspended
 
 import flowbus
-from flowbus import FlowbusError, Turn, capability
+from flowbus import FlowbusError, Turn, capability, testing
 
 
 async def test_a_handler_gets_the_same_turns_in_every_replay(url, name):
@@ -20,7 +21,7 @@ async def test_a_handler_gets_the_same_turns_in_every_replay(url, name):
         @worker.work(name, **DURABLE)
         async def chat(task):
             if task.data == "last":
-                if event := task._scope.durable.history.checkpoints.get("@turns 20"):
+                if event := task._scope.durable.history.checkpoints.get("@earlier 20"):
                     stored.append((await task._scope.durable.history.content_of(event)).data)
                 seen.append(await asyncio.gather(task.turns(), task.turns(), task.turns(limit=1)))
             if task.data in ("slow", "last"):
@@ -40,7 +41,48 @@ async def test_a_handler_gets_the_same_turns_in_every_replay(url, name):
         await last.result()
     turns = [Turn(data, data) for data in ({"a": 1}, "text", b"\xff")]
     assert seen == [[turns, turns, turns[-1:]]] * 2
-    assert stored == [{"value": [[p, p] for p in (["json", '{"a":1}'], ["text", "text"], ["bytes", "/w=="])]}]
+    assert [(each["value"]["count"], sorted(each["value"])) for each in stored] == [
+        (3, ["checksum", "count", "late", "until"])
+    ]
+
+
+def test_after_edits_a_turn_or_starts_over(url, name):
+    to = capability(name)
+    with flowbus.sync.connect(url) as bus:
+        bus.work(name)(lambda task: [turn.id for turn in task.turns()])
+
+        def say(id, **options):
+            return bus.task(to, id, id=id, conversation="ann", **options)
+
+        assert [say(id).result().data for id in "ab"] == [[], ["a"]]
+        edit = say("b2", after="a")
+        assert (edit.result().data, edit.record.after) == (["a"], "a")
+        assert say("c").result().data == ["a", "b2"]
+        assert [turn.id for turn in bus.turns(to, "ann")] == ["a", "b2", "c"]
+        assert say("new", after=None).result().data == []
+        with pytest.raises(FlowbusError, match="UNKNOWN_TASK"):
+            say("lost", after="z")
+
+
+async def test_a_replay_stops_once_a_turn_is_deleted(url, name):
+    async def chat(task):
+        await task.turns()
+        return task.data == "last" and await task.ask("Go on?")
+
+    async def verdicts():
+        return [each.verdict for each in (await testing.check_replay(bus, name, chat)).problems]
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, **DURABLE)(chat)
+        await (secret := await bus.task(capability(name), "secret", conversation="ann")).result()
+        await suspended(last := await bus.task(capability(name), "last", conversation="ann"), "answer")
+        assert await verdicts() == []
+        async with httpx.AsyncClient(trust_env=False) as http:
+            await http.delete(f"{url.replace('ws', 'http').rstrip('/')}/v1/tasks/{secret.address}")
+        assert await verdicts() == ["stops"]
+        await answer(last, "yes")
+        with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED: A turn .* deleted"):
+            await last.result()
 
 
 def test_an_asker_gets_the_turns_of_one_tenant(url, name):
@@ -74,7 +116,7 @@ async def test_an_input_needs_its_key(url, name):
             await (await bus.tasks())[0].input()
 
 
-async def test_turns_are_refused_in_a_subtask_and_by_an_older_broker(url, name):
+async def test_turns_are_refused_in_a_subtask(url, name):
     async with flowbus.connect(url) as bus:
 
         @bus.work(name, durable=True)

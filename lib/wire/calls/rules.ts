@@ -26,6 +26,8 @@ export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
   const call = readAsk(f, blankAsk());
   call.body = body;
   checkSubmission(f, call);
+  if (call.after !== undefined && (call.conversation === undefined || call.parent !== undefined))
+    f.refuse('after', 'absent in a subtask, and in a task without a conversation');
   if (call.onCancel) makeCleanUp(f, call);
   return call;
 }

@@ -47,6 +47,7 @@ import {
   isObject,
   isText,
   newer,
+  nullable,
   type Optional,
   on,
   type Row,
@@ -134,6 +135,7 @@ export const SHARED_OPTIONS = {
 /** The options that a task has, but no schedule. */
 export const OWN_OPTIONS = {
   id: required(text(taskIdFrom)),
+  after: newer('edit a turn', nullable(name())),
 };
 
 /** The fields that a schedule shares with an ask. */

@@ -213,7 +213,11 @@ export function listCallOf({ query }: HttpCall, names: string[]): ListCall {
   };
   // All lists take the same limits, and any page may be short.
   const page = { cursor: textOf(query, 'cursor'), limit: Math.min(limitOf(query), MAX_TASK_PAGE) };
-  return { ...listCallFrom(new Parameters(page)), filter: taskFilterFrom(new Parameters(filter)) };
+  const turns = flagOf(query, 'turns');
+  return {
+    ...listCallFrom(new Parameters({ ...page, turns })),
+    filter: taskFilterFrom(new Parameters(filter)),
+  };
 }
 
 /** Lists the tasks to delete. A forgotten parameter or an unset variable must not widen the choice. */

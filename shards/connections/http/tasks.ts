@@ -87,7 +87,7 @@ export const askTask: TaskHandler = handler(async (call, caller, api) => {
 });
 
 export const findTasks: TaskHandler = handler(async (call, caller) =>
-  caller.list(listCallOf(call, ['mine', 'limit']), flagOf(call.query, 'mine') ?? false),
+  caller.list(listCallOf(call, ['mine', 'turns', 'limit']), flagOf(call.query, 'mine') ?? false),
 );
 
 export const showTask: TaskHandler = handler(async (call, caller, api) => {

@@ -49,6 +49,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   if (index.home.isUnserved && !call.waitForWorker) throw neverServed(call.to);
   // Accepted tasks need their subtasks and clean-ups to end.
   if (parent === undefined) index.checkArchive();
+  const link = call.after === undefined ? undefined : linkOf(index, caller, call);
   if (fetchesPayloadFirst(index, null, query, reply, parts)) return;
   const head = {
     task: firstRecordOf(address, caller, call, budgetOf(call.budget, parent?.lineage), index.now),
@@ -57,10 +58,28 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
     hasDurableParent: parent?.isDurable,
     lineage: parent?.lineage,
   };
+  if (link !== undefined) Object.assign(head.task, link);
   const task = index.create(head, call, waitingParentOf(caller));
   whenSafe(index, task, reply);
   reserveWorker(index, task, call);
 };
+
+/** The fields of the record that name the turn before. Throws UNKNOWN_TASK. */
+function linkOf(
+  index: TaskIndex,
+  { name }: Caller,
+  call: AskCall,
+): Pick<TaskRecord, 'after' | 'afterCreatedAt'> {
+  const { to, after, conversation, tenant } = call;
+  if (!after) return { after };
+  const turn = index.find(addressOf(to, name, after))?.record;
+  if (turn !== undefined && turn.conversation === conversation && turn.tenant === tenant)
+    return { after, afterCreatedAt: turn.createdAt };
+  throw new FlowbusError(
+    'UNKNOWN_TASK',
+    `The option after names no turn of the conversation ${conversation}. Pass the id of a task with the same asker, target and tenant, which ${after} is not.`,
+  );
+}
 
 function submitAgain(
   index: TaskIndex,

@@ -386,9 +386,9 @@ describe('An application', function () {
         },
         DURABLE,
       );
-      for (const text of ['hello', 'fail']) await outcomeOf(answerOf(say(text)));
+      for (const id of ['hello', 'fail']) await outcomeOf(answerOf(say(id, { id })));
       await outcomeOf(answerOf(say('fail', { tenant: 'globex' })));
-      const stopped = await say('refund');
+      const stopped = await say('refund', { id: 'refund' });
       await suspension(stopped);
       await stopped.cancel();
       const next = await say('go on');
@@ -396,15 +396,15 @@ describe('An application', function () {
       await next.answer('yes');
       assert.deepEqual(await answerOf(next), [
         [
-          { input: 'hello', result: 'hi', state: 'done' },
-          { input: 'fail', state: 'failed' },
-          { input: 'refund', state: 'cancelled' },
+          { id: 'hello', input: 'hello', result: 'hi', state: 'done' },
+          { id: 'fail', input: 'fail', state: 'failed' },
+          { id: 'refund', input: 'refund', state: 'cancelled' },
         ],
-        [{ input: 'hello', result: 'hi' }],
+        [{ id: 'hello', input: 'hello', result: 'hi' }],
       ]);
     });
 
-    it('skips no turn among messages of one millisecond, and drops the oldest of turns that are too large', async () => {
+    it('skips no turn among messages of one millisecond, and none that is large', async () => {
       await worker.work(
         job,
         async (task) => (await task.turns({ limit: 2 })).map(({ input }) => input.slice(0, 2)).join(),
@@ -417,10 +417,10 @@ describe('An application', function () {
         texts.map((_, n) => texts.slice(Math.max(0, n - 2), n).join()),
       );
       for (const letter of 'ab') await answerOf(say(letter.repeat(4_500_000)));
-      assert.equal(await answerOf(say('next')), 'bb');
+      assert.equal(await answerOf(say('next')), 'aa,bb');
     });
 
-    it('gives a replay the same turns, although an earlier one has ended and another was deleted since', async () => {
+    it('gives a replay the same turns, although an earlier one has ended since', async () => {
       const encryptionKey = randomBytes(32);
       [asker, worker] = await Promise.all([agent({ encryptionKey }), agent({ encryptionKey })]);
       const seen: unknown[] = [];
@@ -438,10 +438,12 @@ describe('An application', function () {
       await Promise.all([slow, last].map(suspension));
       await slow.answer('yes');
       await slow.result();
-      assert.equal((await call(node, root, `DELETE /v1/tasks/${bytes.address}`)).body.deleted, 1);
       await last.answer('yes');
       await last.result();
-      assert.deepEqual(seen, Array(2).fill([{ input: Uint8Array.of(0, 255), result: undefined }]));
+      assert.deepEqual(
+        seen,
+        Array(2).fill([{ id: bytes.id, input: Uint8Array.of(0, 255), result: undefined }]),
+      );
     });
 
     it('lets a worker read no task but the turns of the one that it has', async () => {

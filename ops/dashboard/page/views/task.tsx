@@ -103,6 +103,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     ),
     Parent: task.parent && <Parent address={task.parent} />,
     Conversation: task.conversation,
+    'After turn': task.after === null ? 'none, it starts over' : (task.after ?? null),
     Labels: showLabels(task.labels),
     Attempts: task.attempts,
     Usage: task.usage?.calls ? showUsage(task.usage) : null,

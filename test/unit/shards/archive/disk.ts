@@ -11,6 +11,7 @@ import { WallClock } from '../../../../shards/runtime/wall-clock.js';
 import { addressOf } from '../../../../shards/tasks/address.js';
 import { lastNeedOfSubtasks } from '../../../../shards/tasks/life.js';
 import { NO_BODY, TaskFrames } from '../../../../shards/tasks/messages.js';
+import { noCounts } from '../../../../shards/tasks/task-lists.js';
 import { COUNTER_CELLS } from '../../../../shards/telemetry/counters.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
@@ -52,6 +53,9 @@ export class Disk {
   readonly calls: string[] = [];
   /** The tasks that other homes know, by address. */
   readonly parents = new Map<string, TaskRecord>();
+  /** What a list of the cluster's open tasks gives, and the nodes that it lacks. */
+  open: TaskRecord[] = [];
+  silent: string[] = [];
 
   constructor(archiveSize = 2 ** 30, dataDir = tempDir('archive')) {
     const store = new Store({ dataDir, flushes: false });
@@ -74,8 +78,12 @@ export class Disk {
       memory: { isShort: false },
     };
     const settings = { archiveSize, taskAge: DAY, archiveAge: 30 * DAY };
-    this.retention = new Retention(exchange as Exchange, this.archive, settings, async (address) =>
-      lastNeedOfSubtasks(this.parents.get(address) ?? null),
+    this.retention = new Retention(
+      exchange as Exchange,
+      this.archive,
+      settings,
+      async (address) => lastNeedOfSubtasks(this.parents.get(address) ?? null),
+      async () => ({ tasks: this.open, cursor: null, counts: noCounts(), missing: this.silent }),
     );
   }
 

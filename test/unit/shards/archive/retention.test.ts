@@ -158,6 +158,30 @@ describe('the retention of archived tasks', () => {
     assert.deepEqual(disk.ids, ['of-failed', 'of-open', 'young']);
   });
 
+  it('keeps an expired turn for an open task that came before its expiry, and while a node is silent', async () => {
+    const endedAt = Date.now() - 32 * DAY;
+    const openAfter = (days: number, conversation: string, tenant?: string) =>
+      recordOf('open', { state: 'asking', conversation, tenant, createdAt: endedAt + days * DAY });
+    const turns = ['earlier', 'foreign', 'late', 'needed'];
+    for (const silent of [[], ['b']]) {
+      const disk = new Disk();
+      disk.silent = silent;
+      disk.open = [
+        openAfter(-1, 'earlier'),
+        openAfter(1, 'foreign', 'acme'),
+        openAfter(31, 'late'),
+        openAfter(29, 'needed'),
+      ];
+      await disk.add(
+        ...turns.map((id) => rowOf(recordOf(id, { conversation: id, endedAt }))),
+        rowOf(recordOf('old', { endedAt })),
+      );
+      disk.retention.check();
+      await until('the sweep', () => !disk.ids.includes('old'));
+      assert.deepEqual(disk.ids, silent.length > 0 ? turns : ['needed']);
+    }
+  });
+
   it('overwrites a deleted task, and gives its room back to the disk', async () => {
     const disk = new Disk();
     const record = recordOf('my-secret', { labels: { user: 'my-secret' } });
