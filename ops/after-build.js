@@ -7,7 +7,7 @@ import { chmodSync, existsSync, readdirSync, rmSync } from 'node:fs';
 const SOURCES = ['.ts', '.tsx', '.d.ts'];
 const OUTPUTS = ['.js', '.js.map', '.d.ts'];
 /** build-sdk.js and build-programs.js write these folders. */
-const BUNDLES = /^(cjs|bundled|programs)\b/;
+const BUNDLES = /^(cjs|bundled|programs|sdk)\b/;
 
 for (const file of readdirSync('dist', { recursive: true, encoding: 'utf8' })) {
   if (!file.endsWith('.js') || BUNDLES.test(file)) continue;

@@ -3,11 +3,11 @@
  * current folder. Its SDK has the same entry points as `flowbus`, so programs change only the name that they import.
  */
 import { execFileSync } from 'node:child_process';
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { build } from 'esbuild';
+import { build, transform } from 'esbuild';
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 
@@ -40,6 +40,12 @@ function clientManifest() {
   };
 }
 
+/** Functions and classes keep their names, for stack traces: esbuild renames nothing that a direct `eval` can see. */
+async function withShortLocals(module) {
+  const { code } = await transform(`${module}\neval()`, { minify: true, lineLimit: 120 });
+  return code.replace(/\beval\(\s*\)/, '0');
+}
+
 const folder = mkdtempSync(join(tmpdir(), 'flowbus-client-'));
 try {
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(clientManifest(), null, 2)}\n`);
@@ -54,21 +60,9 @@ try {
     format: 'esm',
     minify: true,
   });
-  // The bundle leaves out the parts of lib/ that only the broker needs. Both entry points share one chunk.
-  await build({
-    absWorkingDir: ROOT,
-    entryPoints: ['dist/lib/client/index.js', 'dist/lib/client/browser.js'],
-    outdir: join(folder, 'dist/lib/client'),
-    external: ['#ws', '#avsc'],
-    platform: 'node',
-    format: 'esm',
-    bundle: true,
-    splitting: true,
-    // The SDK's own names stay, so that stack traces can be read.
-    minifyWhitespace: true,
-    minifySyntax: true,
-    lineLimit: 120,
-  });
+  mkdirSync(join(folder, 'dist/sdk'));
+  for (const file of globSync('dist/sdk/*.js', { cwd: ROOT, exclude: ['**/testing.js'] }))
+    writeFileSync(join(folder, file), await withShortLocals(readFileSync(join(ROOT, file), 'utf8')));
   execFileSync('npm', ['pack', '--silent', folder], { stdio: 'inherit' });
 } finally {
   rmSync(folder, { recursive: true });

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Member } from '../integration/member.js';
+import { assertLoadsLittle } from '../support/loading.js';
 import { Project, program, ROOT } from './project.js';
 
 const TYPED = `
@@ -49,6 +50,8 @@ describe('the package flowbus-client', function () {
       .reduce((sum, stats) => sum + (stats.isFile() ? stats.size : 0), 0);
     assert.ok(bytes <= 2 * 1024 * 1024, `${bytes} bytes`);
   });
+
+  it('loads the SDK from a few files', () => assertLoadsLittle(project.path, 'flowbus-client'));
 
   it('talks to a broker by `import`, by `require` and from a bundle', () => {
     project.assertExchanges('main.mjs', broker.url);

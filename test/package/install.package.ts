@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { Client } from '@modelcontextprotocol/client';
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio';
 import type { Member } from '../integration/member.js';
+import { assertLoadsLittle } from '../support/loading.js';
 import { EXCHANGE, EXCHANGED, Project, program, ROOT } from './project.js';
 
 const TOOLS = [
@@ -105,6 +106,8 @@ describe('the package', function () {
     project.assertExchanges('main.cjs', broker.url);
     assert.equal(project.run(process.execPath, 'same.mjs'), 'true\n');
   });
+
+  it('loads the SDK from a few files', () => assertLoadsLittle(project.path, 'flowbus'));
 
   it('starts a test broker in an ES module, which TypeScript has compiled with `await using`', () => {
     const code = `import { connect } from 'flowbus';
