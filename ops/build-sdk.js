@@ -6,7 +6,6 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import { basename, dirname, join } from 'node:path';
 import { build, transform } from 'esbuild';
-import './build-codecs.js';
 import { replaceFile } from './replace-file.js';
 
 const ENTRIES = ['index', 'browser'];
@@ -208,6 +207,8 @@ await Promise.all([
     ['@noble/ciphers', '@noble/hashes'],
   ),
 ]);
+// This loads the compiled tables, which need decode.js. The CommonJS build includes the codecs that it writes.
+await import('./build-codecs.js');
 await Promise.all([
   bundleDependency('ws', '*'),
   // `#avsc` names this entry without a bundler too. The main one adds RPC, files and a parser that the SDK never uses.
