@@ -3,7 +3,7 @@
  * few bytes. A replay reads those again, or stops.
  */
 import type { FlowbusError } from '../../errors.js';
-import { TURNS as COPIED_TURNS } from '../../wire/checkpoint-names.js';
+import { COPIED_TURNS, TURNS } from '../../wire/checkpoint-names.js';
 import { ADDRESS_DIGITS, type Parent, type TaskRecord, type TurnPage } from '../../wire/task.js';
 import { fromBase64, utf8 } from '../../wire/text.js';
 import type { Asker } from './asker.js';
@@ -32,7 +32,6 @@ type CopiedTurn = [input: CopiedPayload, result: CopiedPayload | null, state?: T
 /** Each call gives new values, so a handler may change them. */
 type MakeTurns = () => Turn[];
 
-const TURNS = '@earlier ';
 const ENDS = ['done', 'failed', 'cancelled'] as const;
 
 export class EarlierTurns {

@@ -13,7 +13,7 @@ from typing import Any
 
 from . import _checks as check
 from ._attempt import Attempt
-from ._checkpoint_names import TURNS as COPIED_TURNS
+from ._checkpoint_names import COPIED_TURNS, TURNS
 from ._content import Content
 from ._durable import Durable
 from ._errors import FlowbusError
@@ -21,7 +21,6 @@ from ._handles import ENDS, Scope, TaskState
 from ._line import Event
 from ._turns import MOST_TURNS, ReadTurn, Turn, latest, read_each
 
-TURNS = "@earlier "
 _ADDRESS_DIGITS = 20
 
 
