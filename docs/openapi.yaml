@@ -84,6 +84,7 @@ paths:
           schema: { type: string }
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/label'
+        - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
         - $ref: '#/components/parameters/budgetTasks'
         - $ref: '#/components/parameters/header'
@@ -110,6 +111,7 @@ paths:
             application/json:
               schema: { $ref: '#/components/schemas/SubmittedTask' }
         '400': { $ref: '#/components/responses/BadRequest' }
+        '402': { $ref: '#/components/responses/BudgetSpent' }
         '404': { $ref: '#/components/responses/NoReceiver' }
         '409': { $ref: '#/components/responses/TaskConflict' }
         default: { $ref: '#/components/responses/OtherError' }
@@ -387,7 +389,7 @@ paths:
       operationId: retryTask
       tags: [tasks]
       summary: Run a failed or cancelled task again
-      description: A budget replaces the task's earlier limit. What the task has used so far still counts.
+      description: A budget replaces the task's earlier limit, or that of its named budget. What the task has used so far still counts.
       parameters:
         - name: fresh
           in: query
@@ -397,12 +399,14 @@ paths:
           in: query
           description: Makes a durable handler run all failed steps again, even if it has caught their errors and acted.
           schema: { type: boolean, default: false }
+        - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
         - $ref: '#/components/parameters/budgetTasks'
         - $ref: '#/components/parameters/changeId'
       responses:
         '200': { $ref: '#/components/responses/TaskChanged' }
         '400': { $ref: '#/components/responses/BadRequest' }
+        '402': { $ref: '#/components/responses/BudgetSpent' }
         '404': { $ref: '#/components/responses/UnknownTask' }
         '409': { $ref: '#/components/responses/TaskConflict' }
         default: { $ref: '#/components/responses/OtherError' }
@@ -551,6 +555,7 @@ paths:
         - $ref: '#/components/parameters/conversation'
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/label'
+        - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
         - $ref: '#/components/parameters/budgetTasks'
         - $ref: '#/components/parameters/header'
@@ -1229,6 +1234,31 @@ paths:
         '400': { $ref: '#/components/responses/BadRequest' }
         default: { $ref: '#/components/responses/OtherError' }
 
+  /v1/budgets/{name}:
+    get:
+      operationId: getBudget
+      tags: [tasks]
+      summary: Read a named budget
+      parameters:
+        - { name: name, in: path, required: true, description: The name of the budget., schema: { type: string } }
+        - name: owner
+          in: query
+          description: The agent or owner whose tasks use it. The default is the caller. Only an admin of all topics may name another.
+          schema: { type: string }
+      responses:
+        '200':
+          description: The limit and the use of the budget.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [budget]
+                properties:
+                  budget: { $ref: '#/components/schemas/NamedBudget' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        '404': { $ref: '#/components/responses/NotFound' }
+        default: { $ref: '#/components/responses/OtherError' }
+
   /v1/quotas:
     get:
       operationId: listQuotas
@@ -1718,6 +1748,13 @@ components:
       in: query
       description: Labels that lists filter by, each as `name=value`. Together they may have 512 bytes as JSON.
       schema: { type: array, items: { type: string }, maxItems: 8 }
+    budgetName:
+      name: budgetName
+      in: query
+      description: >-
+        All tasks of the caller with this name share `budgetTokens`, and the latest submitted limit holds. It has up to
+        256 bytes. A retry cannot change it.
+      schema: { type: string }
     budgetTokens:
       name: budgetTokens
       in: query
@@ -2025,6 +2062,9 @@ components:
       content:
         application/json:
           schema: { $ref: '#/components/schemas/ErrorBody' }
+    BudgetSpent:
+      description: The named budget is spent (`BUDGET_SPENT`). Give it more `budgetTokens`.
+      content: { application/json: { schema: { $ref: '#/components/schemas/ErrorBody' } } }
     UnknownLink:
       description: The link is wrong, has expired or was withdrawn (`UNKNOWN_LINK`).
       content: { application/json: { schema: { $ref: '#/components/schemas/ErrorBody' } } }
@@ -2247,7 +2287,7 @@ components:
       properties:
         reason: { $ref: '#/components/schemas/WaitReason' }
         until: { $ref: '#/components/schemas/Time', description: 'When the wait ends, if that is known.' }
-        name: { type: string, description: 'The key, the quota, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
+        name: { type: string, description: 'The key, the quota, the budget, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
         stopped: { type: string, description: 'The address of the task that holds the key, if that task has stopped and waits for a retry.' }
     WaitReason:
       type: string
@@ -2259,8 +2299,9 @@ components:
         - `breaker`: the circuit breakers of all workers are open.
         - `pause`: recovery has paused its mailbox, or routes around its workers.
         - `quota`: its handler waits for a shared rate limit. Its state is `working`.
+        - `budget`: an LLM call waits for its named budget. Its state is `working`.
         - `room`: its mailbox or node is full, so begun tasks must end first. If it is `working`, a step or a subtask waits.
-      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota, room]
+      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota, budget, room]
     Suspension:
       type: object
       description: Present while a durable task waits without occupying a worker.
@@ -2278,8 +2319,23 @@ components:
       type: object
       description: The limits of a task and its subtasks. It is empty if only the limits of a task above it apply.
       properties:
+        name: { type: string, description: The named budget that it shares with other tasks. }
         tokens: { type: integer, format: int64, description: The limit of LLM tokens. }
         tasks: { type: integer, description: 'The limit of subtasks, at any depth.' }
+    NamedBudget:
+      type: object
+      required: [name, owner, tokens, used, reserved, models]
+      properties:
+        name: { type: string, description: The name that its tasks give it. }
+        owner: { type: string, description: The asker of its tasks. }
+        tenant: { type: string, description: The first tenant whose task has named it. }
+        tokens: { type: integer, format: int64, description: The latest submitted limit. }
+        used: { type: integer, format: int64, description: The input and output tokens of all calls that have ended. }
+        reserved: { type: integer, format: int64, description: The estimates of the calls that run now. }
+        models:
+          type: object
+          additionalProperties: { $ref: '#/components/schemas/ModelUsage' }
+          description: The sums for up to 8 models by name. Further models add up under `other`.
     ModelUsage:
       type: object
       required: [calls, input, output, estimated]

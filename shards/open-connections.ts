@@ -5,6 +5,7 @@ import { namesIn } from '../lib/security/name-offer.js';
 import type { TokenClaims } from '../lib/security/token.js';
 import { avroControl } from '../lib/wire/avro.js';
 import { Surveyor } from './admin/survey.js';
+import { askBudgets } from './connections/budget-calls.js';
 import type { ConnectionContext, TokenCheck } from './connections/context.js';
 import { createMailbox } from './connections/empty-mailboxes.js';
 import { HttpApi, type HttpApiOptions } from './connections/http/api.js';
@@ -118,6 +119,7 @@ export function openConnections(boot: ShardBoot, shard: Shard, options: Connecti
   const context = connectionContext(boot, shard, options);
   const { exchange, share } = context;
   shard.tasks.cleanUps.createMailbox = (name) => createMailbox(context, name, undefined);
+  shard.tasks.namedBudgets.ask = (request) => askBudgets(context, request);
   const webSocket = new WebSocketAcceptor(context);
   const router = new HttpRouter(new HttpApi(context, { ...options, shards: boot.config.shards }), options);
   const http = createHttpServer(

@@ -6,6 +6,8 @@
 import { FlowbusError } from '../errors.js';
 import type { RouteReport } from '../topics/route-report.js';
 import { capabilityAddress, topicProblem, wildcardWarning } from '../topics/topic.js';
+import { budgetCallFrom, type NamedBudget } from '../wire/budget.js';
+import { Fields } from '../wire/fields.js';
 import { Flag } from '../wire/frame.js';
 import type { Quota } from '../wire/quota.js';
 import { checkSignal } from './aborting.js';
@@ -51,6 +53,7 @@ import type { Stored } from './requests/requests.js';
 import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { CLOSE_LIMIT, type ClientSession } from './session.js';
 import type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
+import { ASK_PATIENCE } from './tasks/asker.js';
 import {
   type Capability,
   type IfDeclared,
@@ -382,6 +385,13 @@ export class Agent {
     payload: PayloadFor<Sent>,
     options?: TaskOptions,
   ): Promise<Task<Sent, Result>> {
+    if (options?.budget?.name !== undefined && !this.session.settings.hasFixedId)
+      return Promise.reject(
+        new FlowbusError(
+          'BAD_OPTION',
+          'A named budget belongs to its agent, so it needs a fixed agentId or an owner. Pass one to connect(), or each start would count from zero.',
+        ),
+      );
     return this.session.asker.ask(to, payload as Payload, options) as Promise<Task<Sent, Result>>;
   }
 
@@ -434,6 +444,12 @@ export class Agent {
   /** The schedules of this `agentId` or its owner, by name. */
   schedules(options?: ScheduleListOptions): Promise<Schedule[]> {
     return this.session.schedules.list(options);
+  }
+
+  /** The limit and the use of a named budget of this `agentId` or its owner. Null if no task has named it. */
+  async budget(name: string): Promise<NamedBudget | null> {
+    const call = budgetCallFrom(new Fields({ name }, 'BAD_OPTION', 'budget'));
+    return (await this.session.services.service(call, { patience: ASK_PATIENCE })).budget;
   }
 
   /**

@@ -8,6 +8,7 @@ export type {
   RoutedMailbox,
   RouteReport,
 } from '../topics/route-report.js';
+export type { NamedBudget } from '../wire/budget.js';
 export type { AgentState, Balance, WhenSlow } from '../wire/control.js';
 export type { Priority } from '../wire/frame.js';
 export type { Labels } from '../wire/labels.js';

@@ -20,6 +20,7 @@ export function showBudget({ budget, usage }: TaskRecord): string | null {
   const share = (used: number | undefined, limit: number | undefined, noun: string): string[] =>
     limit === undefined ? [] : [`${exactly(used ?? 0)} of ${counted(limit, noun)}`];
   const shares = [
+    ...(budget.name === undefined ? [] : [`shares ${budget.name}`]),
     ...share(usage?.tokens, budget.tokens, 'token'),
     ...share(usage?.tasks, budget.tasks, 'subtask'),
   ];

@@ -639,6 +639,7 @@ export function parseOp(text: string): JsonOp {
     case 'piece':
     case 'unfollow':
     case 'onCancel':
+    case 'budget':
     case 'quota':
     case 'schedule':
     case 'schedules':

@@ -14,6 +14,7 @@ interface AnyCall {
 
 /** What an older release cannot do for this call, as the rows that are `newer` say it. */
 export function newerPartOf(call: AnyCall): string | undefined {
+  if (call.call === 'budget') return 'share a budget';
   if (call.call === 'schedule') return newerIn(SUBMISSION, call);
   if (call.call === 'schedules' && 'tenant' in call && call.tenant) return 'list schedules by tenant';
   return Object.hasOwn(TABLES, call.call)

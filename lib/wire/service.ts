@@ -3,6 +3,7 @@
  * gets one answer. Add a new kind here. The compiler then shows the places that must handle it.
  */
 
+import { type BudgetAnswer, type BudgetCall, budgetCallFrom } from './budget.js';
 import type { Fields } from './fields.js';
 import { MAX_TAKE_WAIT, type QuotaAnswer, type QuotaCall, quotaCallFrom } from './quota.js';
 import {
@@ -22,10 +23,11 @@ import {
 } from './share.js';
 import type { Body } from './task.js';
 
-export type ServiceCall = QuotaCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall;
+export type ServiceCall = BudgetCall | QuotaCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall;
 export type ServiceName = ServiceCall['call'];
 
 export interface ServiceResults {
+  budget: BudgetAnswer;
   quota: QuotaAnswer;
   schedule: ScheduleAnswer;
   schedules: SchedulePage;
@@ -40,6 +42,7 @@ export interface ServiceAnswer {
 }
 
 export const SERVICE_PARSERS: Record<ServiceName, (f: Fields, body?: Body) => ServiceCall> = {
+  budget: budgetCallFrom,
   quota: quotaCallFrom,
   schedule: scheduleCallFrom,
   schedules: schedulesCallFrom,

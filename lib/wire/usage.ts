@@ -1,15 +1,5 @@
 /** The usage and the budgets of tasks. Browsers load this file, so it must not import from Node. */
-import {
-  closedRecord,
-  count,
-  type Optional,
-  readerOf,
-  record,
-  refined,
-  required,
-  text,
-  trueOrAbsent,
-} from './calls/kinds.js';
+import { count, type Optional, readerOf, record, required, text, trueOrAbsent } from './calls/kinds.js';
 import type { Fields } from './fields.js';
 
 /** One call of a model. `input` and `output` are tokens. */
@@ -47,12 +37,24 @@ export interface TaskUsage extends ModelUsage {
 
 /** Limits for a task and all tasks below it. An omitted one does not apply. */
 export interface Budget {
+  /** All tasks of one owner with this name share `tokens`, and the latest submitted limit holds. Up to 256 bytes. */
+  readonly name?: string | undefined;
   /** Once this many are used, no further model call begins. */
   readonly tokens?: number | undefined;
   /** Subtasks at any depth, 0 to 50,000. */
   readonly tasks?: number | undefined;
 }
 
+/** What an attempt asks of its named budget. The sums only grow, so a repeated or late message changes nothing. */
+export interface Reservation {
+  /** The estimate of a new call, or 0. */
+  readonly tokens: number;
+  /** The sums of the attempt's earlier estimates, and of those whose calls have ended. */
+  readonly begun: number;
+  readonly ended: number;
+}
+
+export const MAX_BUDGET_NAME = 256;
 /** A task counts at most this many tasks below it. */
 export const MAX_TREE = 50_000;
 export const MAX_CALL_TOKENS = 1_000_000_000;
@@ -94,11 +96,8 @@ export function callUsageFrom(f: Fields): CallUsage {
   return readCallUsage(f, {} as CallUsage);
 }
 
-/** A budget that sets no limit counts as absent. */
-export const BUDGET: Optional<Budget> = refined(
-  closedRecord<Budget>({
-    tokens: count(),
-    tasks: count(0, MAX_TREE),
-  }),
-  (budget) => (hasLimit(budget) ? budget : undefined),
-);
+export const RESERVATION: Optional<Reservation> = record<Reservation>({
+  tokens: required(count()),
+  begun: required(count()),
+  ended: required(count()),
+});

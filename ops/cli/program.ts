@@ -5,6 +5,7 @@ import { addAgents } from './agents.js';
 import { addAttach } from './attach.js';
 import { addBackup } from './backup.js';
 import { addBridge } from './bridge.js';
+import { addBudget } from './budget.js';
 import { addCan } from './can.js';
 import { addCluster } from './cluster.js';
 import { addDeploy } from './deploy.js';
@@ -129,6 +130,7 @@ export async function createProgram(
   addMailbox(program, output, done);
   addDlq(program, output, done);
   addQuota(program, output, done);
+  addBudget(program, output, done);
   addRecovery(program, output, done);
   addBackup(program, output, done);
   addToken(program, output, done);

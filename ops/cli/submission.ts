@@ -8,7 +8,6 @@ import { parametersOf } from '../../lib/wire/calls/kinds.js';
 import { SHARED_OPTIONS } from '../../lib/wire/calls/tasks.js';
 import { LANES } from '../../lib/wire/frame.js';
 import { topicOfTarget } from '../../lib/wire/task.js';
-import type { Budget } from '../../lib/wire/usage.js';
 import { inputEncoder, note } from './client.js';
 import { encrypted, encryptionOf } from './encryption.js';
 import { HttpClient } from './http-client.js';
@@ -38,7 +37,7 @@ export interface SubmissionOptions extends PayloadOptions, MessageOptions {
 export const BUDGET_OPTIONS = ['budgetTokens', 'budgetTasks'];
 const ASK_OPTIONS = ['agent', 'priority', 'label', ...parametersOf(SHARED_OPTIONS)];
 
-export function budgetOption(limit: keyof Budget): Option {
+export function budgetOption(limit: 'tokens' | 'tasks'): Option {
   const help =
     limit === 'tokens'
       ? 'tokens that the task and its subtasks may use'
@@ -93,6 +92,7 @@ export function addTaskOptions(command: Command): void {
     .option('--conversation <name>', 'the conversation that the task belongs to')
     .option('--tenant <name>', 'the user or customer that the task is for; tenants take turns')
     .addOption(labelOption('label that lists filter by, never encrypted'))
+    .option('--budget-name <name>', "share --budget-tokens with the asker's other tasks of this name")
     .addOption(budgetOption('tokens'))
     .addOption(budgetOption('tasks'))
     .option('--header <name=value>', 'user header; may be repeated', parseHeader)

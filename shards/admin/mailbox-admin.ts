@@ -11,8 +11,8 @@ import type { ClusterNode, MailboxBalance } from '../../lib/mesh.js';
 import { type AdminScope, insideOf } from '../../lib/security/admin-rights.js';
 import type { Release } from '../../lib/telemetry/activity.js';
 import type { JobPage, JobRemoval, JobState } from '../../lib/telemetry/jobs.js';
+import { isOfBus } from '../control/mailbox-notice.js';
 import type { Answer, Query, QueryTo } from '../control/query.js';
-import { isLetterBox } from '../dead-letters/sheets.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
 import { notServedHere } from '../mailboxes/errors.js';
 import type { Home } from '../mailboxes/home.js';
@@ -113,7 +113,7 @@ export class MailboxAdmin {
     if (
       mailbox === undefined ||
       mailbox.notice.kind === 'copy' ||
-      isLetterBox(name) ||
+      isOfBus(name) ||
       !insideOf(scope)(mailbox.notice.pattern)
     )
       throw noMailbox(name);
@@ -176,7 +176,7 @@ export class MailboxAnswers {
     for (const { notice } of this.#table.inSlot(this.#exchange.settings.slot)) {
       const { name } = notice;
       const isOfKind = kind === null ? notice.kind !== 'copy' : kind === notice.kind;
-      if (isOfKind && !isLetterBox(name) && (cursor === null || name > cursor) && isInside(notice.pattern)) {
+      if (isOfKind && !isOfBus(name) && (cursor === null || name > cursor) && isInside(notice.pattern)) {
         insertSorted(names, name);
         if (names.length > limit + 1) names.pop();
       }

@@ -91,11 +91,7 @@ export function* searchRoute(
   for (const ref of table.inSlot(slot)) {
     const { name, kind, pattern } = ref.notice;
     const isCandidate = kind !== 'copy' && ref.isGroup !== isReserved(topic) && table.named(name) === ref;
-    if (
-      isCandidate &&
-      !ref.home?.isLetterBox &&
-      receives(pattern, name, knowsMailbox(ref.notice, sessions))
-    ) {
+    if (isCandidate && !ref.home?.isOfBus && receives(pattern, name, knowsMailbox(ref.notice, sessions))) {
       report.counts.mailboxes++;
       listMailbox(report, { name, node, consumers: ref.home?.consumers.size ?? 0 });
       if (ref.isGroup) {

@@ -110,6 +110,7 @@ export class JsonOperations {
       case 'piece':
       case 'unfollow':
       case 'onCancel':
+      case 'budget':
       case 'quota':
       case 'schedule':
       case 'schedules':

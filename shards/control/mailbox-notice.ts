@@ -44,3 +44,8 @@ export function numberOfHandle(handle: number): number {
 export function isCandidate({ placement, store = '' }: MailboxNotice): boolean {
   return placement !== undefined && placement.homeStore !== store;
 }
+
+/** Whether the bus keeps data of its own in this mailbox: dead letters, or named budgets. No agent can have such a name. */
+export function isOfBus(mailbox: string): boolean {
+  return mailbox.startsWith('agent:_');
+}

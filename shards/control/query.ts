@@ -4,6 +4,7 @@
  * routes a query by its row, and admin/answers.ts merges the answers to one that goes to all shards.
  */
 import * as agents from './queries/agents.js';
+import * as budgets from './queries/budgets.js';
 import * as figures from './queries/figures.js';
 import * as letters from './queries/letters.js';
 import * as mailboxes from './queries/mailboxes.js';
@@ -42,6 +43,7 @@ interface Row {
     | 'agents'
     | 'archive'
     | 'barrier'
+    | 'budgets'
     | 'letters'
     | 'mailboxes'
     | 'payloads'
@@ -122,6 +124,7 @@ const QUERIES = {
   schedules: { ask: schedules.page, by: 'schedules', at: 'allShards', needs: 'homes' },
   'schedule-count': { ask: object({ subject: text, except: text }), by: 'schedules', at: 'allShards', timeout: SHORT },
   share: { ask: shares.request, by: 'shares', at: 'named', needsMajority: true },
+  budget: { ask: budgets.request, by: 'budgets', at: 'named', needsMajority: true },
   quota: { ask: quotas.ticket, by: 'quotas', at: 'quotaShard' },
   quotas: { ask: none, by: 'quotas', at: 'quotaShard' },
 
@@ -169,6 +172,7 @@ const ANSWERS = {
   schedules: schedules.pageAnswer,
   'schedule-count': object({ count }),
   share: shares.answer,
+  budget: budgets.answer,
   quota: quotas.ticketAnswer,
   quotas: quotas.pageAnswer,
   part: payloads.partAnswer,

@@ -16,6 +16,8 @@ export interface Lineage {
 export interface Tally {
   readonly of: string;
   readonly models: ByModel;
+  /** The part of `models` that the task's named budget has counted. */
+  readonly settled?: ByModel | undefined;
 }
 
 export interface Charge {

@@ -58,7 +58,7 @@ export class UsageWatch {
       count++;
       bytes += home.mailbox.bytes;
       spareBytes += home.mailbox.spareBytes;
-      if (kind === 'copy' || home.isLetterBox || home.role.isOutranked) continue;
+      if (kind === 'copy' || home.isOfBus || home.role.isOutranked) continue;
       if (part > 0) keepTop(mailboxes, { name, part }, MAX_FULLEST, (one) => one.part);
       if (kind !== 'capability') continue;
       const capability = name.slice(`${kind}:`.length);

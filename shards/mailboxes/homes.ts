@@ -198,7 +198,7 @@ function updateGauges(home: Home, counters: Float64Array, isRemoved = false): vo
   home.gauged ??= GAUGES.map(() => 0);
   for (let i = 0; i < GAUGES.length; i++) {
     const [cell, of] = GAUGES[i];
-    const value = isRemoved || home.isLetterBox ? 0 : of(home);
+    const value = isRemoved || home.isOfBus ? 0 : of(home);
     counters[cell] += value - home.gauged[i];
     home.gauged[i] = value;
   }

@@ -277,13 +277,15 @@ export class StoredLimit {
 }
 
 /**
- * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule, a link or a value.
+ * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule, a link, a value or a budget.
  * A part stays with the bus, because its stand-in counts for it.
  */
 export function payerOf({ from, bytes, start, end }: Sent): string {
   if (from !== BUS_NAME) return from;
   const schedule = keptMarkOf<{ owner: string; status: string }>('schedule', bytes, start, end);
   if (schedule !== null) return schedule.status === 'removed' ? from : schedule.owner;
+  const budget = keptMarkOf<{ totals: { owner: string } }>('budget', bytes, start, end);
+  if (budget !== null) return budget.totals.owner || from;
   const kept =
     keptMarkOf<{ owner: string }>('link', bytes, start, end) ??
     keptMarkOf<{ owner: string }>('promise', bytes, start, end);

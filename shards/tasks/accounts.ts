@@ -5,6 +5,7 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { sleep } from '../../lib/repeating.js';
+import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import { isStopped } from '../../lib/wire/stops.js';
 import { hasLimit, MAX_TREE, tokensLeft } from '../../lib/wire/usage.js';
 import type { Charge, Reply } from '../control/task-query.js';
@@ -14,6 +15,7 @@ import { accountAbove, budgetClosed, checkSubtask, checkTokens, keepsAccount } f
 import type { FinishedTasks } from './finished.js';
 import { chargeAccount, type Forward, recordOf, repeat } from './forward.js';
 import { canRunAgain, hasEnded, isInSameState } from './life.js';
+import type { NamedBudgets } from './named-budgets.js';
 import { untilSafe } from './safe-wait.js';
 import { replaces } from './tallies.js';
 import type { Task } from './task.js';
@@ -28,20 +30,37 @@ export class Accounts {
   /** The tasks whose tally is on its way up. */
   readonly #reports = new Map<Task, Promise<void>>();
   readonly #finished: FinishedTasks;
+  readonly named: NamedBudgets;
 
-  constructor(forward: Forward, finished: FinishedTasks, counters: Float64Array) {
+  constructor(forward: Forward, finished: FinishedTasks, named: NamedBudgets, counters: Float64Array) {
+    this.named = named;
     this.#finished = finished;
     this.#counters = counters;
     this.#forward = forward;
   }
 
   /** Asks all budgets for one more model call, or for the subtask `child`. Resolves like `charge`, or rejects with BUDGET_SPENT. */
-  async admit(index: TaskIndex, task: Task, child?: string): Promise<number> {
-    const { run } = task.head;
+  admit(index: TaskIndex, task: Task, child?: string): Promise<number> {
     const of = child ?? task.record.address;
     const tally = task.tallies?.all.get(of)?.tally ?? { of, models: {} };
+    const wants = child === undefined ? 'call' : 'subtask';
+    return this.#noteRefusal(task, this.charge(index, task, { tally, wants }));
+  }
+
+  /** Like `admit`, for a read that asks for a model call, or ends the reservation of one. A named budget comes last. */
+  async admitCall(index: TaskIndex, task: Task, { spends, reserve }: ReadCall): Promise<number> {
+    const { run } = task.head;
+    const left = spends ? await this.admit(index, task) : Number.POSITIVE_INFINITY;
+    if (task.record.budget?.name === undefined || (spends && reserve?.tokens === 0)) return left;
+    const granted = await this.#noteRefusal(task, this.named.reserve(index, task, run!, reserve ?? 'guess'));
+    // A worker of 0.4.0 sends no estimate, and begins as many calls at once as this answer leaves room for.
+    return reserve === undefined ? Math.min(left, granted) : left;
+  }
+
+  async #noteRefusal(task: Task, consent: Promise<number>): Promise<number> {
+    const { run } = task.head;
     try {
-      return await this.charge(index, task, { tally, wants: child === undefined ? 'call' : 'subtask' });
+      return await consent;
     } catch (error) {
       if (error instanceof FlowbusError && error.code === 'BUDGET_SPENT') {
         task.overBudget = { run, message: error.message, wasRefused: true };
@@ -84,12 +103,12 @@ export class Accounts {
 
   /** Holds back the answer to a step with usage. So a root that has the results of its subtasks also has their usage. */
   afterReport(task: Task, reply: Reply): Reply {
-    if (task.record.parent === null || task.stage === 'archived') return reply;
+    const { parent, budget } = task.record;
+    if ((parent === null && budget?.name === undefined) || task.stage === 'archived') return reply;
     return {
       answer: (answer) => {
-        void Promise.race([this.report(task), sleep(REPORT_WAIT, { ref: false })]).then(() =>
-          reply.answer(answer),
-        );
+        const reported = Promise.all([this.report(task), this.named.report(task)]);
+        void Promise.race([reported, sleep(REPORT_WAIT, { ref: false })]).then(() => reply.answer(answer));
         return false;
       },
       pieces: () => false,

@@ -23,9 +23,17 @@ export function accountAbove({ head, record }: Task): string | null {
   return head.lineage?.account ?? record.parent;
 }
 
+/** Whether the task or one above it has a limit of its own. A named budget is none. */
+export function isUnderLimit({ record: { budget }, head }: Task): boolean {
+  return (
+    budget !== undefined &&
+    (budget.name === undefined || hasLimit(budget) || head.lineage?.hasBudget === true)
+  );
+}
+
 export function lineageBelow(parent: Task): Lineage {
   const account = keepsAccount(parent.record) ? undefined : accountAbove(parent)!;
-  const hasBudget = parent.record.budget !== undefined || undefined;
+  const hasBudget = isUnderLimit(parent) || undefined;
   return { account, hasBudget, asker: parent.head.lineage?.asker ?? parent.record.asker };
 }
 
@@ -36,12 +44,34 @@ export function budgetOf(
   before?: Budget,
 ): Budget | undefined {
   if (given === undefined) return before ?? (lineage?.hasBudget && {});
-  return { tokens: given.tokens ?? before?.tokens, tasks: given.tasks ?? before?.tasks };
+  const { name = before?.name, tokens = before?.tokens, tasks = before?.tasks } = given;
+  return name === undefined ? { tokens, tasks } : { name, tokens, tasks };
+}
+
+/** The budget that a subtask is submitted with. It spends from the named budget of its parent, and from no other. */
+export function budgetBelow({ budget }: TaskRecord, given: Budget | undefined): Budget | undefined {
+  if (given?.name !== undefined)
+    throw new FlowbusError(
+      'BAD_OPTION',
+      'A subtask uses the named budget of its parent, and cannot name one. Submit a task of its own instead.',
+    );
+  return budget?.name === undefined ? given : { ...given, name: budget.name };
+}
+
+/** Whether the tokens of a retry are the limit of the task's named budget. Throws if the retry names another one. */
+export function raisesNamed({ id, parent, budget }: TaskRecord, given: Budget | undefined): boolean {
+  const name = parent === null ? budget?.name : undefined;
+  if ((given?.name ?? name) !== name)
+    throw new FlowbusError(
+      'BAD_OPTION',
+      `The task ${id} was not submitted with the budget ${given!.name}, and a retry cannot change that. Submit a new task.`,
+    );
+  return name !== undefined && given?.tokens !== undefined;
 }
 
 /** A parent that submits a subtask again must not undo a retry that has raised its budget. */
 export function largerOf(given: Budget | undefined, before: Budget = {}): Budget | undefined {
-  const larger = (name: keyof Budget) =>
+  const larger = (name: 'tokens' | 'tasks') =>
     given![name] === undefined ? undefined : Math.max(given![name], before[name] ?? 0);
   return given && { tokens: larger('tokens'), tasks: larger('tasks') };
 }

@@ -24,12 +24,12 @@ function plus(a: ModelUsage, b: ModelUsage, sign = 1): ModelUsage {
   };
 }
 
-function totalOf(models: ByModel): ModelUsage {
+export function totalOf(models: ByModel): ModelUsage {
   return Object.values(models).reduce((sum, one) => plus(sum, one), NO_USAGE);
 }
 
 /** Beyond `most` names, further models add up under `other`. */
-function merged(models: ByModel, more: ByModel, sign: 1 | -1, most = MAX_MODELS): ByModel {
+export function merged(models: ByModel, more: ByModel, sign: 1 | -1, most = MAX_MODELS): ByModel {
   const sums = new Map(Object.entries(models));
   for (const [model, usage] of Object.entries(more)) {
     const name = sums.has(model) || sums.size < most ? model : 'other';
@@ -54,6 +54,12 @@ export function withCall(
 /** Reports may overtake each other. */
 export function replaces(tally: Tally, known: Tally | undefined): boolean {
   return known === undefined || totalOf(tally.models).calls > totalOf(known.models).calls;
+}
+
+/** Like `replaces`, for the messages of one task, which also write a tally again when more of it is settled. */
+export function isNewer(tally: Tally, known: Tally | undefined): boolean {
+  const settled = (one: Tally): number => totalOf(one.settled ?? {}).calls;
+  return replaces(tally, known) || settled(tally) > settled(known!);
 }
 
 /** The safe tallies of one task. */

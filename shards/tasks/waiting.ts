@@ -5,6 +5,7 @@ import { EntryState, type MailboxEntry } from '../mailbox-queue/mailbox-entry.js
 import { readMark } from '../marks/mark.js';
 import { shortFailure } from './failures.js';
 import { lacksWorker } from './life.js';
+import { waitsForBudget } from './named-budgets.js';
 import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
 
@@ -14,6 +15,7 @@ const MAX_SAMPLED = 256;
 /** Undefined if the task does not wait, or is suspended. */
 export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Waiting | undefined {
   const { mailbox } = index.home;
+  if (waitsForBudget(task)) return { reason: 'budget', name: task.record.budget!.name };
   const job = waitingJobOf(task);
   if (job === undefined)
     return index.begun.wasRefused(task)

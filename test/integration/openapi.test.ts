@@ -38,7 +38,9 @@ import {
 
 /** The files of shards/connections/http/ that name the parameters of these routes. */
 const PARSERS =
-  'tasks task-query task-deletion sharing share-links schedules publish request payloads query'.split(' ');
+  'tasks task-query task-deletion sharing share-links schedules budgets publish request payloads query'.split(
+    ' ',
+  );
 const WAIT = 30_000;
 
 describe('docs/openapi.yaml', function () {
@@ -242,6 +244,14 @@ describe('docs/openapi.yaml', function () {
     const large = { text: 'x'.repeat(2_000_000) };
     const { result } = await call('submitTask', 200, { capability: 'echo', wait: WAIT }, large);
     assert.deepEqual(await call('downloadPayload', 200, { address: result.payload.address }), large);
+  });
+
+  it('describes a named budget', async () => {
+    const options = { capability: 'review', wait: WAIT, tenant: 'acme', budgetName: 'acme/2027-01' };
+    await call('submitTask', 202, { ...options, budgetTokens: 100 }, {});
+    assert.equal((await call('getBudget', 200, { name: 'acme/2027-01' })).budget.used, 7);
+    assert.equal((await call('submitTask', 402, { ...options, budgetTokens: 7 }, {})).code, 'BUDGET_SPENT');
+    await call('getBudget', 404, { name: 'acme/2027-02' });
   });
 
   it('describes schedules', async () => {

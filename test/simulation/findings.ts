@@ -54,6 +54,9 @@ export const RIGHT = {
   'wrong-text':
     'A follower gets the whole text of a durable task, each piece once, across suspensions and crashes.',
   'suspension-counts': 'A suspension uses no attempt.',
+  'budget-miscounts':
+    'A named budget counts each stored call once, and an attempt that has ended holds no reservation.',
+  'budget-exceeded': 'A named budget is exceeded by at most the error of its estimates.',
   orphan: 'The children of a cancelled or failed task end too.',
   'task-leftovers': 'An ended task leaves no job behind, and the gauges count the tasks that exist.',
   'unexpected-error': 'Every failed call and every error event has a cause.',

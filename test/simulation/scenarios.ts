@@ -257,6 +257,16 @@ export const SCENARIOS = {
     outages: [2000, 30_000],
     copyShare: 1,
   },
+  /** Tasks whose model calls share named budgets. */
+  budgets: {
+    ...TASKS,
+    nodes: [3, 3],
+    actions: [30, 45],
+    pace: [200, 1500],
+    weights: { task: 20, isolate: 1, freeze: 0.5, fall: 1.5, crash: 3, disk: 0.5, retire: 0.5, die: 1 },
+    outages: [2000, 15_000],
+    copyShare: 1,
+  },
   /** Tasks with copies, while nodes cannot store. In slow runs a sickness often comes alone, and must end in a takeover. */
   sick: {
     ...TASKS,
@@ -398,9 +408,18 @@ export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
 /** The scenarios that a seed may draw. The others are left out because their runs take seconds. */
 export const DRAWN = SCENARIO_NAMES.filter(
   (name) =>
-    !['crew', 'tasks', 'payloads', 'durable', 'partitions', 'sick', 'damage', 'power', 'power-jobs'].includes(
-      name,
-    ),
+    ![
+      'crew',
+      'tasks',
+      'payloads',
+      'durable',
+      'budgets',
+      'partitions',
+      'sick',
+      'damage',
+      'power',
+      'power-jobs',
+    ].includes(name),
 );
 
 /** The kinds of actions that some scenario draws. */

@@ -1,6 +1,7 @@
 /** The model of tasks: their attempts, the steps that followers get, their ends, and the cluster at rest. */
 import type { FlowbusError, TaskStep } from '../../lib/client/index.js';
 import { hasEnded, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
+import type { Budgets } from './budgets.js';
 import { ClientError } from './clients.js';
 import type { FindingKind } from './findings.js';
 import { call } from './http.js';
@@ -62,6 +63,8 @@ interface Known {
 export class Tasks {
   /** Null unless the handlers are durable. */
   readonly replays: Replays | null;
+  /** Null unless the tasks have named budgets. */
+  budgets: Budgets | null = null;
   readonly #stage: Stage;
   /** By id. The id of a subtask is that of its parent, a dot and a number. */
   readonly #known = new Map<string, Known>();
@@ -168,6 +171,7 @@ export class Tasks {
     if (state === 'done') return attempts.some(({ end }) => end === 'returned');
     if (state === 'cancelled') return parent !== null || isCancelled === true;
     if (error!.cause === 'deadline') return this.#rootOf(name).wish!.deadline !== undefined;
+    if (error!.cause === 'budget') return this.budgets !== null;
     if (error!.cause === 'lost') {
       // The oldest job of a dead worker counts as failed, even if its handler has never begun.
       const isBlamed = (worker: string): boolean => error!.message.startsWith(`The worker ${worker} died`);
@@ -332,6 +336,7 @@ export class Tasks {
       else this.onEnd(name, record);
     }
     await this.#checkGauges([...records.values()]);
+    await this.budgets?.checkAtRest(records, (path) => this.#get(0, path));
   }
 
   async #checkGauges(records: readonly TaskRecord[]): Promise<void> {

@@ -8,6 +8,7 @@ import {
   type Task,
   type TaskOptions,
 } from '../../lib/client/index.js';
+import { Budgets } from './budgets.js';
 import { REFUSALS, REPEAT, repeat, sleep } from './calls.js';
 import { answerer, DurableRun, sendNotes } from './durable.js';
 import type { Stage } from './member.js';
@@ -55,6 +56,7 @@ export class Team {
       SCENARIOS[scenario].isDurable ? new Replays(stage) : null,
       scenario === 'partitions' || scenario === 'damage',
     );
+    if (scenario === 'budgets') this.#tasks.budgets = new Budgets(stage);
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
     const ballast = scenario === 'payloads' ? BALLAST : undefined;
     this.#programs = agents.map(
@@ -233,10 +235,17 @@ class Program {
     const { script, priority, key, deadline, cancelAfter, followAfter } = wish;
     const model = this.#model;
     model.onAsk(id, script, wish);
-    const options = { ...this.#optionsOf(id, script), priority, key, deadline };
+    const options = {
+      ...this.#optionsOf(id, script),
+      priority,
+      key,
+      deadline,
+      budget: model.budgets?.of(id),
+    };
     const task = await repeat(() =>
       agent.task(this.#targetOf(script), this.#loaded({ name: id, script }), options),
-    );
+    ).catch((error: FlowbusError) => (error.code === 'BUDGET_SPENT' ? null : Promise.reject(error)));
+    if (task === null) return;
     model.onConfirmed(id, task);
     const follow = async (delay: number, isLive: boolean): Promise<void> => {
       await sleep(delay);
@@ -306,6 +315,7 @@ class Program {
     const durable = model.replays && new DurableRun(task, attempt, model, model.replays, pause);
     for (const [i, move] of moves.entries()) {
       if (durable !== null && typeof move === 'string' && (await durable.make(move, i))) continue;
+      if (model.budgets !== null) await model.budgets.callModel(task, attempt, pause);
       const name = `${attempt.task}.${i}`;
       if (typeof move !== 'string') {
         model.onAsk(name, move);

@@ -16,7 +16,7 @@ from ._subscription import INBOX, Subscription
 from ._task import Task
 from ._trace import traceparent
 from ._turns import AskedTurn, Turn
-from ._usage import Budget, CallUsage, ModelUsage, TaskUsage
+from ._usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage
 from ._version import __version__ as __version__
 
 __all__ = [
@@ -33,6 +33,7 @@ __all__ = [
     "FlowbusError",
     "Message",
     "ModelUsage",
+    "NamedBudget",
     "Priority",
     "Quota",
     "QuotaTicket",

@@ -69,6 +69,7 @@ class Bus(Sending, Receiving):
     task = _asking.task
     tasks = _asking.tasks
     find_task = _asking.find_task
+    budget = _asking.budget
     turns = _turns.turns
     schedule = _schedules.schedule
     schedules = _schedules.schedules

@@ -251,7 +251,7 @@ class ModelCall:
                     if self._attempt.durable:
                         await self._attempt.durable.idleness.get_slot()
                 if model and time.monotonic() - since > _RECHECK_BUDGET_AFTER:
-                    await route.spending.check_budget()
+                    await route.spending.tokens_left()
                 if ticket:
                     ticket.used(tokens)
                 if model and self._end_span is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -21,7 +21,7 @@ from ._threads import log
 # The routes for which a bus has warned that it counts no tokens.
 _uncounted: WeakKeyDictionary[object, set[str]] = WeakKeyDictionary()
 _MOST_UNCOUNTED = 100
-# A wait for a quota keeps the task's slot for this long (s), because most are granted at once.
+# A wait for a quota or a named budget keeps the task's slot for this long (s). Most end at once.
 _KEEP_SLOT = 0.1
 
 
@@ -31,7 +31,10 @@ class Spending:
         self._reports: set[asyncio.Task[None]] = set()
         self._waiting = self._calling = self._tickets = 0
         self._pause = contextlib.ExitStack()
-        self._reservations = Reservations(self.check_budget)
+        self._reservations = Reservations(self.tokens_left)
+        # For a named budget: the sums of all its estimates, and of those whose calls have ended.
+        self._begun = self._ended = 0
+        self._turn = asyncio.Lock()
         # It runs while a call waits for a quota.
         self._offer: asyncio.Task[None] | None = None
 
@@ -69,13 +72,27 @@ class Spending:
                 route,
             )
 
-    async def check_budget(self) -> float:
-        """Returns the tokens that are left."""
-        attempt = self._attempt
-        if "budget" not in attempt.record:
+    @property
+    def _is_named(self) -> bool:
+        return "name" in self._attempt.record.get("budget", {})
+
+    async def check_budget(self) -> None:
+        """A named budget reserves a guess for the call that follows."""
+        await (self._queue(lambda: self._spend({})) if self._is_named else self.tokens_left())
+
+    async def tokens_left(self) -> float:
+        """What the limits of this task and of those above it leave. It reserves nothing."""
+        if "budget" not in self._attempt.record:
             return math.inf
+        return await self._spend(self._reservation(0) if self._is_named else {})
+
+    def _reservation(self, tokens: int) -> Event:
+        return {"reserve": {"tokens": tokens, "begun": self._begun, "ended": self._ended}}
+
+    async def _spend(self, fields: Event) -> float:
+        attempt = self._attempt
         await self.until_reported()
-        read = {"op": "read", **(attempt.parent or {}), "spends": True}
+        read = {"op": "read", **(attempt.parent or {}), "spends": True, **fields}
         try:
             record = (await attempt.work(attempt.calls.call(read)))["task"]
         except FlowbusError as error:
@@ -84,9 +101,35 @@ class Spending:
             raise
         return float(record["budget"].get("tokens", math.inf) - record.get("usage", {}).get("tokens", 0))
 
-    def reserve(self, tokens: int) -> contextlib.AbstractAsyncContextManager[None]:
-        has_budget = "budget" in self._attempt.record
-        return self._reservations.reserve(tokens) if has_budget else contextlib.nullcontext()
+    @contextlib.asynccontextmanager
+    async def reserve(self, tokens: int) -> AsyncIterator[None]:
+        """Waits while running calls may use up a budget. Report the call's usage inside the block."""
+        async with contextlib.AsyncExitStack() as held:
+            if "budget" in self._attempt.record:
+                await held.enter_async_context(self._reservations.reserve(tokens))
+            if self._is_named:
+                async with self._turn:
+                    # The broker may have granted a call that was cancelled.
+                    held.callback(self._release, tokens)
+                    try:
+                        await self._queue(lambda: self._spend(self._reservation(tokens)))
+                    finally:
+                        self._begun += tokens
+            yield
+
+    def _release(self, tokens: int) -> None:
+        attempt = self._attempt
+        self._ended += tokens
+        read = {"op": "read", **(attempt.parent or {}), **self._reservation(0)}
+
+        async def tell() -> None:
+            await self.until_reported()
+            # The end of the attempt frees the reservation too.
+            with contextlib.suppress(FlowbusError):
+                if attempt.ended is None:
+                    await attempt.calls.call(read)
+
+        attempt.calls.line.spawn(tell())
 
     def ticket(
         self, quota: Quota, tokens: float, name: str | None = None, since: float | None = None
@@ -123,7 +166,7 @@ class Spending:
             grant.cancel()
         await durable.leave_at(name)
 
-    async def _queue(self, until_granted: Grant) -> None:
+    async def _queue(self, until_granted: Callable[[], Awaitable[object]]) -> None:
         """The task lends its slot while any of its calls waits."""
         self._offer = self._offer or asyncio.create_task(self._attempt.offer_slot(_KEEP_SLOT))
         try:

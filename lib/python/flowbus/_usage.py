@@ -11,19 +11,24 @@ from ._threads import R
 
 MOST_TOKENS = 1_000_000_000
 """The most that one call can count."""
+MOST_BUDGET_NAME = 256
 
 
 @dataclass(frozen=True, kw_only=True)
 class Budget:
     """Limits for a task and all tasks below it. An omitted one does not apply."""
 
+    name: str | None = None
+    """All tasks of one owner with this name share `tokens`. The latest submitted limit holds."""
     tokens: int | None = None
     """Once this many are used, no further model call begins."""
     tasks: int | None = None
     """Subtasks at any depth."""
 
     def __post_init__(self) -> None:
-        for name, value in check.given(**vars(self)).items():
+        if self.name is not None:
+            check.text("A budget's name", self.name, MOST_BUDGET_NAME)
+        for name, value in check.given(tokens=self.tokens, tasks=self.tasks).items():
             check.whole(f"A budget's {name}", value, 0, 50_000 if name == "tasks" else 2**53 - 1)
 
 
@@ -59,6 +64,22 @@ class TaskUsage(ModelUsage):
     """For a task with a budget: the subtasks below it."""
 
 
+@dataclass(frozen=True)
+class NamedBudget:
+    """A budget that tasks share by its name."""
+
+    name: str
+    owner: str
+    tokens: int
+    """The latest submitted limit."""
+    used: int
+    """The input and output tokens of all calls that have ended."""
+    reserved: int
+    """The estimates of the calls that run now."""
+    models: dict[str, ModelUsage]
+    tenant: str | None = None
+
+
 def check_tokens(option: str, value: object) -> int:
     """Estimates such as `len(text) / 4` are rounded up."""
     if isinstance(value, bool) or not isinstance(value, int | float) or not value >= 0:
@@ -70,6 +91,8 @@ def budget_field(budget: object) -> Event | None:
     """None if it sets no limit."""
     if budget is not None and not isinstance(budget, Budget):
         check.refuse("budget", "a flowbus.Budget(tokens=..., tasks=...)", budget)
+    if budget is not None and budget.name is not None and budget.tokens is None:
+        check.refuse("A named budget's tokens", "a whole number", None)
     return None if budget is None else check.given(**vars(budget)) or None
 
 

@@ -46,6 +46,7 @@ class Bus(Blocking[_bus.Bus]):
     schedule = blocking_as(Schedule, _bus.Bus.schedule)
     schedules = blocking_as(lambda found: [Schedule(each) for each in found], _bus.Bus.schedules)
     unschedule = blocking(_bus.Bus.unschedule)
+    budget = blocking(_bus.Bus.budget)
     work = _bus.Bus.work
     drain = blocking(_bus.Bus.drain)
     close = blocking(_bus.Bus.close)

@@ -37,10 +37,11 @@ import {
   WORKER_STEPS,
 } from '../task.js';
 import { LATEST_DATE, nameFrom, parentFrom, targetFrom, taskIdFrom, taskNameFrom } from '../task-parser.js';
-import { BUDGET, CALL_USAGE } from '../usage.js';
+import { type Budget, CALL_USAGE, hasLimit, MAX_BUDGET_NAME, MAX_TREE, RESERVATION } from '../usage.js';
 import {
   choice,
   choices,
+  closedRecord,
   count,
   flag,
   internal,
@@ -65,6 +66,20 @@ const OTHER_STEPS = [...ASKER_STEPS, 'wake'];
 
 const name = (greatest = MAX_TASK_ID): Optional<string> => text((f, field) => nameFrom(f, field, greatest));
 const isAddress = (value: unknown): boolean => isText(value) && mailboxOfTask(value) !== null;
+
+/** A budget that sets no limit counts as absent. */
+export const BUDGET: Optional<Budget> = refined(
+  closedRecord<Budget>({
+    name: newer('share a budget', name(MAX_BUDGET_NAME)),
+    tokens: count(),
+    tasks: count(0, MAX_TREE),
+  }),
+  (budget, f, field) => {
+    if (budget.name !== undefined && budget.tokens === undefined)
+      f.refuse(field, 'given with tokens if it has a name');
+    return hasLimit(budget) ? budget : undefined;
+  },
+);
 
 /** The door replaces an id by the address. */
 const TASK: Row<string> = required({ read: taskNameFrom, holds: isAddress });
@@ -190,6 +205,8 @@ const READ = {
   stopped: flag,
   /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No steps come. */
   spends: flag,
+  /** With `run`, for a named budget: reserves the estimate of that call, and frees those of calls that have ended. */
+  reserve: newer('share a budget', RESERVATION),
   /** Picks one of the tasks that have had this address. Without it, the newest is read. */
   createdAt: count(),
 };

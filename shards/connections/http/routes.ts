@@ -23,6 +23,7 @@ import { jsonPage } from '../commands.js';
 import { routeOf } from '../route-question.js';
 import { type AuthorisedCall, answer, answerJson, type HttpCall, type RouteCall } from './answer.js';
 import type { HttpApi } from './api.js';
+import { showBudget } from './budgets.js';
 import { can } from './can.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from './event-writer.js';
 import { jobPage, jobRemoval } from './jobs.js';
@@ -109,6 +110,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
   { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
+  { path: '/v1/budgets/:name', needs: 'token', GET: showBudget, cors: true },
   { path: '/v1/schedules', needs: 'token', GET: findSchedules, cors: true },
   { path: '/v1/schedules/:name/pause', needs: 'token', POST: changeSchedule('pause'), cors: true },
   { path: '/v1/schedules/:name/resume', needs: 'token', POST: changeSchedule('resume'), cors: true },

@@ -12,6 +12,7 @@ import { expectAnswer } from '../../admin/answers.js';
 import type { Query } from '../../control/query.js';
 import { notServedHere } from '../../mailboxes/errors.js';
 import { hasEnded } from '../../tasks/life.js';
+import { eraseBudgets } from '../budget-calls.js';
 import type { ConnectionContext } from '../context.js';
 import type { RouteCall } from './answer.js';
 import type { HttpApi } from './api.js';
@@ -66,7 +67,18 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
     for (const name of page.missing) missing.add(name);
     total.cursor = page.cursor;
   } while (total.cursor !== null && performance.now() < end && !call.res.destroyed);
+  const { tenant } = list.filter;
+  if (total.cursor === null && tenant !== undefined && coversBudgets(call))
+    await eraseBudgets(context, tenant);
   return { ...total, missing: [...missing] };
+}
+
+/** A tenant's budgets span capabilities, so they go only with all its tasks. Any other deletion refunds nothing. */
+function coversBudgets({ query, admin }: RouteCall): boolean {
+  return (
+    admin.scope('change') === undefined &&
+    query.keys().every((name) => ['tenant', 'history', 'cursor', 'dryRun'].includes(name))
+  );
 }
 
 /** The router asks these paths only for a token, because their other methods serve every client. */

@@ -1,7 +1,7 @@
 /** The shapes of the queries for the summary of all tasks, and for the reasons why some tasks wait. */
 import type { ErrorGroup, WorkPage, WorkRow } from '../../../lib/telemetry/work.js';
 import { TASK_STATES } from '../../../lib/wire/task.js';
-import { type Checked, count, list, object, oneOf, orNull, shape, text } from '../shape.js';
+import { type Checked, count, flag, list, object, oneOf, orNothing, orNull, shape, text } from '../shape.js';
 import { missing } from './rights.js';
 import { waiting } from './tasks.js';
 
@@ -20,7 +20,9 @@ const row = shape<WorkRow>({
 });
 
 export const waits = object({
-  tasks: list(object({ address: text, state: oneOf(...TASK_STATES), worker: orNull(text) })),
+  tasks: list(
+    object({ address: text, state: oneOf(...TASK_STATES), worker: orNull(text), hasBudget: orNothing(flag) }),
+  ),
 });
 
 /** A quota and a mailbox have different homes, so `quotas` joins the rows only when all have answered. */

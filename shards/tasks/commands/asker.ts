@@ -3,12 +3,13 @@ import { FlowbusError } from '../../../lib/errors.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { AskCall, StepCall, TaskRecord } from '../../../lib/wire/task.js';
 import { checkTenant } from '../../../lib/wire/tenants.js';
+import type { Budget } from '../../../lib/wire/usage.js';
 import { type Caller, ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
 import { neverServed, unavailable } from '../../mailboxes/errors.js';
 import { readMark } from '../../marks/mark.js';
 import { find } from '../access.js';
 import { addressOf } from '../address.js';
-import { budgetOf, failureFromParent, largerOf } from '../budgets.js';
+import { budgetOf, failureFromParent, largerOf, raisesNamed } from '../budgets.js';
 import { PAST_DEADLINE } from '../failures.js';
 import { answerOf } from '../forward.js';
 import { firstRecordOf, isOpenQuestion, type Refusal, refusalOf, type TaskEvent } from '../life.js';
@@ -49,6 +50,10 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   if (index.home.isUnserved && !call.waitForWorker) throw neverServed(call.to);
   // Accepted tasks need their subtasks and clean-ups to end.
   if (parent === undefined) index.checkArchive();
+  if (parent === undefined && call.budget?.name !== undefined && call.budget.tokens !== undefined) {
+    setLimitFirst({ asker: caller.name, tenant: call.tenant }, call.budget, query, reply, parts);
+    return;
+  }
   const link = call.after === undefined ? undefined : linkOf(index, caller, call);
   if (fetchesPayloadFirst(index, null, query, reply, parts)) return;
   const head = {
@@ -153,6 +158,10 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
   if (!fresh) checkStepCount(task);
   if (task.safe?.steps !== record.steps)
     throw unavailable(`The end of the task ${record.id} is being stored.`);
+  if (raisesNamed(record, budget)) {
+    setLimitFirst(record, { ...budget, name: record.budget!.name }, query, reply, parts);
+    return;
+  }
   if (returnsFromArchiveFirst(index, task, query, reply, parts)) return;
   const mark = input && readMark(input);
   if (input === null || mark === null)
@@ -215,6 +224,22 @@ function checkRunningAgain(
 
 function checkNotDeleting(index: TaskIndex, { record: { address, id } }: Task): void {
   if (index.transitOf(address) === 'deleting') throw unavailable(`An admin is deleting the task ${id}.`);
+}
+
+/** Stores the limit of a named budget. The command then starts again without the tokens, which are no limit of the task's own. */
+function setLimitFirst(
+  { asker, tenant }: Pick<TaskRecord, 'asker' | 'tenant'>,
+  { name, tokens, tasks }: Budget,
+  query: Query<AskCall | StepCall>,
+  reply: Reply,
+  { accounts, restart }: CommandParts,
+): void {
+  const call = { ...query.call, budget: { name, tasks } };
+  const stored = accounts.named.ask({ action: 'limit', owner: asker, name: name!, tenant, tokens: tokens! });
+  replyWith(
+    stored.then(() => answerOf(restart, { ...query, call })),
+    reply,
+  );
 }
 
 /** Returns true if the task is archived. Its messages are then written back, and the command starts again. */

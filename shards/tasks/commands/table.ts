@@ -93,7 +93,7 @@ export function commandOf({ caller, call }: TaskQuery): CommandName {
   if (caller.news) return 'wakeParent';
   if (caller.awaits) return 'watchSubtask';
   if (caller.resumes) return 'resumeSubtask';
-  if (call.spends) return 'admitModelCall';
+  if (call.spends || call.reserve) return 'admitModelCall';
   if (call.stopped) return 'freeKey';
   if (call.ends !== undefined) return 'unfollow';
   if (caller.parent === undefined) return 'read';

@@ -1,17 +1,20 @@
 /** The usage, the budget and the quota tickets of one attempt. */
 import type { FlowbusError } from '../../../errors.js';
+import type { ReadCall } from '../../../wire/calls/tasks.js';
 import type { Quota } from '../../../wire/quota.js';
-import { type CallUsage, tokensLeft } from '../../../wire/usage.js';
+import type { TaskRecord } from '../../../wire/task.js';
+import { type CallUsage, type Reservation, tokensLeft } from '../../../wire/usage.js';
 import { onAbort } from '../../aborting.js';
-import type { QuotaTicket, TakeOptions, Ticket } from '../../quotas.js';
+import type { QuotaTicket, Ticket } from '../../quotas.js';
 import type { Attempt, WorkParts } from '../attempt.js';
+import { NamedReservations } from './named-reservations.js';
 import { Reservations } from './reservations.js';
 
 /** The routes for which an agent has warned that it counts no tokens. */
 const UNCOUNTED = new WeakMap<WorkParts, Set<string>>();
 const MAX_UNCOUNTED = 100;
 
-/** A wait for a quota keeps the task's slot for this long (ms), because most are granted at once. */
+/** A wait for a quota or a named budget keeps the task's slot for this long (ms), because most are granted at once. */
 const KEEP_SLOT = 100;
 /** Milliseconds. The home takes late usage only until it archives the task. */
 const LATE_PATIENCE = 2000;
@@ -31,8 +34,12 @@ export class Spending {
   /** Resolves when the home has all usage so far, because steps go in order. */
   #counted: Promise<void> | undefined;
   readonly #calls = { waiting: 0, running: 0 };
-  readonly #reservations = new Reservations(() => this.#tokensLeft(this.#attempt.end.signal));
-  /** Set while a call waits for a quota. */
+  readonly #reservations = new Reservations(() =>
+    this.#tokensLeft(this.#attempt.end.signal, this.#named?.current),
+  );
+  /** Null unless the task has a named budget. */
+  readonly #named: NamedReservations | null = null;
+  /** Set while a call waits for a quota or a named budget. */
   #takeSlot: (() => void) | undefined;
   #resumeClock: (() => void) | undefined;
   /** Numbers the calls outside steps that have no checkpoint, so that a replay gives their waits the same names. */
@@ -41,6 +48,12 @@ export class Spending {
   constructor(attempt: Attempt, parts: WorkParts) {
     this.#attempt = attempt;
     this.#parts = parts;
+    if (attempt.record?.budget?.name !== undefined)
+      this.#named = new NamedReservations({
+        ask: (reserve, signal) => this.#waitFor(this.#tokensLeft(signal, reserve)),
+        // If this fails, the end of the attempt frees the reservation.
+        tell: (reserve) => void this.#read({ reserve }, attempt.end.signal).catch(() => undefined),
+      });
   }
 
   /** Never rejects. */
@@ -69,24 +82,47 @@ export class Spending {
     this.#parts.events.warning({ code: 'UNCOUNTED_CALL', message }, true);
   }
 
-  /** Rejects with BUDGET_SPENT. */
+  /** Rejects with BUDGET_SPENT. A named budget reserves a guess for the call that follows. */
   async checkBudget(signal: AbortSignal): Promise<void> {
-    if (this.#attempt.record?.budget !== undefined) await this.#noteRefusal(this.#tokensLeft(signal));
+    if (this.#named === null) return this.checkAgain(signal);
+    await this.#noteRefusal(this.#waitFor(this.#tokensLeft(signal)));
+  }
+
+  /** Like `checkBudget`, for a call that has its reservation. */
+  async checkAgain(signal: AbortSignal): Promise<void> {
+    if (this.#attempt.record?.budget !== undefined)
+      await this.#noteRefusal(this.#tokensLeft(signal, this.#named?.current));
   }
 
   /** See `Reservations.reserve`. Undefined without a budget. */
   reserve(tokens: number, signal: AbortSignal): Promise<() => void> | undefined {
     if (this.#attempt.record?.budget === undefined) return undefined;
-    return this.#noteRefusal(this.#reservations.reserve(tokens, signal));
+    return this.#noteRefusal(this.#reserve(tokens, signal));
   }
 
-  #tokensLeft(signal: AbortSignal): Promise<number> {
+  async #reserve(tokens: number, signal: AbortSignal): Promise<() => void> {
+    const release = await this.#reservations.reserve(tokens, signal);
+    try {
+      const releaseNamed = await this.#named?.reserve(tokens, signal);
+      return () => {
+        releaseNamed?.();
+        release();
+      };
+    } catch (error) {
+      release();
+      throw error;
+    }
+  }
+
+  #tokensLeft(signal: AbortSignal, reserve?: Reservation): Promise<number> {
+    return this.#attempt.work(async () => tokensLeft(await this.#read({ spends: true, reserve }, signal)));
+  }
+
+  async #read(fields: Pick<ReadCall, 'spends' | 'reserve'>, signal: AbortSignal): Promise<TaskRecord> {
     const { record, run } = this.#attempt;
-    return this.#attempt.work(async () => {
-      await this.#counted;
-      const call = { call: 'read', task: record!.address, run, after: 0, only: [], spends: true } as const;
-      return tokensLeft((await this.#parts.taskLine.call(call, { signal })).task);
-    });
+    await this.#counted;
+    const call = { call: 'read', task: record!.address, run, after: 0, only: [], ...fields } as const;
+    return (await this.#parts.taskLine.call(call, { signal })).task;
   }
 
   #noteRefusal<T>(check: Promise<T>): Promise<T> {
@@ -104,7 +140,10 @@ export class Spending {
     const { durable, lane, record } = this.#attempt;
     const take =
       quota &&
-      ((signal: AbortSignal) => this.#take(quota, { tokens, lane, signal, since, task: record?.address }));
+      ((signal: AbortSignal) =>
+        this.#waitFor(
+          this.#parts.quotas.take(quota, { tokens, lane, signal, since, task: record?.address }),
+        ));
     if (durable === null) return take?.(signal);
     return durable.beforeCall(
       name ?? `@quota ${durable.scopes.isInStep ? 0 : ++this.#unnamed}`,
@@ -113,11 +152,11 @@ export class Spending {
     );
   }
 
-  async #take(quota: Quota, options: TakeOptions): Promise<Ticket> {
+  async #waitFor<T>(permission: Promise<T>): Promise<T> {
     const endWait = this.track('waiting');
     this.#takeSlot ??= this.#attempt.offerSlot(KEEP_SLOT);
     try {
-      return await this.#parts.quotas.take(quota, options);
+      return await permission;
     } finally {
       endWait();
       if (this.#calls.waiting === 0) {

@@ -1,0 +1,135 @@
+/**
+ * The rules of a named budget, as functions from its state to the next one.
+ *
+ * A task reports its running total, and the budget adds what it has not counted yet. Either side remembers how much that
+ * is: first the budget, in the task's `Share`, and then the task, as `settled`. The share stays until a report shows that
+ * the task has stored its part. So each call counts once, whichever side crashes.
+ */
+import { FlowbusError } from '../../lib/errors.js';
+import { counted, exactly } from '../../lib/telemetry/format.js';
+import { checkTenant } from '../../lib/wire/tenants.js';
+import type { ByModel } from '../../lib/wire/usage.js';
+import { type Limit, RESERVATION_AGE, type Report } from '../control/queries/budgets.js';
+import { merged, totalOf } from '../tasks/tallies.js';
+
+/** A call without an estimate reserves the mean of the budget's calls, and before the first one this many tokens. */
+const FIRST_GUESS = 2000;
+/** No call may follow a guess, and the task may then wait for a subtask that needs those tokens. */
+const GUESS_AGE = 2 * 60_000;
+/** A share outlasts the reports that are still on their way, or else any outage of its task's home. */
+const CONFIRMED_AGE = 5 * 60_000;
+const UNCONFIRMED_AGE = 30 * 86_400_000;
+
+export interface Totals extends Limit {
+  readonly models: ByModel;
+  /** The smallest estimate that it has granted. */
+  readonly least?: number | undefined;
+}
+
+/** What a budget knows of one task. */
+export interface Share {
+  readonly task: string;
+  /** The usage that is part of the totals, and whether the task has stored that it is. */
+  readonly models: ByModel;
+  readonly isConfirmed: boolean;
+  /** These three belong to the attempt `run`. See `Reservation` for the sums. */
+  readonly run?: string | undefined;
+  readonly begun: number;
+  readonly ended: number;
+  readonly guess: number;
+}
+
+export interface Verdict {
+  readonly totals: Totals;
+  readonly share: Share;
+  /** See `BudgetOutcome`. */
+  readonly granted?: number | undefined;
+  readonly refusal?: FlowbusError | undefined;
+}
+
+export function usedOf({ models }: Totals): number {
+  const { input, output } = totalOf(models);
+  return input + output;
+}
+
+/** `age` is the time since the share has changed (ms). */
+export function reservedBy({ begun, ended, guess }: Share, age: number): number {
+  return (age < RESERVATION_AGE ? Math.max(0, begun - ended) : 0) + (age < GUESS_AGE ? guess : 0);
+}
+
+/** How long (ms) the share must stay after its latest change. */
+export function lifeOf(share: Share): number {
+  if (!share.isConfirmed) return UNCONFIRMED_AGE;
+  return reservedBy(share, 0) > 0 ? RESERVATION_AGE : CONFIRMED_AGE;
+}
+
+/** Throws BAD_OPTION if the budget belongs to another tenant. */
+export function withLimit(before: Totals | undefined, { owner, name, tenant, tokens }: Limit): Totals {
+  if (before === undefined) return { owner, name, tenant, tokens, models: {} };
+  if (before.tenant !== undefined && tenant !== undefined) checkTenant('budget', name, before, { tenant });
+  return { ...before, tenant: before.tenant ?? tenant, tokens };
+}
+
+/** A budget never grants more than it has left, so a rest remains. It takes no new task once no call so far would fit. */
+export function refusalOfTask(totals: Totals): FlowbusError | undefined {
+  return leftOf(totals) < (totals.least ?? 1) ? spent(totals, '') : undefined;
+}
+
+/** `others` are the tokens that other tasks have reserved. */
+export function judge(before: Totals, known: Share | undefined, report: Report, others: number): Verdict {
+  const { task, run, wish, settled } = report;
+  const old = longer(known?.models ?? {}, settled);
+  const models = longer(old, report.models);
+  const totals = { ...before, models: merged(before.models, merged(models, old, -1), 1) };
+  const held = run !== undefined && known?.run === run ? known : { begun: 0, ended: 0, guess: 0 };
+  const sums = typeof wish === 'object' ? wish : held;
+  const wants = wish === 'guess' || (wish !== undefined && wish.tokens > 0);
+  const share: Share = {
+    task,
+    models,
+    isConfirmed: longer(settled, models) === settled,
+    run,
+    begun: Math.max(held.begun, sums.begun),
+    ended: Math.max(held.ended, sums.ended),
+    guess: wants || models !== old ? 0 : held.guess,
+  };
+  if (!wants) return { totals, share, granted: 0 };
+
+  const left = leftOf(totals);
+  const tokens = wish === 'guess' ? Math.max(1, Math.min(meanOf(totals), left)) : wish.tokens;
+  const begun = wish === 'guess' ? share.begun : wish.begun + tokens;
+  const isRepeat = wish !== 'guess' && share.begun >= begun;
+  if (isRepeat) return { totals, share, granted: tokens };
+  if (tokens > left)
+    return {
+      totals,
+      share,
+      refusal: spent(totals, left > 0 ? `, and the call may need ${exactly(tokens)}` : ''),
+    };
+  const next = { ...share, begun, guess: wish === 'guess' ? tokens : 0 };
+  if (others + reservedBy(next, 0) > left) return { totals, share };
+  const least = wish === 'guess' ? totals.least : Math.min(totals.least ?? tokens, tokens);
+  return { totals: { ...totals, least }, share: next, granted: tokens };
+}
+
+/** Of two running totals of one task, the later one. The first if they are equal. */
+function longer(a: ByModel, b: ByModel): ByModel {
+  return totalOf(b).calls > totalOf(a).calls ? b : a;
+}
+
+function leftOf(totals: Totals): number {
+  return Math.max(0, totals.tokens - usedOf(totals));
+}
+
+function meanOf(totals: Totals): number {
+  const { calls } = totalOf(totals.models);
+  return calls === 0 ? FIRST_GUESS : Math.ceil(usedOf(totals) / calls);
+}
+
+/** tasks/budgets.ts recognizes the first words when a parent rethrows the error. */
+function spent(totals: Totals, need: string): FlowbusError {
+  return new FlowbusError(
+    'BUDGET_SPENT',
+    `The budget of ${counted(totals.tokens, 'token')} is spent: ${totals.name} has ${exactly(leftOf(totals))} left${need}. Submit or retry a task with a larger one.`,
+  );
+}

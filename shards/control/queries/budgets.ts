@@ -1,0 +1,70 @@
+/** The shapes of the queries about named budgets. */
+import { mailboxName } from '../../../lib/mailbox.js';
+import type { NamedBudget } from '../../../lib/wire/budget.js';
+import { RESERVATION, type Reservation } from '../../../lib/wire/usage.js';
+import {
+  byField,
+  type Checked,
+  count,
+  either,
+  object,
+  oneOf,
+  orNothing,
+  orNull,
+  shape,
+  text,
+  trusted,
+} from '../shape.js';
+import { models } from './tasks.js';
+
+/** This mailbox holds all named budgets of the cluster. No agent can have its name. */
+export const BUDGETS_MAILBOX: string = mailboxName('agent', '_budgets', '');
+/** A reservation ends this long (ms) after its task's latest change at most. The task's home may be lost. */
+export const RESERVATION_AGE = 30 * 60_000;
+
+const key = { owner: text, name: text };
+
+/** What the home of a task tells the task's budget. It has only running totals, so it is safe to repeat. */
+const report = object({
+  ...key,
+  /** Its address and its creation time. */
+  task: text,
+  /** The attempt that runs. The reservations of all others are over. */
+  run: orNothing(text),
+  /** The task's own usage, and the part of it that the task knows to be counted. */
+  models,
+  settled: models,
+  /** `guess` is for a call without an estimate. */
+  wish: orNothing(either(trusted<Reservation>(RESERVATION.holds), oneOf('guess'))),
+});
+export type Report = Checked<typeof report>;
+
+const limit = object({ ...key, tenant: orNothing(text), tokens: count });
+export type Limit = Checked<typeof limit>;
+
+export const request = object({
+  mailbox: text,
+  request: byField('action', {
+    read: object(key),
+    limit,
+    report,
+    erase: object({ tenant: text }),
+  }),
+});
+export type BudgetRequest = Checked<typeof request>['request'];
+
+export const answer = object({
+  budget: orNull(
+    shape<NamedBudget>({
+      ...key,
+      tenant: orNothing(text),
+      tokens: count,
+      used: count,
+      reserved: count,
+      models,
+    }),
+  ),
+  /** For a report with a wish: the tokens that are reserved for the call. Absent if the call must wait. */
+  granted: orNothing(count),
+});
+export type BudgetOutcome = Checked<typeof answer>;
