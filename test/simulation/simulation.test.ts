@@ -60,6 +60,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 3 runs with named budgets (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'budgets', '--from', '1', '--runs', '3');
+    assert.equal(status, 0, text);
+  });
+
   it('finds nothing in 20 runs with partitions (long)', async () => {
     const { status, text } = await simulate('--scenario', 'partitions', '--from', '1', '--runs', '20');
     assert.equal(status, 0, text);
