@@ -167,6 +167,7 @@ paths:
         Permanently deletes the finished tasks that match the filters, however old they are. It needs an admin, and
         either filters or `all`. An empty filter is refused, and `state` may name only `done`, `failed` and
         `cancelled`. One request works for about a second, so repeat it with its `cursor` until that is null.
+        With `tenant` and no other filter but the target, it also deletes the values of that tenant's promises.
       parameters:
         - $ref: '#/components/parameters/filterState'
         - $ref: '#/components/parameters/filterCapability'
@@ -487,6 +488,56 @@ paths:
         default: { $ref: '#/components/responses/OtherError' }
 
   # Schedules.
+  /v1/promises/{name}:
+    parameters:
+      - name: name
+        in: path
+        required: true
+        description: The name of the promise, of up to 512 bytes. It may contain slashes.
+        schema: { type: string }
+    post:
+      operationId: resolvePromise
+      tags: [tasks]
+      summary: Give a promise its value
+      description: >-
+        The body is the value, of up to 60 KiB. Each task of the target that waits for the name gets it, now or within
+        `ttl`. The first value wins. Give either `capability` or `agent`. It needs the right `resolve`, or an admin of the
+        target.
+      parameters:
+        - $ref: '#/components/parameters/capability'
+        - $ref: '#/components/parameters/agent'
+        - name: tenant
+          in: query
+          description: Only this tenant's tasks get the value. Without it, the tasks of all tenants do.
+          schema: { type: string }
+        - name: ttl
+          in: query
+          description: How long the value stays for tasks that wait later.
+          schema: { type: integer, format: int64, minimum: 1, maximum: 31622400000, default: 604800000 }
+        - name: id
+          in: query
+          description: A repeat with the `id` of the stored value is not reported as a duplicate.
+          schema: { type: string }
+        - $ref: '#/components/parameters/waitForWorker'
+        - $ref: '#/components/parameters/contentEncoding'
+      requestBody: { $ref: '#/components/requestBodies/Payload' }
+      responses:
+        '200':
+          description: The promise has a value, and that value is stored.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [duplicate, expiresAt]
+                properties:
+                  duplicate: { type: boolean, description: 'An earlier request has resolved the promise, and its value stands.' }
+                  expiresAt: { type: integer, format: int64, description: When the stored value expires. }
+                  warning: { type: string, description: Says that the body is almost JSON. }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        '404': { $ref: '#/components/responses/NoReceiver' }
+        '409': { $ref: '#/components/responses/TaskConflict' }
+        default: { $ref: '#/components/responses/OtherError' }
+
   /v1/schedules:
     get:
       operationId: listSchedules
@@ -1018,7 +1069,7 @@ paths:
         - name: action
           in: query
           required: true
-          schema: { type: string, enum: [publish, subscribe, group, send, capability, quota, type, admin] }
+          schema: { type: string, enum: [publish, subscribe, group, send, capability, quota, resolve, type, admin] }
         - name: subject
           in: query
           description: >-
@@ -2034,7 +2085,7 @@ components:
       description: >-
         Several tasks have this id, so use the address (`AMBIGUOUS_TASK`). Or the id was submitted with another input (`TASK_ID_TAKEN`).
         Or the task's state does not allow the change
-        (`NO_QUESTION`, `NO_TIMED_WAIT`, `TASK_ENDED`, `TASK_NOT_FAILED`, `TASK_CLEANED_UP`, `TASK_OPEN`, `TASK_FULL`, `LINK_USED`, `TOO_MANY_LINKS`).
+        (`NO_QUESTION`, `NO_TIMED_WAIT`, `TASK_ENDED`, `TASK_NOT_FAILED`, `TASK_CLEANED_UP`, `TASK_OPEN`, `TASK_FULL`, `LINK_USED`, `TOO_MANY_LINKS`, `TOO_MANY_PROMISES`).
       content:
         application/json:
           schema: { $ref: '#/components/schemas/ErrorBody' }
@@ -2254,6 +2305,7 @@ components:
         budget: { $ref: '#/components/schemas/Budget' }
         usage: { $ref: '#/components/schemas/TaskUsage' }
         suspended: { $ref: '#/components/schemas/Suspension' }
+        unreadNotes: { type: integer, description: How many of its last notes the handler has returned without. }
         waiting: { $ref: '#/components/schemas/Waiting' }
         superseded:
           type: boolean
@@ -2314,7 +2366,7 @@ components:
         until: { type: [integer, 'null'], format: int64, description: When it wakes at the latest. }
     WakeEvent:
       type: string
-      enum: [answer, note, subtask, time, worker]
+      enum: [answer, note, subtask, time, worker, promise]
     Budget:
       type: object
       description: The limits of a task and its subtasks. It is empty if only the limits of a task above it apply.

@@ -9,6 +9,7 @@ import { capabilityAddress, topicProblem, wildcardWarning } from '../topics/topi
 import { budgetCallFrom, type NamedBudget } from '../wire/budget.js';
 import { Fields } from '../wire/fields.js';
 import { Flag } from '../wire/frame.js';
+import type { Resolution } from '../wire/promise.js';
 import type { Quota } from '../wire/quota.js';
 import { checkSignal } from './aborting.js';
 import { asFlowbusError, badOption, checkCallOptions, laneOf } from './checks.js';
@@ -62,6 +63,7 @@ import {
   type PayloadFor,
   type Target,
 } from './tasks/capability.js';
+import { type ResolveOptions, resolve } from './tasks/resolving.js';
 import type { OneTiming, Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/schedules.js';
 import type { Task } from './tasks/task.js';
 import { type AskedTurn, type AskedTurnOptions, askedTurns } from './tasks/turns.js';
@@ -418,6 +420,19 @@ export class Agent {
     options?: AskedTurnOptions,
   ): Promise<AskedTurn<Sent, Returned>[]> {
     return askedTurns(this.session.asker, to, conversation, options) as Promise<AskedTurn<Sent, Returned>[]>;
+  }
+
+  /**
+   * Gives `value` to each task of `to` that waits for `task.promise(name)`, now or within `ttl`. Resolves when the value
+   * is stored. The first value wins. Needs the right `resolve`. Rejects like `task()`, or with TOO_MANY_PROMISES.
+   */
+  resolve(
+    to: string | CapabilityTarget,
+    name: string,
+    value: Payload,
+    options?: ResolveOptions,
+  ): Promise<Resolution> {
+    return resolve(this.session.services, this.session.asker, to, name, value, options);
   }
 
   /**

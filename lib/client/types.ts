@@ -13,6 +13,7 @@ export type { AgentState, Balance, WhenSlow } from '../wire/control.js';
 export type { Priority } from '../wire/frame.js';
 export type { Labels } from '../wire/labels.js';
 export type { Offer, Offers } from '../wire/offers.js';
+export type { Resolution } from '../wire/promise.js';
 export type { Quota } from '../wire/quota.js';
 export type { Retry } from '../wire/retry.js';
 export type { ScheduleRecord, ScheduleRun } from '../wire/schedule.js';
@@ -61,9 +62,11 @@ export { type Capability, capability, type Schema } from './tasks/capability.js'
 export type { CleanUpOptions } from './tasks/clean-up.js';
 export type { AnyStep, TaskStep } from './tasks/followed-step.js';
 export type { Notes } from './tasks/notes.js';
+export type { ResolveOptions } from './tasks/resolving.js';
 export type {
   AskOptions,
   FetchOptions,
+  PromiseOptions,
   RunningTask,
   StepOptions,
   ToolOptions,

@@ -22,7 +22,17 @@ import { isDenial, NameSet, TopicSet } from './pattern-sets.js';
 import type { CapabilityLookup, ListName, Rights, RightsSource } from './rights.js';
 import { looksLikeSubject } from './rights-file.js';
 
-const ACTIONS = ['publish', 'subscribe', 'group', 'send', 'capability', 'quota', 'type', 'admin'] as const;
+const ACTIONS = [
+  'publish',
+  'subscribe',
+  'group',
+  'send',
+  'capability',
+  'quota',
+  'resolve',
+  'type',
+  'admin',
+] as const;
 export type Action = (typeof ACTIONS)[number];
 
 export interface Question {
@@ -88,6 +98,7 @@ const SUBJECTS: Readonly<Record<Action, readonly [string, (text: string) => stri
   ],
   capability: ['a capability', namePatternProblem],
   quota: ['the name of a quota', namePatternProblem],
+  resolve: ['a capability', namePatternProblem],
   type: ['an agentType', agentIdProblem],
   admin: ['nothing, "read" or a pattern', (text) => (text === '' ? null : patternProblem(text))],
 };
@@ -175,6 +186,13 @@ function inquiryOf(
         refusal: rights.quotaRefusal(subject),
         allows: (source) => source.quotas.has(subject),
         rules: (source) => nameRules(source, 'quotas', [subject]),
+      };
+    case 'resolve':
+      return {
+        deed: `resolve the promises of ${subject}`,
+        refusal: rights.resolveRefusal(subject),
+        allows: (source) => source.resolve.has(subject),
+        rules: (source) => nameRules(source, 'resolve', [subject]),
       };
     case 'type':
       return {

@@ -24,6 +24,8 @@ export interface Grant {
   readonly capabilities?: readonly string[];
   /** The quotas that it may use, and so also lower and pause. */
   readonly quotas?: readonly string[];
+  /** The capabilities whose promises it may resolve. `_agent.<name>` stands for an agent's. */
+  readonly resolve?: readonly string[];
   /** Its only possible agentType. */
   readonly type?: string;
   /** True for everything, `read` for looking only, or the topics whose mailboxes and letters it manages. */
@@ -42,6 +44,7 @@ export const GRANT_FIELDS = [
   'send',
   'capabilities',
   'quotas',
+  'resolve',
   'type',
   'admin',
   'rate',
@@ -189,6 +192,7 @@ export function parseGrant(value: unknown, place: string): Grant {
     send: sendOf(given.send, `${place}.send`),
     capabilities: listOf(given.capabilities, `${place}.capabilities`, CAPABILITIES),
     quotas: listOf(given.quotas, `${place}.quotas`, QUOTAS),
+    resolve: listOf(given.resolve, `${place}.resolve`, CAPABILITIES),
     type: typeOf(given.type, `${place}.type`),
     admin: adminOf(given.admin, `${place}.admin`),
     rate: rateOf(given.rate, `${place}.rate`),

@@ -23,6 +23,7 @@ const LISTS = {
   groups: ({ groups }) => groups,
   capabilities: ({ capabilities }) => capabilities,
   quotas: ({ quotas }) => quotas,
+  resolve: ({ resolve }) => resolve,
   'send.agents': ({ send }) => send?.agents,
   'send.capabilities': ({ send }) => send?.capabilities,
   admin: ({ admin }) => (typeof admin === 'object' ? admin : undefined),
@@ -39,6 +40,7 @@ export class RightsSource {
   readonly groups: NameSet;
   readonly capabilities: NameSet;
   readonly quotas: NameSet;
+  readonly resolve: NameSet;
   readonly sendToAgents: NameSet;
   readonly sendToCapabilities: NameSet;
 
@@ -51,6 +53,7 @@ export class RightsSource {
     this.groups = new NameSet(this.list('groups'), agentId);
     this.capabilities = new NameSet(this.list('capabilities'), agentId);
     this.quotas = new NameSet(this.list('quotas'), agentId);
+    this.resolve = new NameSet(this.list('resolve'), agentId);
     this.sendToAgents = new NameSet(this.list('send.agents'), agentId);
     this.sendToCapabilities = new NameSet(this.list('send.capabilities'), agentId);
   }
@@ -191,6 +194,11 @@ export class Rights {
     return this.#lacking('quotas', quota, 'use the quota');
   }
 
+  /** `target` is a capability, or the address of an agent. */
+  resolveRefusal(target: string): string | null {
+    return this.#lacking('resolve', target, 'resolve the promises of');
+  }
+
   /** Checks the agent's record in the directory. */
   recordRefusal(record: { agentType: string; capabilities: readonly string[] }): string | null {
     const fixed = this.#grants.find(({ type }) => type !== undefined && type !== record.agentType)?.type;
@@ -204,7 +212,7 @@ export class Rights {
   }
 
   #lacking(
-    right: 'publish' | 'groups' | 'capabilities' | 'quotas' | 'sendToCapabilities',
+    right: 'publish' | 'groups' | 'capabilities' | 'quotas' | 'resolve' | 'sendToCapabilities',
     text: string,
     action: string,
   ): string | null {

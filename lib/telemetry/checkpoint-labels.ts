@@ -1,12 +1,24 @@
 /** Says what a checkpoint is, in the command line and the dashboard. Browsers load this file. */
-import { ON_CANCEL, REUSED, TOOL_STEP } from '../wire/checkpoint-names.js';
+import { AWAITED, ON_CANCEL, RESOLVED, REUSED, TIMED_OUT, TOOL_STEP } from '../wire/checkpoint-names.js';
+import { labelIn, promiseEventOf } from '../wire/promise-waits.js';
 import type { Checkpoint, ChildLink, Step } from '../wire/task.js';
 import { showDuration } from './format.js';
+
+const PROMISE_EVENTS = { [AWAITED]: 'is awaited', [RESOLVED]: 'is resolved', [TIMED_OUT]: 'has timed out' };
 
 /** The SDKs keep their position among notes and answers in checkpoints. Those would tell a reader nothing. */
 export function isBookkeeping({ checkpoint, usage }: Pick<Step, 'checkpoint' | 'usage'>): boolean {
   if (usage !== undefined || checkpoint === undefined) return false;
-  return checkpoint.name.startsWith('@') && checkpoint.name !== ON_CANCEL && !isReuse(checkpoint);
+  return (
+    checkpoint.name.startsWith('@') &&
+    checkpoint.name !== ON_CANCEL &&
+    !isReuse(checkpoint) &&
+    !isOfPromise(checkpoint)
+  );
+}
+
+export function isOfPromise({ name }: Checkpoint): boolean {
+  return promiseEventOf(name) !== null;
 }
 
 export function showCleanUp({ id, to }: ChildLink): string {
@@ -34,6 +46,8 @@ export function isWake({
 
 /** The name of a checkpoint, without the digests by which a replay finds it. */
 export function labelOf(checkpoint: Checkpoint): string {
+  const event = promiseEventOf(checkpoint.name);
+  if (event !== null) return `the promise ${labelIn(checkpoint.name)} ${PROMISE_EVENTS[event.prefix]}`;
   if (!isReuse(checkpoint)) return checkpoint.name.replace(TOOL_STEP, '$1');
   const calls = checkpoint.name.slice(REUSED.length);
   return calls.includes(',')
@@ -45,7 +59,7 @@ export function labelOf(checkpoint: Checkpoint): string {
 export function showCheckpoint(checkpoint: Checkpoint, from: string): string {
   const { ms, threw, until } = checkpoint;
   const name = labelOf(checkpoint);
-  if (isReuse(checkpoint)) return name;
+  if (isReuse(checkpoint) || isOfPromise(checkpoint)) return name;
   if (isWake({ checkpoint, from })) return `${name}, ended early by an admin`;
   if (until !== undefined) return `${name}, a sleep until ${new Date(until).toISOString()}`;
   return `${name}, ${threw ? 'failed after ' : ''}${showDuration(ms)}`;

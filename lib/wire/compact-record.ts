@@ -63,7 +63,7 @@ export function unpackRecord(from: Unpacker): TaskRecord {
  * which tells tasks with one address apart.
  */
 export function packProgress(out: Packer, task: TaskRecord): void {
-  const { createdAt, error, suspended, usage, waiting, after, afterCreatedAt } = task;
+  const { createdAt, error, suspended, usage, waiting, unreadNotes, after, afterCreatedAt } = task;
   out.number(createdAt);
   out.text(task.asker);
   out.text(task.parent);
@@ -76,8 +76,9 @@ export function packProgress(out: Packer, task: TaskRecord): void {
   out.time(task.startedAt, createdAt);
   out.time(task.updatedAt, createdAt);
   out.time(task.endedAt, createdAt);
-  const hasRare = (error ?? suspended ?? usage ?? waiting) !== undefined || after !== undefined;
-  out.json(hasRare ? { error, suspended, usage, waiting, after, afterCreatedAt } : undefined);
+  const hasRare =
+    (error ?? suspended ?? usage ?? waiting ?? unreadNotes) !== undefined || after !== undefined;
+  out.json(hasRare ? { error, suspended, usage, waiting, unreadNotes, after, afterCreatedAt } : undefined);
 }
 
 /** The other fields are those of a task without options, and the digits of its address stand for its id. */

@@ -641,6 +641,7 @@ export function parseOp(text: string): JsonOp {
     case 'onCancel':
     case 'budget':
     case 'quota':
+    case 'resolve':
     case 'schedule':
     case 'schedules':
     case 'share':

@@ -2,12 +2,14 @@
 import { FlowbusError } from '../errors.js';
 import { newerIn } from './calls/kinds.js';
 import { SUBMISSION, TABLES } from './calls/tasks.js';
+import { AWAITED, NOTES_CLOSED } from './checkpoint-names.js';
 
 /** The first protocol number that has them all. */
 export const NEWER_CALLS_PROTOCOL = 2;
 
 interface AnyCall {
   readonly call: string;
+  readonly checkpoint?: { readonly name: string } | undefined;
   readonly inspect?: boolean | undefined;
   readonly turns?: boolean | undefined;
 }
@@ -17,6 +19,9 @@ export function newerPartOf(call: AnyCall): string | undefined {
   if (call.call === 'budget') return 'share a budget';
   if (call.call === 'schedule') return newerIn(SUBMISSION, call);
   if (call.call === 'schedules' && 'tenant' in call && call.tenant) return 'list schedules by tenant';
+  const checkpoint = call.checkpoint?.name;
+  if (call.call === 'resolve' || checkpoint?.startsWith(AWAITED)) return 'keep promises';
+  if (checkpoint === NOTES_CLOSED) return 'close notes';
   return Object.hasOwn(TABLES, call.call)
     ? newerIn(TABLES[call.call as keyof typeof TABLES], call)
     : undefined;

@@ -5,6 +5,7 @@
 
 import { type BudgetAnswer, type BudgetCall, budgetCallFrom } from './budget.js';
 import type { Fields } from './fields.js';
+import { type Resolution, type ResolveCall, resolveCallFrom } from './promise.js';
 import { MAX_TAKE_WAIT, type QuotaAnswer, type QuotaCall, quotaCallFrom } from './quota.js';
 import {
   type ScheduleAnswer,
@@ -23,12 +24,14 @@ import {
 } from './share.js';
 import type { Body } from './task.js';
 
-export type ServiceCall = BudgetCall | QuotaCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall;
+export type ServiceCall =
+  BudgetCall | QuotaCall | ResolveCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall;
 export type ServiceName = ServiceCall['call'];
 
 export interface ServiceResults {
   budget: BudgetAnswer;
   quota: QuotaAnswer;
+  resolve: Resolution;
   schedule: ScheduleAnswer;
   schedules: SchedulePage;
   share: ShareAnswer;
@@ -44,6 +47,7 @@ export interface ServiceAnswer {
 export const SERVICE_PARSERS: Record<ServiceName, (f: Fields, body?: Body) => ServiceCall> = {
   budget: budgetCallFrom,
   quota: quotaCallFrom,
+  resolve: resolveCallFrom,
   schedule: scheduleCallFrom,
   schedules: schedulesCallFrom,
   share: shareCallFrom,

@@ -29,6 +29,7 @@ The actions are:
   send <agentId>, or send _capability.<name>
   capability <name>
   quota <name>
+  resolve <capability>
   type <agentType>
   admin, admin read, or admin <pattern>
 
@@ -163,7 +164,7 @@ export function addCan(program: Command, output: Output, done: (exit: Exit) => v
     .summary('explain whether an agent may do something')
     .description('Say whether an agent may do something, and name the rules that decide it.')
     .argument('<agent>', 'agentId of the agent, or a subject such as an e-mail address')
-    .argument('<action>', 'publish, subscribe, group, send, capability, quota, type or admin')
+    .argument('<action>', 'publish, subscribe, group, send, capability, quota, resolve, type or admin')
     .argument('[subject]', 'topic, pattern or name')
     .argument('[pattern]', 'pattern of the group')
     .option('--rights-file <path>', 'decide with this file, without a broker')

@@ -202,6 +202,11 @@ export function parseEvery(value: string): number {
   return parseBetween(value, 1000, MAX_SLEEP, 'from 1s to a year, such as 15min or 7d');
 }
 
+/** Parses how long the value of a promise stays, in milliseconds. */
+export function parseValueTtl(value: string): number {
+  return parseBetween(value, 1, MAX_SLEEP, 'from 1ms to a year, such as 12h or 30d');
+}
+
 /** Parses a token's lifetime, in milliseconds. Tokens count whole seconds, and cannot be revoked singly. */
 export function parseLife(value: string): number {
   return parseBetween(value, 1000, 365 * DAY, 'from 1s to 365d, such as 12h or 30d');

@@ -16,6 +16,7 @@ export interface RemoveOptions extends ClientOptions {
 export const RM_EXAMPLES = `
 It needs an admin right, and reaches the whole history. Deleted tasks cannot be restored, and their ids can run
 again. Open tasks and their subtasks stay. Deleting a task does not delete its subtasks.
+With --tenant and no other filter but the target, it also deletes the values of that tenant's promises.
 
 Examples:
   flowbus task rm review-17

@@ -165,6 +165,7 @@ function fieldsOf(task: TaskRecord): string[][] {
     labels,
     worker,
     attempts,
+    'unread notes': task.unreadNotes ?? null,
   };
   const spent = { usage: task.usage?.calls ? showUsage(task.usage) : null, budget: showBudget(task) };
   return Object.entries({

@@ -1,11 +1,12 @@
 /** Builds the paths and parameters of a task, and turns its steps into text, for the commands of `flowbus task`. */
 
 import { isUtf8 } from 'node:buffer';
-import { isReuse, showCheckpoint, showCleanUp } from '../../lib/telemetry/checkpoint-labels.js';
+import { isOfPromise, isReuse, showCheckpoint, showCleanUp } from '../../lib/telemetry/checkpoint-labels.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
 import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import { showCall } from '../../lib/telemetry/tokens.js';
 import { showWaits } from '../../lib/telemetry/waits.js';
+import { RESOLVED } from '../../lib/wire/checkpoint-names.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import {
   type ChildLink,
@@ -73,7 +74,8 @@ export function summaryOf({ kind, attempt, data, from, checkpoint, usage }: Json
   if (isCleanUp({ checkpoint, from })) return showCleanUp(data as ChildLink);
   if (usage !== undefined) return showCall(usage);
   if (checkpoint !== undefined) {
-    const value = checkpoint.until === undefined && !isReuse(checkpoint) ? valueIn(json) : '';
+    const isWrapped = checkpoint.until === undefined && !isReuse(checkpoint) && !isOfPromise(checkpoint);
+    const value = isWrapped ? valueIn(json) : checkpoint.name.startsWith(RESOLVED) ? payloadIn(json) : '';
     return `${showCheckpoint(checkpoint, from)}${value && `: ${value}`}`;
   }
   // The data of the bus's own steps is an object, unless it is hidden.

@@ -12,7 +12,14 @@ import { DEFAULT_LIMIT, type ListOptions, list, timeOf } from './cluster-query.j
 import { checkSameInput, encrypted, encryptionOf } from './encryption.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
-import { type ClientOptions, compressOption, encodingOption, fileOption, parseCount } from './options.js';
+import {
+  type ClientOptions,
+  compressOption,
+  encodingOption,
+  fileOption,
+  parseCount,
+  parseValueTtl,
+} from './options.js';
 import type { Output } from './output.js';
 import { subcommandsOf } from './subcommands.js';
 import {
@@ -27,6 +34,7 @@ import {
 import { type BulkOptions, changeAll, checkChoice } from './task-bulk.js';
 import { filterQueryOf, withFilters } from './task-filters.js';
 import { TaskFollower } from './task-follow.js';
+import { RESOLVE_EXAMPLES, type ResolveOptions, resolvePromise } from './task-resolve.js';
 import { type RemoveOptions, RM_EXAMPLES, removeTasks } from './task-rm.js';
 import { type ShowOptions, showTask } from './task-show.js';
 import { exactNameOf, pathOf, queryOf, TASKS } from './task-steps.js';
@@ -263,9 +271,23 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
         parseCount,
       );
   }
+  withPayload(
+    add<ResolveOptions>(
+      'resolve',
+      'give a promise its value',
+      (words, options) => resolvePromise(words, options, output),
+      RESOLVE_EXAMPLES,
+    )
+      .argument('[capability]', 'the capability whose tasks get the value; omit it with --agent')
+      .argument('[name]', 'the name of the promise'),
+  )
+    .option('--agent <id>', 'the tasks of this agent get it, instead of a capability')
+    .option('--tenant <name>', "only this tenant's tasks get it")
+    .option('--ttl <duration>', 'how long the value stays, at most a year (default: 7d)', parseValueTtl)
+    .option('--wait-for-worker', 'store it, even if no worker has served the target yet');
   add<PayloadOptions>(
     'wake <task>',
-    'end the sleep of a suspended task, or let its question time out',
+    'end the sleep of a suspended task, or let its wait time out',
     (words, options) => change('wake', words, options, output),
   );
   withFilters(

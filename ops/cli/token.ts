@@ -19,6 +19,7 @@ interface GrantOptions {
   readonly sendCapability?: string[];
   readonly capability?: string[];
   readonly quota?: string[];
+  readonly resolve?: string[];
   readonly type?: string;
   readonly admin?: string[];
   readonly rate?: string;
@@ -48,6 +49,7 @@ const LISTS = [
   ['send.capabilities', '--send-capability', 'capabilities whose agents it may write to'],
   ['capabilities', '--capability', 'capabilities that it may claim'],
   ['quotas', '--quota', 'quotas that it may use'],
+  ['resolve', '--resolve', 'capabilities whose promises it may resolve'],
 ];
 
 /** The values of --admin that are not patterns. */
@@ -107,7 +109,7 @@ function adminOf(values: readonly string[] | undefined): Grant['admin'] {
 /** Returns undefined if no flag names a right. Throws BAD_OPTION. */
 async function grantOf(options: GrantOptions): Promise<Grant | undefined> {
   const { publish, subscribe, group: groups, capability: capabilities, type, rate } = options;
-  const { sendAgent, sendCapability, quota: quotas } = options;
+  const { sendAgent, sendCapability, quota: quotas, resolve } = options;
   const send = (sendAgent ?? sendCapability) && { agents: sendAgent, capabilities: sendCapability };
   const claim = {
     publish,
@@ -116,6 +118,7 @@ async function grantOf(options: GrantOptions): Promise<Grant | undefined> {
     send,
     capabilities,
     quotas,
+    resolve,
     type,
     admin: adminOf(options.admin),
     rate,

@@ -41,6 +41,7 @@ const OPERATOR = {
   send: { agents: ['*'], capabilities: ['*'] },
   capabilities: ['*'],
   quotas: ['*'],
+  resolve: ['*'],
 };
 
 const newSecret = (): string => `${randomBytes(48).toString('base64url')}\n`;

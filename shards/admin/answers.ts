@@ -110,6 +110,11 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
         op: 'schedule-count',
         count: withOp('schedule-count').reduce((sum, { count }) => sum + count, 0),
       };
+    case 'promise-delete': {
+      const parts = withOp('promise-delete');
+      const count = parts.reduce((sum, part) => sum + part.count, 0);
+      return { op: 'promise-delete', count, missing: missingOf(parts) };
+    }
     case 'archive-recall': {
       const parts = withOp('archive-recall');
       if (silent.length > 0)

@@ -112,6 +112,7 @@ export class JsonOperations {
       case 'onCancel':
       case 'budget':
       case 'quota':
+      case 'resolve':
       case 'schedule':
       case 'schedules':
       case 'share':

@@ -7,6 +7,7 @@ import { expectAnswer } from '../admin/answers.js';
 import type { Session } from '../routing/session.js';
 import { readBudget } from './budget-calls.js';
 import type { ConnectionContext } from './context.js';
+import { resolvePromise } from './promise-calls.js';
 import { callSchedule, listSchedules } from './schedule-calls.js';
 import { share, unshare } from './share-calls.js';
 
@@ -20,6 +21,7 @@ export async function callService(
   if (call.call === 'quota') return callQuota(context, session, call);
   const client = { name, rights: context.guard.rightsOf(session.identity!), session };
   if (call.call === 'budget') return readBudget(context, client, call);
+  if (call.call === 'resolve') return resolvePromise(context, client, call);
   if (call.call === 'share') return share(context, client, call);
   if (call.call === 'unshare') return unshare(context, client, call);
   return call.call === 'schedule'

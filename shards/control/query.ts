@@ -9,6 +9,7 @@ import * as figures from './queries/figures.js';
 import * as letters from './queries/letters.js';
 import * as mailboxes from './queries/mailboxes.js';
 import * as payloads from './queries/payloads.js';
+import * as promises from './queries/promises.js';
 import * as quotas from './queries/quotas.js';
 import * as recovery from './queries/recovery.js';
 import { scope } from './queries/rights.js';
@@ -112,6 +113,8 @@ const QUERIES = {
   // Tasks. A read of a task waits for `task-waits`, and can do without it.
   'task-list': { ask: tasks.page, by: 'tasks', at: 'allShards', needs: 'homes' },
   'task-delete': { ask: tasks.deletion, by: 'tasks', at: 'named', needsMajority: true },
+  resolve: { ask: promises.resolve, by: 'tasks', at: 'named', needsMajority: true },
+  'promise-delete': { ask: promises.deletion, by: 'tasks', at: 'allShards', needs: 'homes' },
   work: { ask: object({ scope }), by: 'work', at: 'allShards', needs: 'homes' },
   'task-waits': { ask: work.waits, by: 'work', at: 'allShards', timeout: 500 },
   'archive-offer': { ask: tasks.offer, by: 'archive', at: 'anyShard' },
@@ -161,6 +164,8 @@ const ANSWERS = {
   route: agents.routeAnswer,
   'task-list': tasks.pageAnswer,
   'task-delete': tasks.deletionAnswer,
+  resolve: promises.resolveAnswer,
+  'promise-delete': promises.deletionAnswer,
   work: work.summaryAnswer,
   'task-waits': work.waitsAnswer,
   'archive-wanted': tasks.wantedAnswer,

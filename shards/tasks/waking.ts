@@ -6,6 +6,7 @@ import { type Forward, watchSubtask } from './forward.js';
 import { asksAfter, dueAt, hasEnded, isAsking, isOpenQuestion, isSuspended } from './life.js';
 import { jsonOf } from './messages.js';
 import { ParentNews } from './parent-news.js';
+import type { Waits } from './promises/waits.js';
 import type { Sleeper, Task } from './task.js';
 
 /** Nobody tells of a subtask that was lost with its mailbox. So the parent's home looks again after this time (ms). */
@@ -18,10 +19,16 @@ const GATHER = 1000;
 const MAX_LOOKS = 64;
 
 /** The suspension that a worker asks for. What it waits for may have come while its call was under way. */
-export function suspensionOf(task: Task, { waits, ms }: StepCall, now: number): Suspension {
+export function suspensionOf(
+  task: Task,
+  { waits, ms }: StepCall,
+  now: number,
+  promiseWaits: Pick<Waits, 'find'>,
+): Suspension {
   const isOver = ({ for: kind, n, name }: Wait): boolean => {
     if (kind === 'answer') return !isOpenQuestion(task.record, n);
-    if (kind === 'note') return hasNoteAfter(task, n!);
+    if (kind === 'note') return notesAfter(task, n!) > 0;
+    if (kind === 'promise') return promiseWaits.find(task, name ?? '') === undefined;
     // A worker must not learn of a foreign task through its own task's wake.
     if (kind === 'subtask') return task.steps.numberOf(name!) === undefined;
     return kind === 'worker' || ms === undefined;
@@ -32,9 +39,10 @@ export function suspensionOf(task: Task, { waits, ms }: StepCall, now: number): 
   return { for: kinds, until: ms === undefined ? null : now + ms };
 }
 
-function hasNoteAfter({ steps, writes }: Task, after: number): boolean {
-  if (writes.some(({ mark }) => mark.kind === 'note')) return true;
-  return (steps.all.findLast(({ kind }) => kind === 'note')?.n ?? 0) > after;
+/** Counts the notes behind the step `after`, safe or not. */
+export function notesAfter({ steps, writes }: Task, after: number): number {
+  const unsafe = writes.filter(({ mark }) => mark.kind === 'note');
+  return unsafe.length + steps.all.filter(({ kind, n }) => kind === 'note' && n > after).length;
 }
 
 export class Waking {

@@ -478,6 +478,7 @@ describe('bad input', function () {
       'UNKNOWN_LINK',
       'LINK_USED',
       'TOO_MANY_LINKS',
+      'TOO_MANY_PROMISES',
       'UNKNOWN_SCHEDULE',
       'SCHEDULE_BUSY',
       'TOO_MANY_SCHEDULES',

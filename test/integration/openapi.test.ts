@@ -38,7 +38,7 @@ import {
 
 /** The files of shards/connections/http/ that name the parameters of these routes. */
 const PARSERS =
-  'tasks task-query task-deletion sharing share-links schedules budgets publish request payloads query'.split(
+  'tasks task-query task-deletion sharing share-links schedules budgets promises publish request payloads query'.split(
     ' ',
   );
 const WAIT = 30_000;
@@ -244,6 +244,13 @@ describe('docs/openapi.yaml', function () {
     const large = { text: 'x'.repeat(2_000_000) };
     const { result } = await call('submitTask', 200, { capability: 'echo', wait: WAIT }, large);
     assert.deepEqual(await call('downloadPayload', 200, { address: result.payload.address }), large);
+  });
+
+  it('describes the value of a promise', async () => {
+    const promise = { capability: 'review', name: 'paid/17', tenant: 'acme', ttl: 60_000 };
+    assert.equal((await call('resolvePromise', 200, promise, { amount: 990 })).duplicate, false);
+    assert.equal((await call('resolvePromise', 200, promise, { amount: 1 })).duplicate, true);
+    await call('resolvePromise', 404, { ...promise, capability: 'nobody' }, {});
   });
 
   it('describes a named budget', async () => {

@@ -1,5 +1,13 @@
 /** The moves of a durable handler, and its asker's part in them. They report to the model in replays.ts. */
-import type { FlowbusError, OnQuestion, RunningTask, Task, TaskContent } from '../../lib/client/index.js';
+import type {
+  Agent,
+  FlowbusError,
+  OnQuestion,
+  RunningTask,
+  Task,
+  TaskContent,
+} from '../../lib/client/index.js';
+import { splitTarget } from '../../lib/wire/task.js';
 import { repeat, sleep } from './calls.js';
 import type { Replays } from './replays.js';
 import { type Move, type Script, wordsOf } from './scripts.js';
@@ -58,6 +66,8 @@ export class DurableRun {
     else if (move === 'ask') await this.#ask(name, false);
     else if (move === 'urge' || move === 'plead') await this.#ask(name, move === 'plead', pause);
     else if (move === 'note') await this.#note(name);
+    else if (move === 'promise' || move === 'hurry')
+      await this.#promise(name, move === 'hurry' ? pause : undefined);
     else return false;
     return true;
   }
@@ -103,6 +113,19 @@ export class DurableRun {
     }
   }
 
+  async #promise(name: string, timeout: number | undefined): Promise<void> {
+    const { task } = this.#attempt;
+    this.#current?.onWait(task, name);
+    try {
+      const value = await this.#task.promise(`${task} ${name}`, { timeout });
+      this.#current?.onPromiseEnd(task, name, value);
+    } catch (error) {
+      if (timeout === undefined || (error as FlowbusError).code !== 'TIMEOUT') throw error;
+      this.#current?.onTimeUp(task, name, timeout);
+      this.#current?.onPromiseEnd(task, name, undefined);
+    }
+  }
+
   async #note(name: string): Promise<void> {
     const { value } = await this.#notes.next();
     this.#task.signal.throwIfAborted();
@@ -135,5 +158,26 @@ export async function sendNotes(task: Task, { moves }: Script, delay: number): P
     await repeat(() => task.send(move)).catch((error: FlowbusError) => {
       if (error.code !== 'TASK_ENDED') throw error;
     });
+  }
+}
+
+/** Gives each promise of the script two rival values, each promise after `delay`. */
+export async function resolvePromises(
+  agent: Agent,
+  task: Task,
+  { moves }: Script,
+  delay: number,
+  replays: Replays,
+): Promise<void> {
+  const { kind, name: target } = splitTarget(task.to);
+  const to = kind === 'agent' ? target : { capability: target };
+  for (const [at, move] of moves.entries()) {
+    if (move !== 'promise' && move !== 'hurry') continue;
+    const name = `${move} ${at}`;
+    await sleep(delay);
+    for (const value of ['first', 'second']) {
+      const { duplicate } = await repeat(() => agent.resolve(to, `${task.id} ${name}`, value));
+      replays.onResolved(task.id, name, value, duplicate);
+    }
   }
 }

@@ -131,8 +131,8 @@ export const RELAPSES: Record<string, Relapse> = {
     finding: 'step-runs-again',
     scenario: 'durable',
     seed: 1,
-    file: 'lib/client/tasks/durable/durable.js',
-    right: 'this.replay.checkpoints.get(name)',
+    file: 'lib/client/tasks/durable/steps.js',
+    right: 'replay.checkpoints.get(name)',
     wrong: 'undefined',
   },
   /** A replay does not get the stored answers. */
@@ -153,14 +153,32 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'hooks && new hooks.AsyncLocalStorage()',
     wrong: 'undefined',
   },
+  /** A second value of a promise replaces the first. */
+  'last-value-wins': {
+    finding: 'promise-lost',
+    scenario: 'durable',
+    seed: 1,
+    file: 'shards/tasks/promises/values.js',
+    right: 'return value.stored.state;',
+    wrong: 'this.#replace(value, null);',
+  },
+  /** A value reaches only the tasks that wait already. */
+  'early-value-lost': {
+    finding: 'promise-lost',
+    scenario: 'durable',
+    seed: 1,
+    file: 'shards/tasks/promises/promises.js',
+    right: 'wait !== null && this.#valueFor(wait) !== undefined',
+    wrong: 'wait?.until === null',
+  },
   /** A sleep ends 200 ms too soon. */
   'sleep-cut-short': {
     finding: 'wakes-early',
     scenario: 'durable',
     seed: 1,
     file: 'lib/client/tasks/durable/durable.js',
-    right: 'pauseUntil(end)',
-    wrong: 'pauseUntil(end - 200)',
+    right: 'pauseUntil(ownEnd)',
+    wrong: 'pauseUntil(ownEnd - 200)',
   },
   /** A replay sends the text that followers have had. */
   'replay-writes-again': {

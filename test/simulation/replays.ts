@@ -1,5 +1,6 @@
 /** The model of durable handlers: what a replay must get back, how long waits last, and the text across runs. */
 import type { TaskStep } from '../../lib/client/index.js';
+import { TIMED_OUT } from '../../lib/wire/checkpoint-names.js';
 import type { FindingKind } from './findings.js';
 import type { Stage } from './member.js';
 import { type Script, textOf } from './scripts.js';
@@ -23,6 +24,11 @@ export class Replays {
   readonly #points = new Map<string, Map<string, Point>>();
   /** How often each task was forgotten. */
   readonly #rounds = new Map<string, number>();
+
+  /** By the id of the task and the name: when the first value of a promise was acked. */
+  readonly #resolvedAt = new Map<string, number>();
+  /** After a manual retry, a task may wait again for a promise that has timed out. */
+  readonly retried = new Set<string>();
 
   constructor(stage: Stage) {
     this.#stage = stage;
@@ -76,6 +82,21 @@ export class Replays {
     if (waited < ms - ROUNDING)
       this.#found('wakes-early', task, `has waited ${waited.toFixed(1)} of ${ms} ms for ${name}`);
     if (answered !== undefined) this.#found('replay-differs', task, `has a timeout for the answered ${name}`);
+    if ((this.#resolvedAt.get(`${task} ${name}`) ?? Infinity) < reachedAt + ms - ROUNDING)
+      this.#found('promise-lost', task, `has a timeout for ${name}, which was resolved in time`);
+  }
+
+  onResolved(task: string, name: string, value: string, isDuplicate: boolean): void {
+    this.#resolvedAt.getOrInsert(`${task} ${name}`, this.#stage.world.now);
+    if (value !== 'first' && !isDuplicate)
+      this.#found('promise-lost', task, `takes a second value for ${name}`);
+  }
+
+  /** `value` is undefined after a timeout. */
+  onPromiseEnd(task: string, name: string, value: unknown): void {
+    if ((value ?? 'first') !== 'first')
+      this.#found('promise-lost', task, `has the value ${value} for ${name}`);
+    if (!this.retried.has(task)) this.onValue(task, name, value ?? 'a timeout');
   }
 
   onQuestion(task: string, name: string, n: number): void {
@@ -96,10 +117,11 @@ export class Replays {
     /** The attempt that is suspended. */
     let resting: number | null = null;
     let hasTimedOut = false;
-    /** A retry repeats the questions that have timed out. The handler may then take another way, and writes anew. */
+    /** A retry repeats the questions and promises that have timed out. The handler may then take another way, and writes anew. */
     let mayRepeat = false;
-    return ({ kind, attempt, from }, body) => {
-      hasTimedOut ||= kind === 'answer' && from === 'flowbus';
+    return ({ kind, attempt, from, checkpoint }, body) => {
+      hasTimedOut ||=
+        kind === 'answer' ? from === 'flowbus' : checkpoint?.name.startsWith(TIMED_OUT) === true;
       mayRepeat ||= kind === 'retry' && hasTimedOut;
       if (kind === 'begin') text = '';
       else if (kind === 'text') text += body;
@@ -108,7 +130,7 @@ export class Replays {
       if (resting !== null && kind !== 'retry' && (attempt !== resting || kind === 'interrupted'))
         this.#found('suspension-counts', task, `has a ${kind} of attempt ${attempt}, after ${resting} left`);
       if (kind === 'suspended') resting = attempt;
-      else if (kind !== 'note' && kind !== 'answer') resting = null;
+      else if (kind !== 'note' && kind !== 'answer' && kind !== 'checkpoint') resting = null;
     };
   }
 }

@@ -30,6 +30,7 @@ const MOVES = {
  * - `urge`, `plead`: a question with a timeout. The asker ignores the second kind.
  * - `overlap`: a sleep beside a question. `juggle`: a long step beside a short one and its question.
  * - `note`: the handler waits for a note. Subtasks get none.
+ * - `promise`, `hurry`: the handler waits for a promise, without or with a timeout. Nobody resolves those of subtasks.
  */
 const DURABLE_MOVES = {
   ...MOVES,
@@ -46,6 +47,8 @@ const DURABLE_MOVES = {
   overlap: 1,
   juggle: 1,
   note: 1.5,
+  promise: 1.5,
+  hurry: 1.5,
 };
 export type Move = Exclude<keyof typeof DURABLE_MOVES, 'subtask'> | Script;
 
@@ -101,7 +104,7 @@ function drawScript(random: Random, depth: number, isDoomed: boolean, isDurable:
   );
   const moves = names
     .filter((name) => (name === 'stall' ? isDoomed : name !== 'subtask' || depth < MAX_DEPTH))
-    .filter((name) => name !== 'note' || depth === 0)
+    .filter((name) => (name !== 'note' && name !== 'promise') || depth === 0)
     .map((name) =>
       name === 'subtask'
         ? drawScript(random, depth + 1, isDoomed || names.includes('throw'), isDurable)

@@ -10,7 +10,7 @@ import {
 } from '../../lib/client/index.js';
 import { Budgets } from './budgets.js';
 import { REFUSALS, REPEAT, repeat, sleep } from './calls.js';
-import { answerer, DurableRun, sendNotes } from './durable.js';
+import { answerer, DurableRun, resolvePromises, sendNotes } from './durable.js';
 import type { Stage } from './member.js';
 import type { AgentAction, AgentPlan, Plan } from './plan.js';
 import { Replays } from './replays.js';
@@ -263,12 +263,14 @@ class Program {
     const result = async (): Promise<void> => {
       await this.#result(id, task);
       if (task.state !== 'failed' || !wish.runsAgain || !model.mayRunAgain(id)) return;
+      model.replays?.retried.add(id);
       if (wish.isFresh) model.replays!.forget(id);
       await repeat(() => task.retry({ fresh: wish.isFresh }));
       await Promise.all([this.#result(id, task), notes()]);
     };
     const followers = [0, followAfter].flatMap((delay) => [follow(delay, false), follow(delay, true)]);
-    await Promise.all([result(), ...followers, notes(), cancelAfter && cancel(cancelAfter)]);
+    const values = model.replays && resolvePromises(agent, task, script, followAfter, model.replays);
+    await Promise.all([result(), ...followers, notes(), values, cancelAfter && cancel(cancelAfter)]);
   }
 
   async #result(name: string, task: Task): Promise<void> {

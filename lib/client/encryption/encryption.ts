@@ -1,8 +1,10 @@
 /** Encrypts and decrypts payloads with an agent's `encryptionKey`. docs/implementers/protocol.md has the format. */
 import { FlowbusError } from '../../errors.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
+import { RESOLVED } from '../../wire/checkpoint-names.js';
 import { ENCRYPTION_MARK, ENCRYPTION_OVERHEAD } from '../../wire/encrypted.js';
 import { Encoding } from '../../wire/frame.js';
+import { labelIn } from '../../wire/promise-waits.js';
 import type { Body } from '../../wire/task.js';
 import { equals, toHex, utf8 } from '../../wire/text.js';
 
@@ -15,6 +17,7 @@ export interface Ciphers {
   decrypt(key: Uint8Array, nonce: Uint8Array, context: Uint8Array, sealed: Uint8Array): Uint8Array;
 }
 
+const VALUE_KIND = `checkpoint ${RESOLVED}`;
 const ID_AT = ENCRYPTION_MARK.length;
 const SALT_AT = 12;
 const NONCE_AT = 20;
@@ -42,7 +45,14 @@ export function contextOfMessage(from: string, topic: string): string {
 }
 
 export function contextOfStep(from: string, kind: string, address: string): string {
-  return `${from} ${kind} ${address}`;
+  if (!kind.startsWith(VALUE_KIND)) return `${from} ${kind} ${address}`;
+  const label = labelIn(kind.slice(kind.indexOf(' ') + 1));
+  return contextOfValue(from, label, address.slice(address.indexOf('@') + 1));
+}
+
+/** The value of a promise is encrypted once for all tasks of the mailbox `to`. */
+export function contextOfValue(from: string, label: string, to: string): string {
+  return `${from} promise ${label} ${to}`;
 }
 
 /** The keys are in private fields, so that `console.log(agent)` cannot show them. */

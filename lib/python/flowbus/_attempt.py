@@ -70,6 +70,8 @@ class Attempt(Scope):
         run = job.event.get("run") or secrets.token_hex(12)
         self.parent = {"task": self.record["address"], "run": run} if self.record else None
         self.priority = job.event.get("priority")
+        self.last_note: int | None = None
+        """The number of the last note that the handler has got. None until it asks for notes."""
         self.is_encrypted = False
         """Whether the payload came encrypted."""
         self.open_children: dict[str, str] = {}
@@ -120,6 +122,8 @@ class Attempt(Scope):
                 await self.act(self.durable.load())
             value = await self._place.handle(self, content)
             last, result = {"kind": "done"}, encode(value) if self.record else None
+            if self.last_note is not None:
+                last["lastNote"] = max(self.last_note, self.durable.last_note_used if self.durable else 0)
         except Exception as error:
             last, thrown = failed_step(error, self._line.keys), error
             if is_unstorable(error):

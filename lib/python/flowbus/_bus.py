@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable,
 from ssl import SSLContext
 from typing import Any
 
-from . import _asking, _schedules, _turns, _working
+from . import _asking, _resolving, _schedules, _turns, _working
 from . import _checks as check
 from ._consumers import Consumers
 from ._content import dumps
@@ -71,6 +71,7 @@ class Bus(Sending, Receiving):
     find_task = _asking.find_task
     budget = _asking.budget
     turns = _turns.turns
+    resolve = _resolving.resolve
     schedule = _schedules.schedule
     schedules = _schedules.schedules
     unschedule = _schedules.unschedule

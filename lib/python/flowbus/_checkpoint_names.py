@@ -37,7 +37,26 @@ CHECKED = "@checked "
 """Holds what a schema has made of the input or of a subtask's result. The name goes on with which."""
 PROMPT = "@prompt "
 """Holds the request of a model call. The name goes on like that of the answer."""
+AWAITED = "@promise "
+"""Begins a wait for a promise. The name goes on with the wait's id: a label, a digest and a count."""
+RESOLVED = "@resolved "
+TIMED_OUT = "@timed-out "
+"""One of these two ends that wait. The name goes on with the same id."""
+NOTES_CLOSED = "@notes closed"
+"""The task takes no more notes. A handler that is not durable may store this too."""
 ON_CANCEL = "@on-cancel"
 """The broker stores a clean-up under this name."""
 TOOL_STEP = re.compile(r"((?P<tool>.+) (?P<scope>[0-9a-f]{4})[0-9a-f]{16}-\d+)(?: [0-9a-f]{8})?")
 """A step of `task.tool()`: the tool, digests of its scope and input, a count, and a digest of its id."""
+_MOST_LABEL = 88
+
+
+def label_of_promise(name: str) -> str:
+    """Stands for the name of a promise in the names of checkpoints, which are shorter."""
+    label = name.encode(errors="replace")[:_MOST_LABEL].decode(errors="ignore")
+    return name if len(label) == len(name) else f"{label}…"
+
+
+def label_in(checkpoint: str) -> str:
+    """The label in the name of a promise's checkpoint."""
+    return checkpoint.partition(" ")[2].rpartition(" ")[0]

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING
 
 from ._actions import digest_of
 from ._bookkeeping import Bookkeeping
-from ._checkpoint_names import NOW, TEXT, USED
+from ._checkpoint_names import AWAITED, NOW, TEXT, USED
 from ._checkpoints import decode_value, encode_value
 from ._children import Children
 from ._content import Content, encode
+from ._encryption import Unencrypted
 from ._errors import FlowbusError
 from ._failures import Failures
 from ._guard import ReplayGuard
@@ -321,4 +322,6 @@ class Durable:
     async def store(self, checkpoint: Event, value: Content, **fields: object) -> int:
         """Returns the step's number. Call this inside `Attempt.work`. See `Attempt.store` for the shield."""
         step = {"kind": "checkpoint", "checkpoint": checkpoint, **fields}
+        if checkpoint["name"].startswith(AWAITED):  # The broker reads it.
+            value = Unencrypted(value.encoding, value.payload)
         return int((await shielded(self.attempt.writer.step(step, value)))["n"])

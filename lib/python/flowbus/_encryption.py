@@ -10,6 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from ._checkpoint_names import RESOLVED, label_in
 from ._content import Content, Encoding
 from ._errors import FlowbusError
 
@@ -136,7 +137,14 @@ def full_kind(step: dict[str, Any]) -> str:
 
 
 def step_context(sender: str, kind: str, address: str) -> str:
+    if kind.startswith(f"checkpoint {RESOLVED}"):
+        return value_context(sender, label_in(kind.partition(" ")[2]), address.partition("@")[2])
     return f"{sender} {kind} {address}"
+
+
+def value_context(sender: str, label: str, mailbox: str) -> str:
+    """The value of a promise is encrypted once for all tasks of its mailbox."""
+    return f"{sender} promise {label} {mailbox}"
 
 
 def _parse(key: object) -> bytes:

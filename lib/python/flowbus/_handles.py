@@ -60,6 +60,8 @@ class TaskRecord:
     started_at: float | None
     ended_at: float | None
     deadline_at: float | None
+    unread_notes: int | None = None
+    """How many of its last notes the handler has returned without, if it has asked for notes."""
     suspended: dict[str, Any] | None = None
     """While a durable task waits without a worker: what it waits `for`, and `until` when at the latest."""
     labels: dict[str, str] | None = None
@@ -256,7 +258,7 @@ class TaskHandle(Generic[Data]):
         seen = self._record
         fields: dict[str, Any] = {}
         for name in TaskRecord.__annotations__:
-            value = seen.get(name.replace("_at", "At"))
+            value = seen.get(name.replace("_at", "At").replace("_notes", "Notes"))
             fields[name] = value / 1000 if value and name.endswith("_at") else value
         if (suspended := fields["suspended"]) and suspended["until"]:
             fields["suspended"] = suspended | {"until": suspended["until"] / 1000}

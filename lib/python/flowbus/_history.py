@@ -28,13 +28,16 @@ from ._checkpoint_names import (
     FORGET,
     LATE,
     MODEL,
+    NOTES_CLOSED,
     NOW,
     ON_CANCEL,
     PROMPT,
+    RESOLVED,
     RETHROWN,
     REUSED,
     RULES,
     TEXT,
+    TIMED_OUT,
     USED,
 )
 from ._handles import Step, step_of
@@ -83,6 +86,8 @@ class History:
         """The names of all stored steps, also of failed ones that run again."""
         self.entered: dict[str, int] = {}
         """By the name of a step: the number of its checkpoint `ENTERED`."""
+        self.promise_ends: dict[str, Event] = {}
+        """By the id of a wait for a promise: the checkpoint that has ended it."""
         self.used: dict[str, Event] = {}
         self.missing_text: dict[str, str] = {}
         """By step: the text of those that ended after the catch-up point, until it is written again."""
@@ -180,8 +185,16 @@ class History:
         elif name.startswith(REUSED):
             self.answers.reuses.update(await self._value_of(event))
         else:
-            return name in (RULES, DIVERGED)
+            return name in (RULES, DIVERGED, NOTES_CLOSED) or self.note_promise_end(event) is not None
         return True
+
+    def note_promise_end(self, event: Event) -> str | None:
+        """Returns the id of the wait for a promise that this event ends, if any."""
+        name: str = event.get("checkpoint", {}).get("name", "")
+        if not name.startswith((RESOLVED, TIMED_OUT)):
+            return None
+        self.promise_ends[id := name.partition(" ")[2]] = event
+        return id
 
     def _apply(self, name: str, event: Event) -> None:
         kind, n = event["kind"], event["n"]
@@ -246,7 +259,7 @@ class History:
             self.checkpoints, self.known, self.used, self._questions = {}, set(), {}, []
             self.answers, self.ends, self._catch_up_points = AnswerLog(), WaitEnds(), []
             self.fresh_at, self.entered, self.children["clean-up"] = n, {}, {}
-            self.old.steps, self.old.outages = {}, {}
+            self.old.steps, self.old.outages, self.promise_ends = {}, {}, {}
 
     def _apply_used(self, used: Event) -> None:
         step, actions = used["step"], used.get("actions", [])

@@ -40,7 +40,7 @@ _MARGIN = 4096
 class Wait:
     """One wait of a suspended task. `until` is when it ends by itself, as `time.time()` counts."""
 
-    kind: Literal["answer", "note", "subtask", "time", "worker"]
+    kind: Literal["answer", "note", "subtask", "time", "worker", "promise"]
     name: str | None = None
     n: int | None = None
     until: float = math.inf

@@ -6,8 +6,9 @@ import asyncio
 import base64
 import secrets
 
+from ._checkpoint_names import label_of_promise
 from ._content import Content, decode, dumps, fields_of
-from ._encryption import full_kind, step_context, topic_context
+from ._encryption import full_kind, step_context, topic_context, value_context
 from ._errors import FlowbusError
 from ._line import CALL_TIMEOUT, Event, Line
 from ._repeating import is_worth_repeating
@@ -46,6 +47,9 @@ def _context(sender: str, op: Event) -> str:
     if topic := op.get("topic") or op.get("replyTo"):
         return topic_context(sender, topic)
     to = op.get("to", op)
+    if op["op"] == "resolve":
+        mailbox = f"agent:{to}" if isinstance(to, str) else f"capability:{to['capability']}"
+        return value_context(sender, label_of_promise(op["name"]), mailbox)
     return topic_context(sender, f"_agent.{to}" if isinstance(to, str) else f"_capability.{to['capability']}")
 
 

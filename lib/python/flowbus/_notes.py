@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from ._attempt import Attempt
+from ._checkpoint_names import NOTES_CLOSED
 from ._handles import Step
 from ._idleness import Wait
 from ._line import Event
@@ -17,13 +18,16 @@ class Notes:
         self._unread: list[Event] = []
         self._after = 0
         """The step up to which the notes were read."""
-        self._given = self._takes = 0
+        self._takes = 0
+        attempt.last_note = 0
 
-    async def take(self, wait: float) -> list[Step]:
+    async def take(self, wait: float, *, closes: bool = False) -> list[Step]:
         """In a durable handler this is a step, so a later run gets the same notes from the same call."""
         attempt, durable = self._attempt, self._attempt.durable
         steps = [scope for scope in durable.around if scope.step] if durable else []
         if durable is None or steps:
+            if closes:
+                await self._close()
             reading = self._read_until(time.time() + wait)
             await (durable.idleness.wait(Wait("note"), reading) if durable and wait else attempt.act(reading))
             after, last = self._range()
@@ -37,25 +41,25 @@ class Notes:
                 # To fetch stored notes is work. Otherwise a replay could be suspended before it has them.
                 await attempt.change(self._read_until(0))
                 if not self._has_new and time.time() < until:
-                    what = Wait("note", n=self._range()[0], until=until)
+                    what = Wait("note", f"@wait {self._takes}", self._range()[0], until)
                     await durable.idleness.wait(what, self._read_until(until))
             is_new = name not in durable.history.checkpoints
             if is_new:
                 await attempt.work(durable.order.turn(NEW))
                 durable.history.passed(Wait("note", n=self._range()[0]))
-            after, last = await durable.step(name, self._find)
+            after, last = await durable.step(name, lambda: self._find(closes))
             if is_new:
                 durable.history.is_behind = False
             if self._after < last:
                 await attempt.change(self._read_until(0))
         taken = [event for event in self._unread if after < event["n"] <= last]
-        self._unread, self._given = [event for event in self._unread if event["n"] > last], last
+        self._unread, attempt.last_note = [event for event in self._unread if event["n"] > last], last
         return [await attempt.content_of(event) for event in taken]
 
     def _range(self) -> list[int]:
         """The number of the last note that was given, and of the last one that was read."""
         durable = self._attempt.durable
-        after = max(self._given, durable.last_note_used if durable else 0)
+        after = max(self._attempt.last_note or 0, durable.last_note_used if durable else 0)
         return [after, max([after, *(event["n"] for event in self._unread[-1:])])]
 
     @property
@@ -63,7 +67,13 @@ class Notes:
         after, last = self._range()
         return last > after
 
-    async def _find(self) -> list[int]:
+    async def _close(self) -> None:
+        checkpoint = {"name": NOTES_CLOSED, "ms": 0, "midText": True}
+        await self._attempt.store({"kind": "checkpoint", "checkpoint": checkpoint})
+
+    async def _find(self, closes: bool) -> list[int]:
+        if closes:
+            await self._close()
         await self._attempt.act(self._read_until(0))
         return self._range()
 

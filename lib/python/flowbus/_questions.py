@@ -37,7 +37,9 @@ class Questions:
                 n, answer = await self._pose(question, stored, timeout)
         content = None if answer["from"] == BUS else await self._attempt.content_of(answer)
         if content is not None and not content.encrypted and not isinstance(question, Unencrypted):
-            self._check_plain_answer(answer)
+            check_plain(
+                self._attempt, answer, "the answer", "Retry the task with fresh, and answer with the key."
+            )
         if durable is not None:
             await durable.ended(Wait("answer", n=n), str(n), answer["at"])
         if content is None:
@@ -52,22 +54,6 @@ class Questions:
         """The question of a step that has timed out would hold up all later ones."""
         with contextlib.suppress(FlowbusError):
             await self._attempt.store({"kind": "unanswered", "question": n})
-
-    def _check_plain_answer(self, answer: Event) -> None:
-        """The broker refuses a plain answer to an encrypted task, but encryption must not rely on the broker.
-
-        An answer on which an earlier run has acted still counts. The task fails for good, because a handler
-        that caught the error would act too.
-        """
-        attempt = self._attempt
-        if not attempt.calls.line.keys.encrypts or not attempt.is_encrypted:
-            return
-        if attempt.durable is not None and answer["n"] < attempt.durable.history.last_action:
-            return
-        problem = f"The task is encrypted, but the answer from {answer['from']} is not."
-        error = FlowbusError("FORBIDDEN", f"{problem} Retry the task with fresh, and answer with the key.")
-        attempt.fail(error, error)
-        raise error.copy()
 
     async def _pose(
         self, question: Content, stored: StoredQuestion | None, timeout: float
@@ -122,3 +108,20 @@ async def _find(durable: Durable, question: Content) -> StoredQuestion | None:
         await durable.before_new("a new question")
         await durable.history.after_open_question()
     return None
+
+
+def check_plain(attempt: Attempt, event: Event, what: str, remedy: str) -> None:
+    """Only a holder of the key may steer an encrypted task, and that must not rely on the broker.
+
+    What an earlier run has acted on still counts. The task fails for good, because a handler that caught the
+    error would act too.
+    """
+    if not attempt.calls.line.keys.encrypts or not attempt.is_encrypted:
+        return
+    if attempt.durable is not None and event["n"] < attempt.durable.history.last_action:
+        return
+    error = FlowbusError(
+        "FORBIDDEN", f"The task is encrypted, but {what} from {event['from']} is not. {remedy}"
+    )
+    attempt.fail(error, error)
+    raise error.copy()

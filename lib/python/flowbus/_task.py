@@ -22,8 +22,10 @@ from ._generics import Data
 from ._handles import BlockingTaskHandle, Step
 from ._http_clients import HttpClients
 from ._notes import Notes
+from ._promises import Promises
 from ._questions import Questions
 from ._quotas import Quota, QuotaTicket
+from ._resolving import MOST_NAME
 from ._spending import Spending
 from ._step_call import run_blocking_step, run_step
 from ._step_run import StepRun, Tries
@@ -60,6 +62,7 @@ class Task(Content[Data]):
     # Most tasks need none of these.
     _questions = _Part(lambda task: Questions(task._scope))
     _notes = _Part(lambda task: Notes(task._scope))
+    _promises = _Part(lambda task: Promises(task._scope, task._durable_for("promise", "promise")))
     _turns = _Part(lambda task: EarlierTurns(task._scope))
     _tools = _Part(lambda task: Tools(task._durable_for("tool", "tool")))
     _spending = _Part(lambda task: Spending(task._scope))
@@ -143,6 +146,25 @@ class Task(Content[Data]):
         return await self._questions.ask(content, math.inf if timeout is None else timeout)
 
     @on_line
+    async def promise(
+        self, name: str, *, timeout: float | datetime.timedelta | None = None, plain: bool = False
+    ) -> Any:
+        """Waits until `Bus.resolve` has given the promise `name` its value, and returns its `data`.
+
+        Raises TIMEOUT after `timeout` seconds. A later run gets the same value, or the same TIMEOUT.
+        With `plain`, an encrypted task accepts an unencrypted value. Needs `durable`.
+        """
+        if re.search(r"[\0-\x1f\x7f-\x9f]", check.text("The name", name, MOST_NAME)):
+            check.refuse("The name", "a text without control characters", name)
+        if not isinstance(plain, bool):
+            check.refuse("plain", "True or False", plain)
+        if isinstance(timeout, datetime.timedelta):
+            timeout = timeout.total_seconds()
+        if timeout is not None:
+            check.seconds("timeout", timeout, 0, _YEAR)
+        return await self._promises.wait(name, timeout, plain)
+
+    @on_line
     async def share(
         self, *, answer: bool = False, ttl: float | None = None, origin: str | None = None
     ) -> str:
@@ -164,6 +186,11 @@ class Task(Content[Data]):
         """The asker's notes that this attempt has not had yet. It waits `wait` seconds for the first."""
         seconds = min(check.seconds("wait", wait), _YEAR)
         return [] if self.address is None else await self._notes.take(seconds)
+
+    @on_line
+    async def close_notes(self) -> list[Step]:
+        """Like `notes`, for the last ones. From now on, the asker's `send` raises TASK_ENDED."""
+        return [] if self.address is None else await self._notes.take(0, closes=True)
 
     @on_line
     async def turns(self, *, limit: int = 20, all: bool = False) -> list[Turn]:
@@ -422,9 +449,11 @@ class BlockingTask(Blocking[Task[Data]]):
     progress = blocking(Task.progress)
     write = blocking(Task.write)
     ask = blocking(Task.ask)
+    promise = blocking(Task.promise)
     share = blocking(Task.share)
     unshare = blocking(Task.unshare)
     notes = blocking(Task.notes)
+    close_notes = blocking(Task.close_notes)
     turns = blocking(Task.turns)
     sleep = blocking(Task.sleep)
     now = blocking(Task.now)

@@ -43,6 +43,7 @@ class Bus(Blocking[_bus.Bus]):
         lambda found: [AskedTurn(each.input, each.result, TaskHandle(each.task)) for each in found],
         _bus.Bus.turns,
     )
+    resolve = blocking(_bus.Bus.resolve)
     schedule = blocking_as(Schedule, _bus.Bus.schedule)
     schedules = blocking_as(lambda found: [Schedule(each) for each in found], _bus.Bus.schedules)
     unschedule = blocking(_bus.Bus.unschedule)

@@ -248,6 +248,8 @@ const STEP = {
   final: on(['failed'], flag),
   /** The input does not fit this worker's schema, so the other workers shall try first. */
   misfit: on(['failed'], flag),
+  /** The number of the last note that the handler has got, or 0. The home counts the later ones in `unreadNotes`. */
+  lastNote: on(['done'], count()),
   /** The milliseconds until the task is handed out again. */
   ms: on(['later', 'suspended'], count(0, MAX_SLEEP)),
   usage: on(['usage', 'checkpoint'], CALL_USAGE),

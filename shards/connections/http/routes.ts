@@ -27,6 +27,7 @@ import { showBudget } from './budgets.js';
 import { can } from './can.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from './event-writer.js';
 import { jobPage, jobRemoval } from './jobs.js';
+import { postValue } from './promises.js';
 import { publish } from './publish.js';
 import {
   activityQueryOf,
@@ -111,6 +112,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
   { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
   { path: '/v1/budgets/:name', needs: 'token', GET: showBudget, cors: true },
+  { path: '/v1/promises/:name', needs: 'token', POST: postValue, cors: true },
   { path: '/v1/schedules', needs: 'token', GET: findSchedules, cors: true },
   { path: '/v1/schedules/:name/pause', needs: 'token', POST: changeSchedule('pause'), cors: true },
   { path: '/v1/schedules/:name/resume', needs: 'token', POST: changeSchedule('resume'), cors: true },

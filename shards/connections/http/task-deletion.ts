@@ -4,6 +4,7 @@ import { isStopped } from '../../../lib/wire/stops.js';
 import {
   type DeletionPage,
   type DeletionPreview,
+  type ListCall,
   type TaskDeletion,
   type TaskRecord,
   topicOfTarget,
@@ -22,6 +23,7 @@ import { deletionCallOf, readCallOf } from './task-query.js';
 
 /** After this time (ms) a request begins no further page, and answers with a cursor. */
 const WORK_TIME = 1000;
+const WHOLE_TENANT = ['tenant', 'capability', 'agent', 'history', 'cursor', 'dryRun'];
 
 type Served = Promise<DeletionPage | DeletionPreview>;
 
@@ -70,7 +72,21 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
   const { tenant } = list.filter;
   if (total.cursor === null && tenant !== undefined && coversBudgets(call))
     await eraseBudgets(context, tenant);
+  if (total.cursor === null) for (const name of await deleteValues(call, context, list)) missing.add(name);
   return { ...total, missing: [...missing] };
+}
+
+/** The values of a tenant's promises go with its tasks, unless a filter picks only some of those. Returns who is missing. */
+async function deleteValues(
+  { query, admin }: RouteCall,
+  { queries, cluster }: ConnectionContext,
+  { filter: { tenant, to } }: ListCall,
+): Promise<readonly string[]> {
+  const isWhole = query.keys().every((name) => WHOLE_TENANT.includes(name));
+  // A cluster takes no values until its last node of 0.4.0 has gone.
+  if (tenant === undefined || !isWhole || cluster.olderNode !== null) return [];
+  const answer = await queries.all({ op: 'promise-delete', tenant, to, scope: admin.scope('change') });
+  return expectAnswer(answer, 'promise-delete').missing;
 }
 
 /** A tenant's budgets span capabilities, so they go only with all its tasks. Any other deletion refunds nothing. */

@@ -1,18 +1,20 @@
 /** The commands that only admins have. */
 import { FlowbusError } from '../../../lib/errors.js';
+import { TIMED_OUT } from '../../../lib/wire/checkpoint-names.js';
 import type { StepCall, Wait } from '../../../lib/wire/task.js';
 import { unavailable } from '../../mailboxes/errors.js';
 import { BUS_NAME } from '../../routing/sender-ids.js';
 import { hasEnded, isAsking, type TaskEvent } from '../life.js';
 import { jsonBody, jsonOf } from '../messages.js';
+import type { Waits } from '../promises/waits.js';
 import { whenSafe } from '../safe-wait.js';
 import type { Task } from '../task.js';
 import { taskToChange } from './asker.js';
 import type { Command } from './command.js';
 
 /**
- * Ends the earliest sleep of a suspended task, or else lets its question time out. An asker may not, because it could
- * skip an embargo. Both steps are those that a replay reads anyway, so workers need not know of this command.
+ * Ends the earliest sleep or timed wait of a suspended task, or else lets its question time out. An asker may not, because it
+ * could skip an embargo. The steps are those that a replay reads anyway, so workers need not know of this command.
  */
 export const wake: Command<StepCall> = (index, query, reply) => {
   const task = taskToChange(index, query, reply);
@@ -22,18 +24,28 @@ export const wake: Command<StepCall> = (index, query, reply) => {
     throw new FlowbusError('FORBIDDEN', `Only the admins of ${query.mailbox} may wake a task.`);
   if (hasEnded(task.record)) throw new FlowbusError('TASK_ENDED', `The task ${id} is ${state}.`);
   if (task.writes.length > 0) throw unavailable(`An event of the task ${id} is being stored.`);
-  const event = (suspended?.until ?? 0) > index.now ? endOfWait(task, index.now) : null;
+  const event = (suspended?.until ?? 0) > index.now ? endOfWait(task, index.promises.waits, index.now) : null;
   if (event === null) throw new FlowbusError('NO_TIMED_WAIT', `The task ${id} ${whyNot(task, index.now)}`);
   index.addStep(task, { ...event, token: query.call.token });
   whenSafe(index, task, reply);
 };
 
-function endOfWait(task: Task, now: number): TaskEvent | null {
+function endOfWait(task: Task, promiseWaits: Waits, now: number): TaskEvent | null {
   const { record, steps } = task;
   const [sleep] = waitsOf(task)
-    .filter((wait) => wait.for === 'time')
+    .filter((wait) => wait.for === 'time' || (wait.for === 'note' && wait.name !== undefined))
     .flatMap(({ name }) => steps.all.findLast((step) => step.checkpoint?.name === name)?.checkpoint ?? [])
     .sort((a, b) => a.until! - b.until!);
+  const [promise] = waitsOf(task)
+    .flatMap((wait) => (wait.for === 'promise' && promiseWaits.find(task, wait.name ?? '')) || [])
+    .filter(({ until }) => until !== null && until < (sleep?.until ?? Infinity))
+    .sort((a, b) => a.until! - b.until!);
+  if (promise !== undefined)
+    return {
+      kind: 'checkpoint',
+      from: BUS_NAME,
+      checkpoint: { name: TIMED_OUT + promise.id, ms: 0, midText: true },
+    };
   if (sleep === undefined) return isAsking(record) ? { kind: 'answer', from: BUS_NAME } : null;
   // A sleep's checkpoint holds the time at which it ends. 0 is in the past on every worker's clock.
   const checkpoint = { name: sleep.name, ms: 0, until: now, midText: true } as const;
@@ -47,7 +59,7 @@ function whyNot(task: Task, now: number): string {
   if ((suspended.until ?? Infinity) <= now) return 'is due already, and waits for a worker.';
   const subtask = waitsOf(task).find((wait) => wait.for === 'subtask');
   return subtask === undefined
-    ? 'waits without a time limit. Answer it, send it a note, or cancel it.'
+    ? 'waits without a time limit. Answer it, send it a note, resolve its promise, or cancel it.'
     : `waits for the subtask ${subtask.name}.`;
 }
 

@@ -170,9 +170,11 @@ export class Spending {
     quota: Quota,
     fn: (ticket: QuotaTicket) => T | PromiseLike<T>,
     tokens: number,
+    own: AbortSignal | undefined,
   ): Promise<T> {
     const { signal } = this.#attempt.end;
-    const { release, ...ticket } = (await this.admit(quota, { tokens, signal }))!;
+    const ending = own === undefined ? signal : AbortSignal.any([signal, own]);
+    const { release, ...ticket } = (await this.admit(quota, { tokens, signal: ending }))!;
     const endRun = this.track('running');
     // After a suspension, `fn` may never end.
     const unwatch = onAbort(signal, () => signal.reason.code === 'TASK_SUSPENDED' && release());

@@ -45,13 +45,21 @@ export function RunAgain({ task }: { task: TaskRecord }) {
   );
 }
 
-/** What skipping the wait would do. Null unless the task is suspended in a sleep, or in a question with a timeout. */
+/** What skipping the wait would do. Null unless the task is suspended in a sleep, or in a wait with a timeout. */
 function effectOfWake({ suspended }: TaskRecord): { hint: string; warning: string } | null {
   if (!suspended?.until || suspended.until <= brokerTime()) return null;
   if (suspended.for.includes('time'))
     return {
       hint: 'If you skip, the sleep ends.',
       warning: 'Its earliest sleep ends now, and the task goes on.',
+    };
+  if (
+    !suspended.for.includes('answer') &&
+    suspended.for.some((kind) => kind === 'promise' || kind === 'note')
+  )
+    return {
+      hint: 'If you skip, the wait times out.',
+      warning: 'Its earliest wait times out now, and the task goes on without what it has waited for.',
     };
   return suspended.for.includes('answer')
     ? {

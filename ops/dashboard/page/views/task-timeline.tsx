@@ -2,6 +2,7 @@
 
 import {
   isBookkeeping,
+  isOfPromise,
   isTool,
   isWake,
   showCheckpoint,
@@ -12,6 +13,7 @@ import { isEncryptedValue } from '../../../../lib/telemetry/model-call-reader.js
 import { showThrown } from '../../../../lib/telemetry/thrown.js';
 import { showCall } from '../../../../lib/telemetry/tokens.js';
 import { showWaits } from '../../../../lib/telemetry/waits.js';
+import { AWAITED } from '../../../../lib/wire/checkpoint-names.js';
 import {
   type ChildLink,
   isCleanUp,
@@ -92,7 +94,7 @@ export function Detail({
       </p>
     );
   if (step.usage) return <p>{showCall(step.usage)}</p>;
-  if (step.checkpoint?.until !== undefined) return null;
+  if (step.checkpoint?.until !== undefined || step.checkpoint?.name.startsWith(AWAITED)) return null;
   // The last step has a panel of its own.
   if (isHidden || data === '' || kind === 'done' || kind === 'failed') return null;
   if (kind === 'interrupted' || kind === 'retry') return <Failure failure={data as TaskFailure} />;
@@ -101,7 +103,9 @@ export function Detail({
   if (step.source) return <QuestionText step={step} />;
   if (isEncryptedValue(step)) return <Note>{ENCRYPTED}</Note>;
   const { value, error } =
-    step.checkpoint === undefined ? { value: data, error: undefined } : (data as Record<string, unknown>);
+    step.checkpoint === undefined || isOfPromise(step.checkpoint)
+      ? { value: data, error: undefined }
+      : (data as Record<string, unknown>);
   if (error !== undefined && !step.payload) return <Thrown error={error} />;
   const text = textOf({ ...step, data: value ?? data }, isWhole ? 2 : 0);
   const most = isWhole ? MAX_TEXT : PREVIEW;

@@ -1,0 +1,93 @@
+"""Promises and the last notes, in both forms, against a real broker."""
+
+import asyncio
+import secrets
+
+import pytest
+from support import until
+
+import flowbus
+from flowbus import FlowbusError, capability
+
+DURABLE = {"durable": True, "suspend_after": 0}
+
+
+async def suspended(handle, kind):
+    async def is_there():
+        return ((await handle.refresh()).suspended or {}).get("for") == [kind]
+
+    await until(is_there)
+
+
+async def test_a_task_gets_the_first_value_of_its_tenant_before_or_after(url, name):
+    to, long = capability(name), "é" * 200
+    async with flowbus.connect(url, encryption_key=secrets.token_bytes(32)) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def work(task):
+            return await asyncio.gather(task.promise("early"), task.promise(long, timeout=3600))
+
+        assert not (await bus.resolve(to, "early", {"n": 1})).duplicate
+        assert (await bus.resolve(to, "early", {"n": 2})).duplicate
+        task = await bus.task(to, 1, tenant="acme")
+        await suspended(task, "promise")
+        await bus.resolve(to, long, "foreign", tenant="zeta")
+        await bus.resolve(to, long, "own", tenant="acme", ttl=60)
+        assert (await task.result()).data == [{"n": 1}, "own"]
+
+
+def test_a_timeout_is_final_until_a_manual_retry(url, name):
+    to, timeouts = capability(name), []
+    with flowbus.sync.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        def work(task):
+            try:
+                return task.promise("paid", timeout=0.02)
+            except flowbus.Timeout:
+                timeouts.append(bus.resolve(to, "paid", "late").duplicate)
+                raise
+
+        task = bus.task(to, 1, retry=2)
+        with pytest.raises(FlowbusError, match="Nobody has resolved the promise paid"):
+            task.result()
+        assert timeouts == [False, True]
+        task.retry()
+        assert task.result().data == "late"
+
+
+@pytest.mark.parametrize("options", [DURABLE, {}])
+async def test_a_task_reads_all_notes_that_were_accepted_before_it_closed_them(url, name, options):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **options)
+        async def work(task):
+            notes = [*await task.notes(wait=3600), *await task.close_notes()]
+            await task.ask("Done?")
+            return len(notes)
+
+        task, accepted = await bus.task(capability(name), 1), 0
+        with pytest.raises(FlowbusError, match="takes no more notes"):
+            while True:
+                await task.send("more")
+                accepted += 1
+        async for step in task:
+            if step.kind == "question":
+                await task.answer("yes")
+        assert (await task.result()).data == accepted
+
+
+async def test_the_asker_learns_how_many_notes_came_too_late(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def work(task):
+            await task.notes()
+            await task.ask("Done?")
+
+        task = await bus.task(capability(name), 1)
+        await suspended(task, "answer")
+        await task.send("late")
+        await task.answer("yes")
+        await task.result()
+        assert task.record.unread_notes == 1

@@ -1,0 +1,128 @@
+/**
+ * Brings the values of promises to the tasks that wait for them. A worker begins a wait with a checkpoint. The home ends
+ * it with another, which holds a copy of the value. So a task that has its value no longer depends on the stored one.
+ */
+import { insideOf } from '../../../lib/security/admin-rights.js';
+import { RESOLVED } from '../../../lib/wire/checkpoint-names.js';
+import type { Resolution } from '../../../lib/wire/promise.js';
+import { topicOfTarget } from '../../../lib/wire/task.js';
+import type { Query } from '../../control/query.js';
+import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
+import { neverServed } from '../../mailboxes/errors.js';
+import type { Home } from '../../mailboxes/home.js';
+import type { Mark } from '../../marks/mark.js';
+import { confirmHome } from '../confirming.js';
+import type { KeptWriter } from '../kept-writer.js';
+import { hasEnded } from '../life.js';
+import { bodyOf } from '../messages.js';
+import type { Task } from '../task.js';
+import type { PromiseHooks, TaskIndex } from '../task-index.js';
+import { type StoredValue, type ValueListener, type ValueState, Values } from './values.js';
+import { groupOf, type PromiseWait, Waits } from './waits.js';
+
+export interface PromiseHost {
+  /** See `Tasks.servedIndex`. */
+  servedIndex(mailbox: string): TaskIndex;
+  /** The task needs a call of `deliver`. */
+  onDue(task: Task): void;
+}
+
+export class Promises implements PromiseHooks, ValueListener {
+  readonly values: Values;
+  readonly waits: Waits = new Waits();
+  readonly #host: PromiseHost;
+  /** The ids of the waits that may have a value. An id stays until its wait has ended safely, or the value is gone. */
+  readonly #due = new Map<Task, Set<string>>();
+
+  constructor(writer: KeptWriter, host: PromiseHost) {
+    this.values = new Values(writer, this);
+    this.#host = host;
+  }
+
+  async resolve(query: Query<'resolve'>): Promise<Resolution> {
+    const { mailbox, name, tenant, owner, token, ttl, body } = query;
+    const { home, now: at } = this.#host.servedIndex(mailbox);
+    if (home.isUnserved && !query.waitForWorker) throw neverServed(mailbox);
+    const state = { group: groupOf(tenant), name, owner, token, at, expiresAt: at + ttl };
+    const data = Buffer.from(body.data, 'base64');
+    const first = await this.values.add(home, state, { encoding: body.encoding, data });
+    return { duplicate: first.token !== token || first.owner !== owner, expiresAt: first.expiresAt };
+  }
+
+  /** Deletes a tenant's values in the mailboxes of this shard. Resolves with their number. */
+  async deleteValues({ tenant, to, scope }: Query<'promise-delete'>): Promise<number> {
+    const [group, isInside] = [groupOf(tenant), insideOf(scope)];
+    let count = 0;
+    for (const found of this.values.homesWith(group)) {
+      const { name, placement } = found.notice;
+      if ((to ?? name) !== name || !isInside(topicOfTarget(name))) continue;
+      if (placement) await confirmHome(found);
+      const { home, now } = this.#host.servedIndex(name);
+      count += await this.values.deleteGroup(home, group, now);
+    }
+    return count;
+  }
+
+  applied(task: Task, mark: Mark, entry: MailboxEntry): void {
+    if (mark.fresh) {
+      this.forget(task);
+      return;
+    }
+    const wait = this.waits.apply(task, mark, entry);
+    if (wait !== null && this.#valueFor(wait) !== undefined) this.#setDue(wait);
+  }
+
+  forget(task: Task): void {
+    this.waits.forget(task);
+    this.#due.delete(task);
+  }
+
+  isDue(task: Task): boolean {
+    return this.#due.has(task);
+  }
+
+  deliver(index: TaskIndex, task: Task): void {
+    const due = this.#due.get(task);
+    if (due === undefined || hasEnded(task.record)) return;
+    for (const id of due) {
+      const wait = this.waits.find(task, RESOLVED + id);
+      const value = wait && this.#valueFor(wait);
+      if (value !== undefined) {
+        const checkpoint = { name: RESOLVED + id, ms: 0, midText: true } as const;
+        index.addStep(task, {
+          kind: 'checkpoint',
+          from: value.state.owner,
+          checkpoint,
+          body: bodyOf(value.entry),
+        });
+      }
+      // The journal may yet refuse the step that has ended the wait.
+      else if (task.writes.length === 0) due.delete(id);
+    }
+    if (due.size === 0) this.#due.delete(task);
+  }
+
+  onValue(home: Home, state: ValueState): void {
+    for (const wait of this.waits.for(home, state)) {
+      this.#setDue(wait);
+      this.#host.onDue(wait.task);
+    }
+  }
+
+  isOwed(home: Home, state: ValueState): boolean {
+    const waits = this.waits.for(home, state).values();
+    return waits.some(({ task, at }) => at < state.expiresAt && !hasEnded(task.record));
+  }
+
+  #setDue({ task, id }: PromiseWait): void {
+    this.#due.getOrInsertComputed(task, () => new Set()).add(id);
+  }
+
+  /** The earlier of its tenant's value and the one for all tenants. */
+  #valueFor({ task, groups, name, at }: PromiseWait): StoredValue | undefined {
+    return groups
+      .flatMap((group) => this.values.find(task.home, group, name) ?? [])
+      .filter(({ state }) => at < state.expiresAt)
+      .sort((a, b) => a.state.at - b.state.at)[0];
+  }
+}

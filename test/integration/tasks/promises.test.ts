@@ -1,0 +1,348 @@
+/** Promises, and waits for notes, on a node with tokens. chaos/promises.test.ts has the crashes. */
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import type {
+  Agent,
+  ConnectOptions,
+  RunningTask,
+  Task,
+  TaskHandler,
+  TaskOptions,
+  WorkOptions,
+} from '../../../lib/client/index.js';
+import { checkReplay } from '../../../ops/testing/check-replay.js';
+import type { RunningNode } from '../../../shards/processes/primary.js';
+import { tempDir } from '../../support/temp-dir.js';
+import { until } from '../../support/until.js';
+import { closeAgents } from '../broker/node.js';
+import { Run } from '../cli/run.js';
+import { call, joinWith, outcomeOf, startSecured, tokenFor } from '../security/secured.js';
+
+const DAY = 86_400_000;
+const codeOf = (error: { code: string }): string => error.code;
+
+describe('A task that waits', function () {
+  this.timeout(30_000);
+  let node: RunningNode;
+  let root: string;
+  let agent: Agent;
+  let serial = 0;
+  let to: { capability: string };
+
+  const submit = (input = '', options: TaskOptions = {}): Promise<Task> => agent.task(to, input, options);
+  const resultOf = async (task: Task | Promise<Task>): Promise<unknown> => (await (await task).result()).data;
+  const untilSuspended = (task: Task, kind = 'promise'): Promise<void> =>
+    until(`a wait for a ${kind}`, async () => `${(await task.refresh()).suspended?.for}` === kind);
+  const byInput: TaskHandler = (task) => task.promise(task.text(), { timeout: DAY });
+  const peek: TaskHandler = (task) => task.promise<string>(task.text(), { timeout: 0 }).catch(codeOf);
+
+  async function work(
+    handler: TaskHandler,
+    options: WorkOptions = {},
+    keys: ConnectOptions = {},
+  ): Promise<Agent> {
+    const worker = (await joinWith(node, `worker-${++serial}`, undefined, keys)).on('error', () => {});
+    await worker.work(to.capability, handler, { durable: true, suspendAfter: 0, ...options });
+    return worker;
+  }
+
+  async function command(...words: string[]): Promise<string> {
+    const run = new Run(['task', ...words, '--url', node.url, '--token', root]);
+    assert.equal(await run.exit(), 0, run.err);
+    return run.out;
+  }
+
+  before(async () => {
+    node = await startSecured({ shards: 2, dataDir: tempDir('promises'), mailboxSize: 4 * 1024 * 1024 });
+    root = await tokenFor('root');
+  });
+  beforeEach(async () => {
+    to = { capability: `order-${++serial}` };
+    agent = await joinWith(node, `asker-${serial}`);
+  });
+  afterEach(closeAgents);
+  after(() => node.stop());
+
+  describe('for a promise', () => {
+    it('gets the first value, whether that comes before or after', async () => {
+      await work(byInput);
+      const early = await Promise.all([submit('paid/1'), submit('paid/1')]);
+      for (const task of early) await untilSuspended(task);
+      const rival = await joinWith(node, 'rival');
+      const outcomes = await Promise.all([agent, rival].map((one, n) => one.resolve(to, 'paid/1', { n })));
+      const n = outcomes.findIndex(({ duplicate }) => !duplicate);
+      assert.equal(outcomes[1 - n].duplicate, true);
+      assert.ok(Math.abs(outcomes[n].expiresAt - Date.now() - 7 * DAY) < 60_000);
+      assert.deepEqual(await Promise.all([...early, submit('paid/1')].map(resultOf)), [{ n }, { n }, { n }]);
+    });
+
+    it('gets many values in one run, without a suspension, from a worker that compresses', async () => {
+      const names = Array.from({ length: 100 }, (_, i) => `${'é'.repeat(250)} ${i}`);
+      const all: TaskHandler = (task) => Promise.all(names.map((name) => task.promise(name)));
+      await work(all, { suspendAfter: DAY, compress: true });
+      const task = await submit();
+      await Promise.all(names.map((name, i) => agent.resolve(to, name, i)));
+      assert.deepEqual(await resultOf(task), [...names.keys()]);
+    });
+
+    it("gets its tenant's value or one for all tenants, and never another tenant's", async () => {
+      await work(peek);
+      await agent.resolve(to, 'own', 'of acme', { tenant: 'acme' });
+      await agent.resolve(to, 'shared', 'of all');
+      const got = (name: string) =>
+        Promise.all(['acme', 'zeta', undefined].map((tenant) => resultOf(submit(name, { tenant }))));
+      assert.deepEqual(await got('own'), ['of acme', 'TIMEOUT', 'TIMEOUT']);
+      assert.deepEqual(await got('shared'), ['of all', 'of all', 'of all']);
+    });
+
+    it('keeps its value beyond the ttl, also while no worker runs it', async () => {
+      const handler: TaskHandler = async (task) => [await task.promise('paid'), await task.ask('More?')];
+      const first = await work(handler);
+      const task = await submit();
+      await untilSuspended(task);
+      await first.close();
+      await agent.resolve(to, 'paid', 'first', { ttl: 1 });
+      await until('the expiry', async () => !(await agent.resolve(to, 'paid', 'second')).duplicate);
+      await work(handler);
+      await untilSuspended(task, 'answer');
+      await task.answer('no');
+      assert.deepEqual(await resultOf(task), ['first', 'no']);
+    });
+
+    it('gets the same timeout in every replay and attempt, and can wait again', async () => {
+      await work(async (task) => {
+        const first = await task.promise('paid', { timeout: 50 }).catch(codeOf);
+        if (task.attempt === 1) {
+          await agent.resolve(to, 'paid', 'late');
+          throw new Error('Once more.');
+        }
+        return [first, await task.promise('paid')];
+      });
+      assert.deepEqual(await resultOf(submit('', { retry: { base: 1, cap: 1 } })), ['TIMEOUT', 'late']);
+    });
+
+    it('waits again after a manual retry, unless it has acted on the timeout', async () => {
+      await work(async (task) => {
+        try {
+          return await task.promise('paid', { timeout: 20 });
+        } catch (error) {
+          if (task.text() === 'acts') await task.step('cancel the order', () => {});
+          throw error;
+        }
+      });
+      const tasks = await Promise.all([submit(), submit('acts')]);
+      for (const task of tasks) await assert.rejects(task.result(), /Nobody has resolved the promise paid/);
+      await agent.resolve(to, 'paid', 'late');
+      for (const task of tasks) await task.retry();
+      assert.equal(await resultOf(tasks[0]), 'late');
+      await assert.rejects(tasks[1].result(), /Nobody has resolved/);
+    });
+
+    it('picks the same winner of a race in each replay, and skips a wait inside a finished step', async () => {
+      const winners = new Set<unknown>();
+      const handler: TaskHandler = async (task) => {
+        await task.step('inner', () => task.promise('a', { timeout: 0 }).catch(codeOf));
+        winners.add(await Promise.race([task.promise('a'), task.promise('b')]));
+        return task.ask('Go on?');
+      };
+      await work(handler);
+      const task = await submit();
+      await untilSuspended(task);
+      await agent.resolve(to, 'b', 'b');
+      await until('the question', async () => (await task.refresh()).question !== null);
+      await agent.resolve(to, 'a', 'a');
+      assert.deepEqual((await checkReplay(agent, to.capability, handler)).problems, []);
+      await task.answer('yes');
+      await task.result();
+      assert.deepEqual([...winners], ['b']);
+    });
+
+    it('shows its promise, and is resolved or woken from the command line', async () => {
+      await work((task) => task.promise(task.text(), { timeout: DAY }).catch(codeOf));
+      const [paid, unpaid] = await Promise.all([submit('paid/7', { tenant: 'acme' }), submit('paid/8')]);
+      for (const task of [paid, unpaid]) await untilSuspended(task);
+      assert.match(
+        await command('show', paid.address),
+        /a promise, for at most .*waits for the promise paid\/7/s,
+      );
+      const words = ['resolve', to.capability, 'paid/7', 'yes', '--tenant', 'acme', '--ttl', '30d'];
+      assert.equal(await command(...words), 'paid/7 is resolved\n');
+      assert.equal((await call(node, root, `POST /v1/tasks/${unpaid.address}/wake`)).status, 200);
+      assert.deepEqual(await Promise.all([paid, unpaid].map(resultOf)), ['yes', 'TIMEOUT']);
+      assert.match(await command('show', paid.address), /root +the promise paid\/7 is resolved: yes/);
+    });
+
+    it('is resolved only with the right to resolve, or by an admin', async () => {
+      await work(byInput);
+      const asker = await joinWith(node, 'customer', { send: { capabilities: ['*'] }, capabilities: ['*'] });
+      const task = await asker.task(to, 'paid/1');
+      await assert.rejects(asker.resolve(to, 'paid/1', 'forged'), { code: 'FORBIDDEN' });
+      const post = async (grant: object, name: string) =>
+        call(
+          node,
+          await tokenFor('hook', grant),
+          `POST /v1/promises/${name}?capability=${to.capability}`,
+          'paid',
+        );
+      assert.equal((await post({ resolve: ['other'] }, 'paid/1')).status, 403);
+      assert.equal((await post({ resolve: ['order-*'] }, 'paid/1')).body.duplicate, false);
+      assert.equal(
+        (await post({ admin: [`_capability.${to.capability}`] }, 'paid%2F1')).body.duplicate,
+        true,
+      );
+      assert.equal(await resultOf(task), 'paid');
+    });
+
+    it('takes an unencrypted value into an encrypted task only with plain', async () => {
+      const keys = { encryptionKey: randomBytes(32) };
+      await work(
+        (task) => task.promise(task.json<string[]>()[0], { plain: task.json<[]>().length > 1 }),
+        {},
+        keys,
+      );
+      const careful = await joinWith(node, 'careful', undefined, keys);
+      const long = 'sealed '.repeat(30);
+      await careful.resolve(to, long, 'secret');
+      await agent.resolve(to, 'open', 'public');
+      assert.equal(await resultOf(careful.task(to, [long])), 'secret');
+      assert.equal(await resultOf(careful.task(to, ['open', 'plain'])), 'public');
+      await assert.rejects(
+        resultOf(careful.task(to, ['open'])),
+        /the value of the promise open from .* is not/,
+      );
+    });
+
+    it("loses the values of a tenant with that tenant's tasks, but not with some of them", async () => {
+      await work(peek);
+      for (const tenant of ['gone', 'stays']) await agent.resolve(to, 'paid', 'yes', { tenant });
+      for (const filter of ['tenant=gone', 'tenant=stays&state=done', 'tenant=stays&dryRun=true'])
+        assert.equal((await call(node, root, `DELETE /v1/tasks?${filter}`)).status, 200);
+      assert.equal(await resultOf(submit('paid', { tenant: 'gone' })), 'TIMEOUT');
+      assert.equal(await resultOf(submit('paid', { tenant: 'stays' })), 'yes');
+      assert.equal((await agent.resolve(to, 'paid', 'anew', { tenant: 'gone' })).duplicate, false);
+    });
+
+    it('gets its value although another tenant has filled its own share', async () => {
+      await work(byInput);
+      const large = 'x'.repeat(50_000);
+      const flood = Array.from({ length: 100 }, (_, i) =>
+        agent.resolve(to, `${i}`, large, { tenant: 'greedy' }),
+      );
+      assert.deepEqual(
+        new Set(await Promise.all(flood.map(outcomeOf))),
+        new Set(['ok', 'TOO_MANY_PROMISES']),
+      );
+      await agent.resolve(to, 'paid', large, { tenant: 'modest' });
+      assert.equal(await resultOf(submit('paid', { tenant: 'modest' })), large);
+    });
+
+    it('refuses bad names, values and targets, and a handler that is not durable', async () => {
+      await assert.rejects(agent.resolve(to, 'paid', 1), { code: 'NO_MAILBOX' });
+      await agent.resolve(to, 'paid', 1, { waitForWorker: true });
+      for (const name of ['', 'a\nb', 'x'.repeat(513)])
+        await assert.rejects(agent.resolve(to, name, 1), { code: 'BAD_OPTION' });
+      await assert.rejects(agent.resolve(to, 'a', 1, { ttl: 0 }), { code: 'BAD_OPTION' });
+      for (const size of [62_000, 1_000_000]) {
+        await assert.rejects(agent.resolve(to, 'a', 'x'.repeat(size)), { code: 'PAYLOAD_TOO_LARGE' });
+        const { body } = await call(
+          node,
+          root,
+          `POST /v1/promises/a?capability=${to.capability}`,
+          'x'.repeat(size),
+        );
+        assert.equal(body.code, 'PAYLOAD_TOO_LARGE');
+      }
+      await work(byInput, { durable: false, suspendAfter: undefined });
+      await assert.rejects(resultOf(submit('paid')), /needs a durable handler/);
+    });
+  });
+
+  for (const durable of [true, false])
+    describe(`for notes in a ${durable ? 'durable' : 'plain'} handler`, () => {
+      const options = durable ? {} : { durable, suspendAfter: undefined };
+      const next = (task: RunningTask, timeout: number): Promise<string> =>
+        task.notes.next({ timeout }).then((note) => note.text(), codeOf);
+
+      it('loses no note to a timeout, and gets one note from each call', async () => {
+        const onQuestion = async (_: unknown, task: Task): Promise<string> => {
+          await Promise.all([task.send('one'), task.send('two')]);
+          return 'sent';
+        };
+        await work(
+          async (task) => [
+            await next(task, 20),
+            await task.ask('Now?'),
+            await next(task, DAY),
+            (await task.notes.next()).text(),
+            await next(task, 0),
+          ],
+          options,
+        );
+        assert.deepEqual(await resultOf(submit('', { onQuestion })), [
+          'TIMEOUT',
+          'sent',
+          'one',
+          'two',
+          'TIMEOUT',
+        ]);
+      });
+
+      it('refuses a second reader while the first one waits', async () => {
+        await work(async (task) => {
+          void task.notes[Symbol.asyncIterator]().next();
+          return [await next(task, 0), await task.notes.take().catch(codeOf)];
+        }, options);
+        assert.deepEqual(await resultOf(submit()), ['BAD_OPTION', 'BAD_OPTION']);
+      });
+
+      it('shows the asker how many notes came too late', async () => {
+        await work(async (task) => [await next(task, DAY), await task.ask('Done?')], options);
+        const unreadOf = async (...notes: string[]): Promise<number | undefined> => {
+          const task = await submit();
+          for (const note of notes) await task.send(note);
+          await until('the question', async () => (await task.refresh()).question !== null);
+          await task.answer('yes');
+          await task.result();
+          return task.unreadNotes;
+        };
+        assert.deepEqual(await Promise.all([unreadOf('read'), unreadOf('read', 'late', 'later')]), [
+          undefined,
+          2,
+        ]);
+      });
+
+      it('reads every note that was accepted before it closed its notes', async () => {
+        await work(async (task) => {
+          const notes = [await task.notes.next(), ...(await task.notes.close())];
+          await task.ask('Done?');
+          return notes.length;
+        }, options);
+        const task = await submit();
+        let accepted = 0;
+        while ((await outcomeOf(task.send('more'))) === 'ok') accepted++;
+        await until('the question', async () => (await task.refresh()).question !== null);
+        await assert.rejects(task.send('late'), { code: 'TASK_ENDED' });
+        await task.answer('yes');
+        assert.equal(await resultOf(task), accepted);
+      });
+    });
+
+  it('for a note is woken by the note, or by an admin', async () => {
+    await work((task) => task.notes.next({ timeout: DAY }).then((note) => note.text(), codeOf));
+    const tasks = await Promise.all([submit(), submit()]);
+    for (const task of tasks) await untilSuspended(task, 'note');
+    await tasks[0].send('here');
+    await call(node, root, `POST /v1/tasks/${tasks[1].address}/wake`);
+    assert.deepEqual(await Promise.all(tasks.map(resultOf)), ['here', 'TIMEOUT']);
+  });
+
+  it('for a quota stops waiting at its signal', async () => {
+    const quota = { name: 'one', concurrency: 1 };
+    await work((task) =>
+      agent.withQuota(quota, () =>
+        task.withQuota(quota, () => 'began', { signal: AbortSignal.timeout(20) }).catch(codeOf),
+      ),
+    );
+    assert.equal(await resultOf(submit()), 'ABORTED');
+  });
+});
