@@ -1,5 +1,5 @@
 /** Runs the same task on several buses in turn, and compares flowbus with each of the others. */
-import { BusMissing, type BusName, NATS_BUSES } from './buses/bus.js';
+import { BusMissing, type BusName, flushesOf, NATS_BUSES } from './buses/bus.js';
 import { pairedRatio } from './paired.js';
 import {
   type Case,
@@ -32,6 +32,8 @@ export interface Task {
   readonly conditions: Case['conditions'];
   readonly figures: readonly FigureShape[];
   readonly compared: readonly Compared[];
+  /** Each result then says when its bus flushes. */
+  readonly isStored?: true;
   /** Buses that cannot do this task. */
   readonly without: readonly BusName[];
   /** One run, on servers of its own. */
@@ -163,6 +165,7 @@ export async function runBeside(
       ...(checkout !== null && { checkout }),
       ...(setup.tlsFile && { transport: 'TLS' }),
       ...(nodes > 1 && { nodes }),
+      ...(task.isStored && { flushes: flushesOf(bus, setup.fsync) }),
       ...task.conditions,
       ...(bus === 'flowbus' ? shardConditions(setup) : {}),
     };

@@ -244,9 +244,9 @@ function draw(title: string, results: readonly Result[], { machine }: Report): s
   );
 }
 
-/** The rows of `agents` differ too much for one scale, so its chart has only their ratios. */
+/** The rows of `agents` and of `queues` differ too much for one scale, so their charts have only the ratios. */
 function isDrawn({ scenario, figures }: Result): boolean {
-  return figures.some(({ unit }) => scenario !== 'agents' || unit === 'ratio');
+  return figures.some(({ unit }) => !['agents', 'queues'].includes(scenario) || unit === 'ratio');
 }
 
 export function chartsOf(report: Report): Chart[] {

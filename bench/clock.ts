@@ -32,3 +32,18 @@ export function sleep(milliseconds: number): Promise<void> {
 export function turn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
+
+/** How long a peer may take until it serves, and the pause between two tries (ms). */
+const RETRY_LIMIT = 25_000;
+const RETRY_PAUSE = 100;
+
+/** Repeats a call to a server that is still starting. Rejects with the last error. */
+export async function retried<T>(call: () => Promise<T>): Promise<T> {
+  for (const limit = now() + RETRY_LIMIT; ; await sleep(RETRY_PAUSE)) {
+    try {
+      return await call();
+    } catch (error) {
+      if (now() > limit) throw error;
+    }
+  }
+}

@@ -68,13 +68,19 @@ export class Role<O extends Operations> {
   /** The processes that `hold` has stopped. */
   readonly #held: number[] = [];
 
-  private constructor(name: RoleName, program: string | null, checkout: string | null) {
+  private constructor(
+    name: RoleName,
+    program: string | null,
+    checkout: string | null,
+    launcher: readonly string[],
+  ) {
     this.#name = name;
     const script =
       checkout === null
         ? fileURLToPath(new URL(`./roles/${name}.js`, import.meta.url))
         : join(checkout, 'dist', 'bench', 'roles', `${name}.js`);
-    this.#child = spawn(program ?? process.execPath, program === null ? [script] : [], {
+    const [command, ...args] = [...launcher, ...(program === null ? [process.execPath, script] : [program])];
+    this.#child = spawn(command, args, {
       // A role's output goes to standard error, because standard output is for results.
       stdio: ['ignore', 2, 2, 'ipc'],
     });
@@ -98,14 +104,18 @@ export class Role<O extends Operations> {
     });
   }
 
-  /** `program` is an executable that plays the role instead of its script. `checkout` has the script to use. */
+  /**
+   * `program` is an executable that plays the role instead of its script. `checkout` has the script to use. `launcher`
+   * is a command that replaces itself with the role.
+   */
   static async start<O extends Operations>(
     name: RoleName,
     program: string | null = null,
     checkout: string | null = null,
+    launcher: readonly string[] = [],
   ): Promise<Role<O>> {
     if (over) throw new Error(`The ${name} was not started: the bench is over.`);
-    const role = new Role<O>(name, program, checkout);
+    const role = new Role<O>(name, program, checkout, launcher);
     running.add(role as unknown as Role<Operations>);
     await role.#ready;
     return role;

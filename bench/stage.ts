@@ -7,6 +7,7 @@ import { cpuOf, type Memory, memoryOf } from './accounting.js';
 import { BrokerProcess } from './broker.js';
 import type { BusName, ClientName, ServerOptions, StartOptions } from './buses/bus.js';
 import { GO_CLIENT } from './buses/nats-go.js';
+import { besideRestate } from './buses/restate.js';
 import { tokenOf } from './buses/tokens.js';
 import { now, sleep } from './clock.js';
 import { Role, type RoleName } from './role.js';
@@ -157,7 +158,8 @@ export class Stage {
   }
 
   async role<O extends Operations>(name: RoleName, program: string | null = null): Promise<Role<O>> {
-    const role = await Role.start<O>(name, program);
+    const launcher = this.bus === 'restate' ? besideRestate(this.#near.pid) : [];
+    const role = await Role.start<O>(name, program, null, launcher);
     this.#roles.push(role);
     return role;
   }

@@ -94,11 +94,16 @@ export interface StartOptions {
   links: 'auto' | 'shared-memory' | 'unix-socket';
 }
 
+/** Whether a server flushes its files before each ack, or only now and then. */
+export type Fsync = 'always' | 'interval';
+
 export interface ServerOptions extends StartOptions {
   /** Only for NATS: the path of the server program. Null means the one on the PATH. */
   program: string | null;
   /** The data directory, which may hold an earlier server's data. With null the server stores nothing. */
   data: string | null;
+  /** Default: `interval`. JetStream ignores it. */
+  fsync?: Fsync;
   /** The cluster to join, or null. */
   cluster: Membership | null;
   /** Only for flowbus: it requires the tokens of `tokenOf`, and has these settings. */
@@ -130,8 +135,8 @@ export class BusMissing extends Error {
   /** Part of every such message. It identifies the error when only its text crosses processes. */
   static readonly MARK = 'is not installed';
 
-  constructor(program: string) {
-    super(`${program} ${BusMissing.MARK}; ops/install-peers gets it from Debian's packages`);
+  constructor(program: string, advice = 'ops/install-peers gets it') {
+    super(`${program} ${BusMissing.MARK}; ${advice}`);
   }
 }
 
@@ -162,7 +167,14 @@ export const BUS_NAMES = [
  * `jetstream` is nats-server storing messages. `bullmq` is redis-server with BullMQ. `flowbus-live` is flowbus
  * carrying streamed text as live messages, not in tasks.
  */
-export type BusName = (typeof BUS_NAMES)[number] | 'jetstream' | 'bullmq' | 'flowbus-live';
+export type BusName = (typeof BUS_NAMES)[number] | 'jetstream' | 'bullmq' | 'restate' | 'flowbus-live';
+
+/** Says when a bus that stores tasks flushes them to the disk. */
+export function flushesOf(bus: BusName, fsync: Fsync = 'interval'): string {
+  if (bus === 'jetstream') return 'not before an ack';
+  if (fsync === 'always') return 'before each ack';
+  return bus === 'restate' ? 'never' : 'every second';
+}
 
 /** The buses that run on nats-server. */
 export const NATS_BUSES: readonly BusName[] = ['nats', 'nats-go', 'nats-ws', 'jetstream'];

@@ -41,6 +41,8 @@ export async function start({
   minShards,
   links,
   data,
+  // Both sides of the gate must flush alike, whatever their defaults.
+  fsync = 'interval',
   cluster,
   secured,
   tlsFile,
@@ -50,8 +52,7 @@ export async function start({
     logLevel: 'warn',
     drainTimeout: DRAIN_TIMEOUT,
     links,
-    // Both sides of the gate must flush alike, whatever their defaults. Redis flushes every second too.
-    fsync: 'interval',
+    fsync,
     ...(shards === null ? {} : { shards }),
     ...(minShards === null ? {} : { minShards }),
     ...(data === null

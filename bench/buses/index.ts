@@ -11,6 +11,7 @@ const BUSES: Readonly<Record<BusName, () => Promise<Bus>>> = {
   'nats-ws': async () => (await import('./nats.js')).natsWebSocket,
   redis: async () => (await import('./redis.js')).redis,
   bullmq: async () => (await import('./redis.js')).redis,
+  restate: async () => (await import('./restate.js')).restate,
   mosquitto: async () => (await import('./mqtt.js')).mosquitto,
   aedes: async () => (await import('./mqtt.js')).aedes,
   'socket.io': async () => (await import('./socket-io.js')).socketIo,

@@ -9,7 +9,7 @@ import {
 } from '@nats-io/jetstream';
 import { connect } from '@nats-io/transport-node';
 import { type AssuredClient, type Bus, PREFETCH, STORE_TIMEOUT } from './bus.js';
-import { NatsClient, startNats } from './nats.js';
+import { NatsClient, startMember, startNats } from './nats.js';
 
 /** A stream name must not contain dots. */
 function streamOf(topic: string): string {
@@ -55,8 +55,10 @@ class JetStreamAssured implements AssuredClient {
 }
 
 export const jetstream: Bus = {
-  start: ({ program, data }) =>
-    startNats(program, false, data === null ? [] : [`jetstream { store_dir: ${JSON.stringify(data)} }`]),
+  start({ program, data, cluster }) {
+    const more = data === null ? [] : [`jetstream { store_dir: ${JSON.stringify(data)} }`];
+    return cluster === null ? startNats(program, false, more) : startMember(program, cluster, more);
+  },
   async connect(url, name) {
     const connection = await connect({ servers: url, name });
     const assured = new JetStreamAssured(

@@ -5,7 +5,7 @@ import { createServer, type Socket } from 'node:net';
 import { Aedes } from 'aedes';
 import { connectAsync, type MqttClient } from 'mqtt';
 import { type Bus, type BusClient, type BusServer, Notes } from './bus.js';
-import { freePort, startProgram } from './program.js';
+import { freePort, listens, startProgram } from './program.js';
 
 /** The limit of unwritten messages. A higher one would only fill the queue of mqtt.js. */
 const WINDOW = 1024;
@@ -89,7 +89,7 @@ export const mosquitto: Bus = {
         'log_type error',
       ].join('\n'),
       args: (file) => ['-c', file],
-      port,
+      isReady: () => listens(port),
       url: `mqtt://127.0.0.1:${port}`,
     });
   },

@@ -14,7 +14,7 @@ import {
   type ServerOptions,
   WINDOW,
 } from './bus.js';
-import { freePort, startProgram } from './program.js';
+import { freePort, listens, startProgram } from './program.js';
 
 const REQUEST_TIMEOUT = 10_000;
 
@@ -124,7 +124,7 @@ export async function startNats(program: string | null, webSocket: boolean, more
       ...(webSocket ? [`websocket { listen: "127.0.0.1:${webSocketPort}", no_tls: true }`] : []),
     ].join('\n'),
     args: (file) => ['-c', file],
-    port: webSocket ? webSocketPort : port,
+    isReady: () => listens(webSocket ? webSocketPort : port),
     url: webSocket ? `ws://127.0.0.1:${webSocketPort}` : `127.0.0.1:${port}`,
   });
 }
@@ -134,16 +134,24 @@ const NEW_CERTIFICATE =
   'req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -addext subjectAltName=IP:127.0.0.1 -keyout key -out cert';
 
 /** Starts a server with a route to each node in `join`. Routes have TLS, because flowbus encrypts between nodes too. */
-async function startMember(program: string | null, { node, join, folder }: Membership): Promise<BusServer> {
+export async function startMember(
+  program: string | null,
+  { node, join, folder }: Membership,
+  more: readonly string[] = [],
+): Promise<BusServer> {
   if (join.length === 0) execFileSync('openssl', NEW_CERTIFICATE.split(' '), { cwd: folder, stdio: 'pipe' });
   const tls = `tls { cert_file: "${folder}/cert", key_file: "${folder}/key", ca_file: "${folder}/cert" }`;
   const [port, monitor] = [await freePort(), await freePort()];
   const address = `127.0.0.1:${port}`;
-  const routes = join.map((other) => JSON.stringify(`nats-route://${other}`)).join(', ');
+  // JetStream refuses a server without routes, and a route to the server itself is harmless.
+  const routes = (join.length > 0 ? join : [address])
+    .map((other) => JSON.stringify(`nats-route://${other}`))
+    .join(', ');
   const server = await startNats(program, false, [
     `server_name: ${node}`,
     `http: "127.0.0.1:${monitor}"`,
     `cluster { name: bench, listen: "${address}", routes: [${routes}], ${tls} }`,
+    ...more,
   ]);
   return {
     ...server,

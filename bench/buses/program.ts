@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { sleep } from '../clock.js';
 import { BusMissing, type BusServer } from './bus.js';
 
-/** How long a server may take to listen, and how often to check (ms). */
+/** How long a server may take to start, and how often to check (ms). */
 const START_LIMIT = 10_000;
 const POLL_INTERVAL = 20;
 
@@ -23,19 +23,20 @@ export async function freePort(wanted = 0): Promise<number> {
 }
 
 /** Returns the version of `program`. Throws `BusMissing` if it is not installed. */
-function versionOf(program: string, args: readonly string[], pattern: RegExp): string {
+function versionOf({ name, launcher = [], version: { args, pattern } }: Program): string {
+  const [command, ...rest] = [...launcher, name, ...args];
   let text: string;
   try {
-    text = execFileSync(program, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] });
+    text = execFileSync(command, rest, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] });
   } catch (error) {
     // Some programs print their version as part of the help, and exit with an error.
     text = String((error as { stdout?: string }).stdout ?? '');
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') throw new BusMissing(program);
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') throw new BusMissing(name);
   }
   return pattern.exec(text)?.[1] ?? 'unknown';
 }
 
-function listens(port: number): Promise<boolean> {
+export function listens(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(port, '127.0.0.1');
     socket.once('connect', () => {
@@ -46,35 +47,37 @@ function listens(port: number): Promise<boolean> {
   });
 }
 
-async function untilListening(child: ChildProcess, program: string, port: number): Promise<void> {
+async function untilReady(child: ChildProcess, { name, isReady }: Program): Promise<void> {
   for (let waited = 0; waited < START_LIMIT; waited += POLL_INTERVAL) {
-    if (child.exitCode !== null)
-      throw new Error(`${program} ended with code ${child.exitCode} as it started`);
-    if (await listens(port)) return;
+    if (child.exitCode !== null) throw new Error(`${name} ended with code ${child.exitCode} as it started`);
+    if (await isReady(child.pid!)) return;
     await sleep(POLL_INTERVAL);
   }
-  throw new Error(`${program} does not listen on port ${port} after ${START_LIMIT} ms`);
+  throw new Error(`${name} is not ready after ${START_LIMIT} ms`);
 }
 
 export interface Program {
   name: string;
+  /** A command that replaces itself with the program. */
+  launcher?: readonly string[];
   /** The arguments that print the version, and a pattern that finds it. */
   version: { args: readonly string[]; pattern: RegExp };
   /** The content of its configuration file. */
   settings: string;
   /** `file` is the path of the configuration file. */
   args(file: string): readonly string[];
-  port: number;
+  isReady(pid: number): boolean | Promise<boolean>;
   url: string;
 }
 
 /** Starts `program` in a temporary folder, which `stop` removes. Its output is discarded. */
 export async function startProgram(program: Program): Promise<BusServer> {
-  const version = versionOf(program.name, program.version.args, program.version.pattern);
+  const version = versionOf(program);
   const folder = mkdtempSync(join(tmpdir(), 'flowbus-peer-'));
   const file = join(folder, 'settings');
   writeFileSync(file, program.settings);
-  const child = spawn(program.name, program.args(file), { cwd: folder, stdio: 'ignore' });
+  const [command, ...args] = [...(program.launcher ?? []), program.name, ...program.args(file)];
+  const child = spawn(command, args, { cwd: folder, stdio: 'ignore' });
   const gone = once(child, 'exit');
   const stop = async (): Promise<void> => {
     child.kill('SIGKILL');
@@ -82,7 +85,7 @@ export async function startProgram(program: Program): Promise<BusServer> {
     rmSync(folder, { recursive: true, force: true });
   };
   try {
-    await untilListening(child, program.name, program.port);
+    await untilReady(child, program);
   } catch (error) {
     await stop();
     throw error;

@@ -1,7 +1,7 @@
 /** Redis pub/sub with ioredis. A client has two connections, because a subscribed one cannot publish. */
 import { Redis } from 'ioredis';
 import { type Bus, type BusClient, Notes, WINDOW } from './bus.js';
-import { freePort, startProgram } from './program.js';
+import { freePort, listens, startProgram } from './program.js';
 
 class RedisClient implements BusClient {
   readonly missed = null;
@@ -65,7 +65,7 @@ class RedisClient implements BusClient {
 }
 
 export const redis: Bus = {
-  async start({ data }) {
+  async start({ data, fsync }) {
     const port = await freePort();
     return startProgram({
       name: 'redis-server',
@@ -74,13 +74,14 @@ export const redis: Bus = {
         'bind 127.0.0.1',
         `port ${port}`,
         'save ""',
-        // Like flowbus by default, it flushes once a second.
-        ...(data === null ? ['appendonly no'] : ['appendonly yes', 'appendfsync everysec', `dir "${data}"`]),
+        ...(data === null
+          ? ['appendonly no']
+          : ['appendonly yes', `appendfsync ${fsync === 'always' ? fsync : 'everysec'}`, `dir "${data}"`]),
         // A slow subscriber must not be disconnected during a measurement.
         'client-output-buffer-limit pubsub 0 0 0',
       ].join('\n'),
       args: (file) => [file],
-      port,
+      isReady: () => listens(port),
       url: `redis://127.0.0.1:${port}`,
     });
   },

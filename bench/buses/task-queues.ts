@@ -1,14 +1,11 @@
-/** Tasks with a result, on flowbus and on BullMQ. Both keep each finished task for a day. */
+/** Tasks with a result on flowbus and on BullMQ, and the choice among all task queues. */
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Job } from 'bullmq';
 import type { RunningTask } from '../../lib/client/index.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { now, sleep } from '../clock.js';
-import type { BusName } from './bus.js';
-
-const NAME = 'bench';
-const DAY_IN_SECONDS = 86_400;
+import { DAY_IN_SECONDS, NAME, type QueueOptions, type TaskQueue } from './queue.js';
 
 /** How long a new mailbox may take to get its copy, and how often to check (ms). */
 const COPY_LIMIT = 30_000;
@@ -23,25 +20,9 @@ const DURABLE = {
   tenant: 'acme',
 };
 
-export interface QueueOptions {
-  bus: BusName;
-  url: string;
-  /** Only for flowbus: another built checkout, whose SDK is used. Null means this one. */
-  checkout: string | null;
-  /** Each task may be retried, and stores a checkpoint for each step. On flowbus it also has labels and a tenant. */
-  durable: boolean;
-  /** Only for flowbus: the authority of the broker's certificate. */
-  ca?: string | undefined;
-}
-
-export interface TaskQueue {
-  /** Serves this many tasks at a time. */
-  work<T extends object>(concurrency: number, resultOf: (input: T) => T): Promise<unknown>;
-  /** Resolves with a function that asks for a task, and resolves with its result. */
-  asker(): Promise<(id: string, input: object) => Promise<unknown>>;
-}
-
-export function taskQueueOf(options: QueueOptions): Promise<TaskQueue> {
+export async function taskQueueOf(options: QueueOptions): Promise<TaskQueue> {
+  if (options.bus === 'restate') return (await import('./restate.js')).restateQueue(options);
+  if (options.bus === 'jetstream') return (await import('./jetstream-queue.js')).jetStreamQueue(options);
   return options.bus === 'flowbus' ? flowbusQueue(options) : bullQueue(options);
 }
 

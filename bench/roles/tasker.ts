@@ -1,6 +1,7 @@
 /** A process that asks for tasks, or works on them. */
 import { createHash } from 'node:crypto';
-import { type QueueOptions, type TaskQueue, taskQueueOf } from '../buses/task-queues.js';
+import type { QueueOptions, TaskQueue } from '../buses/queue.js';
+import { taskQueueOf } from '../buses/task-queues.js';
 import { now } from '../clock.js';
 import { serve } from './serve.js';
 

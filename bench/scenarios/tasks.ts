@@ -36,7 +36,7 @@ export const MANY = 256;
 const TIMEOUT = 60_000;
 const FILL_TIMEOUT = 1_800_000;
 /** Unlike the messages of other scenarios, a task need not fit into one frame. */
-const MAX_PAYLOAD = 1_000_000;
+export const MAX_PAYLOAD = 1_000_000;
 
 interface TasksOptions extends CommonOptions {
   outstanding: readonly number[];
@@ -52,6 +52,8 @@ type Load = Omit<TasksOptions, 'outstanding' | 'durable'> & {
   outstanding: number;
   durable: boolean;
   ca?: string;
+  /** Each input and each result has a text of its own. Default: only in a cluster. */
+  isVaried?: boolean;
 };
 
 interface Sample {
@@ -69,9 +71,11 @@ interface Taskers extends Contestant<Sample> {
 async function taskersOn(stage: Stage, load: Load): Promise<Taskers> {
   const { outstanding, durable, payload, finished, ca } = load;
   // Equal texts would hide what it costs to copy the archive to another node.
-  const isVaried = load.nodes > 1;
+  const { isVaried = load.nodes > 1 } = load;
+  // JetStream chooses its leaders at random.
+  const urls = stage.bus === 'jetstream' ? stage.urls.slice(-2) : await longestWay(stage.urls);
   const [worker, asker] = await Promise.all(
-    (await longestWay(stage.urls)).map(async (url) => {
+    urls.map(async (url) => {
       const role = await stage.role<TaskerOperations>('tasker');
       await role.ask('connect', { bus: stage.bus, url, checkout: stage.checkout, durable, isVaried, ca });
       return role;
@@ -125,7 +129,7 @@ export function runOf(bursts: readonly Burst<Sample>[], warmup: number): Run {
   };
 }
 
-function caseOf(load: Load): PairedTask {
+export function caseOf(load: Load): PairedTask {
   const { outstanding, durable, payload, finished } = load;
   const seconds = load.seconds ?? SECONDS;
   const warmup = load.warmup ?? WARMUP;
@@ -148,6 +152,7 @@ function caseOf(load: Load): PairedTask {
     },
     figures,
     compared: figures.map(comparedBy),
+    isStored: true,
     without: [],
     runPaired: (setups) =>
       withData((folder) => {

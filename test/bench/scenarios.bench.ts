@@ -6,8 +6,10 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { childrenOf } from '../../bench/accounting.js';
+import { restate } from '../../bench/buses/restate.js';
 import { formatValue, type Report } from '../../bench/report.js';
 import type { Result } from '../../bench/scenario.js';
+import { setupOf } from '../../bench/stage.js';
 import { precompile } from '../support/precompiled.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
@@ -22,6 +24,7 @@ const DEADLINE = 60_000;
 const NATS_SERVER = spawnSync('sh', ['-c', 'command -v nats-server'], { encoding: 'utf8' }).stdout.trim();
 
 const HAS_REDIS = spawnSync('redis-server', ['--version']).status === 0;
+const HAS_RESTATE = existsSync(new URL('../../../.peers', import.meta.url));
 
 function descendantsOf(pid: number): number[] {
   return (childrenOf(pid) ?? []).flatMap((child) => [child, ...descendantsOf(child)]);
@@ -105,7 +108,7 @@ describe('the bench', function () {
     return value;
   }
 
-  /** The cells of each line of the table of `agents`. */
+  /** The cells of each line of the table of `agents` or `queues`. */
   function cellsOf(out: string): string[][] {
     const [, table] = out.split('\n\n');
     return table
@@ -421,6 +424,37 @@ describe('the bench', function () {
       readdirSync(own).filter((name) => name.startsWith('flowbus-stored-')),
       [],
     );
+  });
+
+  for (const [peer, isInstalled, row] of [
+    ['bullmq', HAS_REDIS, ['one node', 'before each ack', 'before each ack']],
+    ['restate', HAS_RESTATE, ['one node', 'before each ack', 'before each ack']],
+    ['jetstream', NATS_SERVER !== '', ['3 nodes', 'every second', 'not before an ack']],
+  ] as const)
+    it(`queues: runs large tasks beside ${peer}, and says when each side flushes`, async () => {
+      const load = ['--seconds', '1', '--payload', '100000', '--peers', peer];
+      const { code, out, err } = await run(['queues', ...BRIEF, ...load, '--json', join(own, 'queues.json')]);
+      assert.equal(code, 0, err);
+      const [, [tasks, flushes, name, theirFlushes, ...figures]] = cellsOf(out);
+      assert.deepEqual([tasks, flushes], [`100 kB, ${row[0]}, 64 in flight`, row[1]]);
+      if (!isInstalled) return assert.match(out, new RegExp(`note: ${peer} is skipped`));
+      assert.deepEqual([name.split(' ')[0].toLowerCase(), theirFlushes], [peer, row[2]]);
+      assert.match(figures.join(), /\/s,.+\/s,/);
+    });
+
+  it('queues: gives Restate no network but loopback, and turns its telemetry off', async function () {
+    if (!HAS_RESTATE) this.skip();
+    const server = await restate.start({
+      ...setupOf('restate', { shards: null, minShards: null, links: 'auto' }),
+      cluster: null,
+    });
+    try {
+      const [pid] = server.pids();
+      assert.deepEqual(readFileSync(`/proc/${pid}/net/dev`, 'utf8').match(/\S+(?=:)/g), ['lo']);
+      assert.match(readFileSync(`/proc/${pid}/cwd/settings`, 'utf8'), /^disable-telemetry = true$/m);
+    } finally {
+      await server.stop();
+    }
   });
 
   it('tasks: times tasks with their results, even without Redis', async () => {
