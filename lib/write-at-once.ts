@@ -1,4 +1,4 @@
-/** Writes to a socket's descriptor, bypassing Node's stream. */
+/** Two ways to write to a socket more cheaply than Node's stream does by itself. */
 import { writeSync } from 'node:fs';
 import type { Socket } from 'node:net';
 
@@ -25,4 +25,11 @@ export function writeAtOnce(socket: Socket, bytes: Uint8Array, start: number, en
   } catch {
     return start;
   }
+}
+
+/** Each write may wake the peer. After this call, the further writes of the turn leave in one. */
+export function corkForTurn(socket: Socket): void {
+  if (socket.writableCorked > 0) return;
+  socket.cork();
+  process.nextTick(() => socket.uncork());
 }

@@ -243,6 +243,13 @@ export class Unpacker {
     return copy;
   }
 
+  /** Like `data`, but without a copy. */
+  view(): Uint8Array {
+    const size = this.number() ?? 0;
+    const at = this.skip(size);
+    return this.bytes.subarray(at, at + size);
+  }
+
   /** A sender that has skipped or added a field would otherwise lose its payload unnoticed. */
   close(): void {
     if (this.at < this.end) throw malformed('further bytes behind the last one');

@@ -9,8 +9,8 @@ import type { Part } from '../control/queries/payloads.js';
 import type { PayloadClient } from '../payloads/payloads.js';
 import type { ConnectionContext } from './context.js';
 
-/** Parts that are asked for before the client has room for them. They hide the way to another shard or node. */
-const PARTS_AHEAD = 4;
+/** The parts of one read. The next read begins before the client has room, which hides the way to another node. */
+const PARTS_AT_ONCE = 3;
 /** A download cannot resume, so it waits for a busy shard or a mailbox that is away: this often, for this long (ms). */
 const ATTEMPTS = 32;
 const PAUSE = 250;
@@ -34,38 +34,35 @@ export async function openDownload(
   address: string,
 ): Promise<Download> {
   const partSize = partSizeOf(context.maxPayload);
-  const read = async (offset: number): Promise<Part> => {
+  const read = async (offset: number, length: number): Promise<Part[]> => {
     for (let attempt = 1; ; attempt++) {
+      const parts: Part[] = [];
+      // The bytes are only lent.
+      const keep = (part: Part): void => void parts.push({ ...part, data: Buffer.from(part.data) });
       try {
         // Parts of this shard come at once. Without turns, a fast client would stop the shard for its whole payload.
-        return await context.share.run(async () => {
-          const part = await context.payloads.read(client, address, offset, partSize);
-          // The bytes are only lent.
-          return { ...part, data: Buffer.from(part.data) };
-        });
+        await context.share.run(() => context.payloads.read(client, address, offset, length, keep));
+        return parts;
       } catch (error) {
         if (!isTroubleOfNode(error) || attempt === ATTEMPTS) throw error;
         await sleep(PAUSE, { ref: false });
       }
     }
   };
-  const first = await read(0);
-  const { info } = first;
-  const parts = partsOf(first, read, partSize);
+  const span = PARTS_AT_ONCE * partSize;
+  const first = await read(0, span);
+  const [{ info }] = first;
+  const parts = partsOf(first, span, (offset) => read(offset, Math.min(span, info.length - offset)));
   return { info, pieces: piecesOf(info.isPacked ? unpacked(parts, partSize) : parts, info.size, partSize) };
 }
 
-async function* partsOf(first: Part, read: (offset: number) => Promise<Part>, partSize: number) {
-  const ahead = [Promise.resolve(first)];
-  for (let offset = partSize; ahead.length > 0;) {
-    const { data } = await ahead.shift()!;
-    for (; ahead.length < PARTS_AHEAD && offset < first.info.length; offset += partSize) {
-      const part = read(offset);
-      // The download may end before this part has its turn.
-      part.catch(() => {});
-      ahead.push(part);
-    }
-    yield data;
+async function* partsOf(first: Part[], span: number, read: (offset: number) => Promise<Part[]>) {
+  for (let parts: Part[] | null = first, offset = span; parts !== null; offset += span) {
+    const next: Promise<Part[]> | null = offset < first[0].info.length ? read(offset) : null;
+    // The download may end before these parts have their turn.
+    next?.catch(() => {});
+    for (const { data } of parts) yield data;
+    parts = await next;
   }
 }
 

@@ -121,11 +121,9 @@ async function isEncryptedInput({ payloads }: ConnectionContext, input: Body, to
   if (large?.address === undefined || large.encoding !== Encoding.bytes)
     return isEncrypted(input.encoding, input.data);
   const reader = { name: SHARE_AGENT, rights: undefined };
-  const { data } = await payloads.read(
-    reader,
-    addressInMailbox(large.address, to),
-    0,
-    ENCRYPTION_MARK.length,
-  );
-  return isEncrypted(large.encoding, data);
+  let isMarked = false;
+  await payloads.read(reader, addressInMailbox(large.address, to), 0, ENCRYPTION_MARK.length, ({ data }) => {
+    isMarked = isEncrypted(large.encoding, data);
+  });
+  return isMarked;
 }

@@ -16,6 +16,8 @@ export interface PayloadLimits {
 const SHARE = 1 / 4;
 /** A payload counts as at least this many bytes, which bounds their number. */
 const LEAST_BYTES = 16 * 1024;
+/** A shard keeps up to this part of a client's share for its next payloads. Counting anew reads the counts of all shards. */
+const SPARE = 1 / 32;
 /** The account of all clients together. No client has this name. */
 const ALL = '';
 const SHORT_OF_MEMORY =
@@ -31,6 +33,8 @@ export class PoolRoom {
   readonly #urgentShare: number;
   /** The bytes on this shard, by account. */
   readonly #used = new Map<string, number>();
+  /** The bytes of `#used` that no payload takes now, by client. */
+  readonly #spare = new Map<string, number>();
 
   constructor(exchange: Exchange, numbers: SharedNumbers, { maxMessage, payloadPool }: PayloadLimits) {
     this.#exchange = exchange;
@@ -41,24 +45,40 @@ export class PoolRoom {
     this.#urgentShare = this.#share + maxMessage;
   }
 
-  get bytes(): number {
+  /** Call this periodically. Returns the bytes of this shard's payloads. */
+  settle(): number {
+    for (const [owner, bytes] of this.#spare) this.#count(owner, -bytes);
+    this.#spare.clear();
     return this.#used.get(ALL) ?? 0;
   }
 
   /** Returns the function that gives the bytes back. Further calls of it do nothing. Throws POOL_FULL. */
   take(owner: string, size: number, isUrgent = false): () => void {
     let bytes = Math.max(size, LEAST_BYTES);
-    const release = (): void => {
-      this.#count(owner, -bytes);
+    const spare = this.#spare.get(owner) ?? 0;
+    if (spare >= bytes && !this.#exchange.memory.isShort) this.#spare.set(owner, spare - bytes);
+    else this.#takeOfNode(owner, bytes, isUrgent);
+    return () => {
+      const kept = (this.#spare.get(owner) ?? 0) + bytes;
+      if (kept <= this.#share * SPARE) this.#spare.set(owner, kept);
+      else this.#count(owner, -bytes);
       bytes = 0;
     };
+  }
+
+  #takeOfNode(owner: string, bytes: number, isUrgent: boolean): void {
     // A shard writes before it reads. Of two shards that want the last room, at least one sees the other.
     this.#count(owner, bytes);
     const isOverShare = this.#usedOnNode(owner) > (isUrgent ? this.#urgentShare : this.#share);
     // An upload does not say whether it is a result. Results must go on, so one largest payload always fits.
     const { isShort } = this.#exchange.memory;
-    if (!isOverShare && this.#usedOnNode(ALL) <= (isShort ? this.#maxMessage : this.#size)) return release;
-    release();
+    if (!isOverShare && this.#usedOnNode(ALL) <= (isShort ? this.#maxMessage : this.#size)) return;
+    this.#count(owner, -bytes);
+    if (this.#spare.size > 0) {
+      this.settle();
+      this.#takeOfNode(owner, bytes, isUrgent);
+      return;
+    }
     if (isShort) throw new FlowbusError('POOL_FULL', SHORT_OF_MEMORY);
     const text = `Large payloads of ${owner} wait for their readers, and fill its share of payloadPool (${this.#share} bytes). Send this one later.`;
     throw new FlowbusError('POOL_FULL', isOverShare ? text : undefined);

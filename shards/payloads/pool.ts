@@ -4,8 +4,16 @@
  */
 import { randomBytes } from 'node:crypto';
 import { FlowbusError } from '../../lib/errors.js';
-import { partSizeOf } from '../../lib/wire/payload-calls.js';
-import { addressInPool, infoOf, type PayloadInfo, SECRET_SIZE, secretOf } from '../../lib/wire/stand-in.js';
+import { MAX_CARRIED, partSizeOf } from '../../lib/wire/payload-calls.js';
+import { giveBack, lendBytes } from '../../lib/wire/slab.js';
+import {
+  addressInPool,
+  type InParts,
+  infoOf,
+  type PayloadInfo,
+  SECRET_SIZE,
+  secretOf,
+} from '../../lib/wire/stand-in.js';
 import { type Part, UNKNOWN_READER } from '../control/queries/payloads.js';
 import type { Directory } from '../directory.js';
 import type { Steps } from '../queues/chores.js';
@@ -68,19 +76,18 @@ export class PayloadPool {
     return this.#room.take(owner, bytes);
   }
 
-  /** Begins an upload in parts, and returns its address. Throws POOL_FULL. */
-  open(owner: string, info: PayloadInfo, isWanted: () => boolean, isUrgent = false): string {
-    const release = this.#room.take(owner, info.length, isUrgent);
+  /** Begins an upload in parts, and returns its address. A brief one ends with its call. Throws POOL_FULL. */
+  open(owner: string, info: PayloadInfo, isWanted: () => boolean, isUrgent = false, isBrief = false): string {
+    const giveRoom = this.#room.take(owner, info.length, isUrgent);
     const missing = new Set<number>();
     for (let at = 0; at < info.length; at += this.#partSize) missing.add(at);
-    return this.#insert({
-      owner,
-      info,
-      bytes: Buffer.allocUnsafeSlow(info.length),
-      missing,
-      isWanted,
-      release,
-    });
+    const isLent = isBrief && info.length <= MAX_CARRIED;
+    const bytes = isLent ? lendBytes(info.length) : Buffer.allocUnsafeSlow(info.length);
+    const release = (): void => {
+      giveRoom();
+      if (isLent) giveBack(bytes);
+    };
+    return this.#insert({ owner, info, bytes, missing, isWanted, release });
   }
 
   /** Adds a whole payload, and returns its address. Throws POOL_FULL. */
@@ -123,6 +130,12 @@ export class PayloadPool {
     throw new FlowbusError('PAYLOAD_GONE', `The upload lacks ${missing.size} parts. Put all of them first.`);
   }
 
+  /** Null unless all parts are here. Use the bytes at once. */
+  bytesOf({ address }: InParts): Uint8Array | null {
+    const payload = this.#payloads.get(secretOf(address));
+    return payload?.missing.size === 0 ? payload.bytes : null;
+  }
+
   /** From now on the payload waits for `readers`, and no longer for its owner. Throws PAYLOAD_GONE. */
   send(owner: string, address: string, topic: string | null, readers: readonly string[] | null): void {
     const payload = this.#own(owner, address);
@@ -131,7 +144,7 @@ export class PayloadPool {
     if (awaited?.size === 0) this.#drop(payload);
   }
 
-  /** Null if the payload is not here, or the reader comes too late. */
+  /** Null if the payload is not here, or the reader comes too late. Use the bytes at once. */
   read(secret: string, offset: number, length: number): Part | null {
     const payload = this.#payloads.get(secret);
     if (payload === undefined || payload.missing.size > 0 || offset >= payload.bytes.length) return null;
@@ -159,7 +172,7 @@ export class PayloadPool {
   /** Called periodically. */
   check(): void {
     const { chores, counters } = this.#exchange;
-    counters[C.payloadPoolBytes] = this.#room.bytes;
+    counters[C.payloadPoolBytes] = this.#room.settle();
     if (this.#payloads.size > 0) chores.background('the check of large payloads', this.#dropUnwanted());
   }
 

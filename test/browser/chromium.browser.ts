@@ -101,6 +101,7 @@ agent.on('message', (msg) => {
   if (msg.encoding === 'text') msg.reply(msg.text(), { compress: true });
   else msg.reply(msg.payload);
 });
+await agent.work('mirror', (task) => (task.encoding === 'text' ? task.text() : task.payload));
 agent.publish('page.mirror', '');
 </script>`;
 
@@ -228,6 +229,11 @@ describe('the SDK in a browser', () => {
       const reply = await agent.request(mirror, words, { compress: true, timeout: 30_000 });
       assert.ok(reply.text() === words);
     }
+    const mirrored = async (input: string | Buffer) =>
+      (await agent.task({ capability: 'mirror' }, input)).result();
+    const context = 'é😀 '.repeat(20_000);
+    assert.ok((await mirrored(context)).text() === context);
+    assert.ok(bytes.subarray(0, 1_000_000).equals((await mirrored(bytes.subarray(0, 1_000_000))).payload));
   });
 
   it('connects, subscribes, publishes, answers requests, and is in the directory', async function () {

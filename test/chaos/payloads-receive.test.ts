@@ -24,7 +24,7 @@ const KEY = generateKeyPairSync('ed25519');
 
 const nameOf = (message: Message): string => (message.payloadSize > 1000 ? 'large' : message.text());
 const elsewhere = (call: PayloadCall): PayloadCall =>
-  call.call === 'read'
+  call.call === 'stream'
     ? { ...call, address: '0'.repeat(SECRET_SIZE) + call.address.slice(SECRET_SIZE) }
     : call;
 
@@ -197,7 +197,7 @@ describe('receiving large payloads', function () {
       gate.release();
       await arrival(1);
       assert.deepEqual([got, gaps], [['next'], []]);
-      assert.ok(gate.count('read') < 5, 'it has read all parts');
+      assert.ok(gate.count('stream') < 2, 'it has read all parts');
     });
 
     it('goes on after a lost connection, and `drain()` waits for it', async () => {
@@ -300,11 +300,11 @@ describe('receiving large payloads', function () {
       await sender.publish(topic, LARGEST, { assured: true });
       await download();
       await agent.drain();
-      const reads = gate.count('read');
+      const reads = gate.count('stream');
       gate.release();
       await sender.subscribe(topic, note, { group: 'crew' });
       await arrival(1);
-      assert.deepEqual([gate.count('read'), errors], [reads, []]);
+      assert.deepEqual([gate.count('stream'), errors], [reads, []]);
     });
   });
 

@@ -33,7 +33,7 @@ export class PartGate {
 
   /** How many downloads have begun. */
   get downloads(): number {
-    return this.calls.filter((one) => one.call === 'read' && one.offset === 0).length;
+    return this.calls.filter((one) => one.call === 'stream' && one.offset === 0).length;
   }
 
   count(kind: PayloadCall['call']): number {
@@ -86,7 +86,7 @@ export class PartGate {
         const call = readPayloadCall(batch, reader.payloadStart, reader.end);
         const frame = payloadFrame(reader.sequence, this.change(call));
         this.calls.push(call);
-        if (call.call === 'read' && this.#held !== null) this.#held.push(() => broker.send(frame));
+        if (call.call === 'stream' && this.#held !== null) this.#held.push(() => broker.send(frame));
         else broker.send(frame);
       }
     });

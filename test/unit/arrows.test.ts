@@ -24,7 +24,7 @@ const ROOMS: Record<string, string> = {
     repeating errors error-codes`,
   'lib/client': `index browser supervised types connect naming tracing agent draining flushing last-value session
     tasks quotas mailboxes requests receiving payloads sending connection transport
-    deferred options open-telemetry mailbox-options message-options events message exact-json payload signing encryption
+    deferred options open-telemetry mailbox-options message-options events message exact-json payload text-body signing encryption
     masking providers aborting checks clock disposing`,
   discovery: 'mesh node admission options network link directory schemas',
 };

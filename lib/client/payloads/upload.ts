@@ -65,7 +65,7 @@ export class Upload {
     this.#isReply = isReply;
   }
 
-  /** Resolves when the pool has all parts. Read it only after `begin`. */
+  /** Resolves when a message or a call may name the payload. Read it only after `begin`. */
   get address(): Promise<string> {
     return this.#address!;
   }
@@ -75,18 +75,21 @@ export class Upload {
     return this.#hasMoved ? null : this.#line.poolFull(this.#lane, this.#isReply);
   }
 
-  /** Starts the upload, and ends an earlier one. */
-  begin(form: Form): void {
+  /** Starts the upload, and ends an earlier one. For `isAhead`, see `PayloadLine.uploadAhead`. */
+  begin(form: Form, isAhead = false): void {
     this.cancel();
     this.#stop = new AbortController();
     this.#began = performance.now();
     this.#connection = this.#line.lostConnections;
-    this.#address = this.#line.upload(form, form.bytes, this.#lane, this.#isReply, {
+    const options = {
       signal: this.#stop.signal,
       onProgress: () => {
         this.#hasMoved = true;
       },
-    });
+    };
+    this.#address = isAhead
+      ? this.#line.uploadAhead(form, form.bytes, this.#lane, options)
+      : this.#line.upload(form, form.bytes, this.#lane, this.#isReply, options);
     this.#address.catch(() => undefined);
   }
 

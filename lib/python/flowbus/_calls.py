@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -24,7 +24,7 @@ _MOST_REF = 0xFFFFFFFF
 
 @dataclass
 class Call:
-    """One operation. `Line.start` explains `again`, `bound` and `each`."""
+    """One operation. `Line.start` explains `again`, `bound`, `each` and `ahead`."""
 
     kind: str
     text: bytes
@@ -32,6 +32,8 @@ class Call:
     again: bool
     bound: bool
     each: Callable[[Event], bool | None] | None
+    window: str
+    ahead: Sequence[bytes] = ()
     timer: asyncio.TimerHandle | None = None
     was_heard: bool = False
     """A read that stays open has had an answer since its time limit began."""
@@ -40,7 +42,7 @@ class Call:
 
     @property
     def cost(self) -> int:
-        return _COSTS.get(self.kind) or min(len(self.text) + _OVERHEAD, _WINDOW)
+        return _COSTS.get(self.kind) or min(len(self.text) + sum(map(len, self.ahead)) + _OVERHEAD, _WINDOW)
 
     def end_timer(self, _: object) -> None:
         if self.timer is not None:
@@ -50,6 +52,13 @@ class Call:
         if not self.answer.done():
             self.answer.set_exception(error.copy())
             self.answer.exception()  # Nobody has to await the answer, so asyncio shall not log it.
+
+
+def window_of(op: Event, is_large: bool) -> str:
+    """No task waits behind those of another priority, and no small step behind large ones."""
+    if op["op"] == "task":
+        return f"task {op.get('priority')}"
+    return "put" if is_large else str(op["op"])
 
 
 @dataclass
@@ -72,7 +81,7 @@ class Calls:
         """`call.text` lacks its ref and its closing brace."""
         self._ref = ref = self._ref % _MOST_REF + 1
         call.text += b',"ref":%d}' % ref
-        window = self._windows[call.kind]
+        window = self._windows[call.window]
         window.waiting[ref] = call
         self._pump(window)
         if ref in window.waiting or call.again:
@@ -108,8 +117,8 @@ class Calls:
 
     def _free(self, ref: int) -> None:
         call = self._sent.pop(ref)
-        self._windows[call.kind].used -= call.cost
-        self._pump(self._windows[call.kind])
+        self._windows[call.window].used -= call.cost
+        self._pump(self._windows[call.window])
 
     def connected(self, write: Callable[[bytes], None], max_text: int) -> None:
         self._write, self._max_text = write, max_text
@@ -123,8 +132,8 @@ class Calls:
         for ref, call in reversed(self._sent.items()):
             if call.again and not call.answer.done():
                 # A repeat keeps its place before later calls.
-                self._windows[call.kind].waiting[ref] = call
-                self._windows[call.kind].waiting.move_to_end(ref, last=False)
+                self._windows[call.window].waiting[ref] = call
+                self._windows[call.window].waiting.move_to_end(ref, last=False)
             else:
                 call.fail(error)
         self._sent.clear()
@@ -156,4 +165,5 @@ class Calls:
             elif not call.answer.done():
                 window.used += call.cost
                 self._sent[ref] = call
-                self._write(call.text)
+                for text in (*call.ahead, call.text):
+                    self._write(text)

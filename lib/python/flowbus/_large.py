@@ -15,6 +15,8 @@ from ._repeating import is_worth_repeating
 
 # Room in a text message for the ref, and for the fields of a put.
 _SPARE = 128
+# The payload of a task or a step travels with its call up to this size.
+_MOST_CARRIED = 1 << 20
 
 
 async def call_with(
@@ -29,6 +31,16 @@ async def call_with(
         fields = fields_of(content)
         if len(fields) + len(dumps(op)) <= room or not content.payload:
             return await line.call(op, timeout=timeout, repeat=repeat, fields=fields)
+
+    if op["op"] in ("task", "step") and len(content.payload) <= min(
+        _MOST_CARRIED, line.welcome["maxMessage"]
+    ):
+        try:
+            return await _carry(line, op, content, timeout)
+        except FlowbusError as error:
+            # The pool has refused the parts. An upload of its own waits for room.
+            if error.code != "PAYLOAD_GONE":
+                raise
 
     async def attempt(left: float) -> Event:
         deadline = line.loop.time() + left
@@ -53,6 +65,26 @@ def _context(sender: str, op: Event) -> str:
     return topic_context(sender, f"_agent.{to}" if isinstance(to, str) else f"_capability.{to['capability']}")
 
 
+def _carry(line: Line, op: Event, content: Content, timeout: float | None) -> asyncio.Future[Event]:
+    payload, name = memoryview(content.payload), secrets.token_hex(8)
+    put = {"op": "put", "upload": name}
+    first = {**put, "size": len(payload), "encoding": content.encoding}
+    step = _part_size(line)
+    puts = [
+        b"%b%b}" % (dumps(put if at else first)[:-1], _data_field(payload[at : at + step]))
+        for at in range(0, len(payload), step)
+    ]
+    return line.start({**op, "upload": name}, timeout=timeout, ahead=puts)
+
+
+def _part_size(line: Line) -> int:
+    return int(line.welcome["maxPayload"] - _SPARE) // 4 * 3
+
+
+def _data_field(part: memoryview) -> bytes:
+    return b',"data":"%b"' % base64.b64encode(part)
+
+
 async def _upload(line: Line, content: Content, timeout: float) -> str:
     payload, name = memoryview(content.payload), secrets.token_hex(8)
     most = line.welcome["maxMessage"]
@@ -62,11 +94,11 @@ async def _upload(line: Line, content: Content, timeout: float) -> str:
     deadline = line.loop.time() + timeout
     put = {"op": "put", "upload": name}
     await line.start({**put, "size": len(payload), "encoding": content.encoding}, timeout=timeout)
-    step = (line.welcome["maxPayload"] - _SPARE) // 4 * 3
+    step = _part_size(line)
     for first in range(0, len(payload), 16 * step):
         left = deadline - line.loop.time()
         parts = [payload[at : at + step] for at in range(first, min(first + 16 * step, len(payload)), step)]
-        fields = [b',"data":"%b"' % base64.b64encode(part) for part in parts]
+        fields = map(_data_field, parts)
         await asyncio.gather(*(line.start(put, timeout=left, bound=True, fields=each) for each in fields))
     return name
 

@@ -1,5 +1,6 @@
 /** The shapes of the queries about large payloads. */
 import { DEFAULT_MAX_PAYLOAD, Encoding } from '../../../lib/wire/frame.js';
+import { MAX_CARRIED } from '../../../lib/wire/payload-calls.js';
 import { type InParts, type PayloadInfo, readAddress } from '../../../lib/wire/stand-in.js';
 import {
   bytes,
@@ -39,6 +40,30 @@ export interface Part {
   readonly data: Uint8Array;
 }
 
+/** It may reach past the end of its payload. */
+export interface PartRange {
+  readonly secret: string;
+  readonly offset: number;
+  readonly length: number;
+  /** That of the reader's node. */
+  readonly partSize: number;
+}
+
+/** The bytes at `offset` of a payload with `length` bytes. */
+export interface CarriedPart extends Omit<PartRange, 'partSize'> {
+  readonly data: Uint8Array;
+}
+
+const partShape = shape<Part>({ info: shape<PayloadInfo>(info), readers, data: bytes });
+const longRange = { ...range, mailbox: text, length: where(count, (length) => length <= MAX_CARRIED) };
+
+/** The records about parts that travel among those of tasks. */
+export const partRecords = {
+  carry: object({ ...longRange, data: bytes }),
+  fetch: object({ ...longRange, partSize: where(range.length, (size) => size >= 1024) }),
+  part: object({ offset: count, part: partShape }),
+};
+
 /** Reads in a mailbox, or in the pool of a shard. */
 export const part = where(
   either(object({ ...range, mailbox: text }), object({ ...range, shard: count })),
@@ -52,9 +77,7 @@ export const keep = object({
   source: orNothing(address),
 });
 
-export const partAnswer = object({
-  part: shape<Part>({ info: shape<PayloadInfo>(info), readers, data: bytes }),
-});
+export const partAnswer = object({ part: partShape });
 
 /** Stands for subscribers that cannot say when they have read a payload. It then stays for its whole time. */
 export const UNKNOWN_READER = '';

@@ -24,13 +24,8 @@ import { resumeParent, runsAgainWithParent } from '../stops.js';
 import type { Task } from '../task.js';
 import type { TaskIndex } from '../task-index.js';
 import type { Command } from './command.js';
-import {
-  type AddingCall,
-  type CommandParts,
-  fetchesPayloadFirst,
-  type Query,
-  waitingParentOf,
-} from './command.js';
+import { type AddingCall, type CommandParts, type Query, waitingParentOf } from './command.js';
+import { waitsForPayload } from './payload-first.js';
 
 export function addressOfAsk({ name, parent, cleanUp }: Caller, { to, id }: AskCall): string {
   return cleanUp ?? addressOf(to, parent?.address ?? name, id);
@@ -56,7 +51,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
     return;
   }
   const link = call.after === undefined ? undefined : linkOf(index, caller, call);
-  if (fetchesPayloadFirst(index, null, query, reply, parts)) return;
+  if (waitsForPayload(index, null, query, reply, parts)) return;
   const head = {
     task: firstRecordOf(address, caller, call, budgetOf(call.budget, parent?.lineage), index.now),
     parentRound: parent?.round,
@@ -104,7 +99,7 @@ function submitAgain(
   const fresh = task.dueCleanUps.length > 0 || undefined;
   checkRunningAgain(index, task, fresh, parts);
   if (returnsFromArchiveFirst(index, task, query, reply, parts)) return;
-  if (fetchesPayloadFirst(index, null, query, reply, parts)) return;
+  if (waitsForPayload(index, null, query, reply, parts)) return;
   const budget = largerOf(call.budget, task.record.budget);
   index.runAgain(
     task,
@@ -126,7 +121,7 @@ export const tellHandler: Command<AddingCall> = (index, query, reply, parts) => 
   if (kind === 'note') checkNotesOpen(task);
   checkNotPlain(task, kind, body);
   if (kind === 'answer' && question === undefined) checkFirstQuestion(task);
-  if (fetchesPayloadFirst(index, task, query, reply, parts)) return;
+  if (waitsForPayload(index, task, query, reply, parts)) return;
   index.addStep(task, event);
   whenSafe(index, task, reply);
 };

@@ -33,11 +33,15 @@ describe('large payloads over HTTP', () => {
     const size = 2 ** 30;
     let open = (): void => {};
     const opened = new Promise<void>((resolve) => (open = resolve));
-    const reads = mock.method(server.context.payloads, 'read', async (...[, , , length]: unknown[]) => {
-      await opened;
-      const info = { encoding: Encoding.bytes, size, length: size, isPacked: false };
-      return { info, data: Buffer.alloc(Number(length)) };
-    });
+    const reads = mock.method(
+      server.context.payloads,
+      'read',
+      async (...[, , offset, length, onPart]: Parameters<typeof server.context.payloads.read>) => {
+        await opened;
+        const info = { encoding: Encoding.bytes, size, length: size, isPacked: false };
+        onPart({ info, data: Buffer.alloc(length) }, offset);
+      },
+    );
     const stalled = server.connect().on('error', () => {});
     stalled.write('GET /v1/payloads/a HTTP/1.1\r\nHost: localhost\r\n\r\n');
     await until('the first read', () => reads.mock.callCount() > 0);
