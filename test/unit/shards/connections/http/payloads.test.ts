@@ -39,7 +39,7 @@ describe('large payloads over HTTP', () => {
       async (...[, , offset, length, onPart]: Parameters<typeof server.context.payloads.read>) => {
         await opened;
         const info = { encoding: Encoding.bytes, size, length: size, isPacked: false };
-        onPart({ info, data: Buffer.alloc(length) }, offset);
+        onPart({ info, readers: { topic: null, owner: 'ann' }, data: Buffer.alloc(length) }, offset);
       },
     );
     const stalled = server.connect().on('error', () => {});
