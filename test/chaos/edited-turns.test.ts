@@ -1,0 +1,74 @@
+/** An edited conversation outlasts the loss of its node, and cannot begin beside the last release. */
+import assert from 'node:assert/strict';
+import type { RunningTask } from '../../lib/client/index.js';
+import { closeAgents, join } from '../integration/broker/node.js';
+import { lastRelease } from '../package/last-release.js';
+import { until } from '../support/until.js';
+import { ProxiedCluster } from './proxied-cluster.js';
+
+async function chat(task: RunningTask): Promise<string> {
+  const turns = await task.turns();
+  if (task.data === 'edit') await task.ask('Go?');
+  return turns.map(({ id }) => id).join(' ');
+}
+
+describe('Edited turns in a cluster (long)', function () {
+  this.timeout(180_000);
+  let cluster: ProxiedCluster;
+  afterEach(async () => {
+    await closeAgents();
+    await cluster.stop();
+  });
+
+  async function talk(url: string, capabilities: string[]) {
+    const agent = (await join(url)).on('error', () => {});
+    for (const one of capabilities) await agent.work(one, chat, { durable: true, suspendAfter: 0 });
+    const say = (id: string, after?: string) =>
+      Promise.all(
+        capabilities.map((capability) =>
+          agent.task({ capability }, id, { id, conversation: 'c', key: 'c', after }),
+        ),
+      );
+    const seenBy = async (tasks: Awaited<ReturnType<typeof say>>): Promise<string[]> => [
+      ...new Set(await Promise.all(tasks.map(async (task) => (await task.result()).text()))),
+    ];
+    return { agent, say, seenBy };
+  }
+
+  it('reach a replay and the next message after a failover', async () => {
+    cluster = new ProxiedCluster(['a', 'b', 'c']);
+    await cluster.start(['--shards=1']);
+    const capabilities = cluster.capabilities();
+    const { say, seenBy } = await talk(cluster.member('a').url, capabilities);
+    for (const id of ['first', 'second']) await seenBy(await say(id));
+    const edits = await say('edit', 'first');
+    for (const edit of edits) await until('the suspension', async () => !!(await edit.refresh()).suspended);
+    await cluster.untilWhole(capabilities.length);
+    await cluster.member('b').kill();
+    for (const edit of edits) await edit.answer('yes');
+    assert.deepEqual(await seenBy(edits), ['first']);
+    assert.deepEqual(await seenBy(await say('next')), ['first edit']);
+    assert.deepEqual(await seenBy(await say('back', 'second')), ['first second']);
+  });
+
+  describe('with a node of the last release', () => {
+    const old = lastRelease();
+
+    it('are refused, while plain turns go on', async () => {
+      cluster = new ProxiedCluster(['a', 'b']);
+      await cluster.start(['--shards=1'], old.program);
+      const [older, newer] = cluster.members;
+      await newer.kill();
+      newer.program = undefined;
+      await newer.start();
+      await cluster.untilWhole(0);
+      const { agent, say, seenBy } = await talk(newer.url, [...'abcd']);
+      await seenBy(await say('first'));
+      assert.deepEqual(await seenBy(await say('second')), ['first']);
+      const refusal = { code: 'BROKER_TOO_OLD', message: /^Node a cannot/ };
+      await assert.rejects(say('edit', 'first'), refusal);
+      await assert.rejects(agent.schedules({ tenant: 'acme' }), refusal);
+      await assert.rejects((await join(older.url)).turns('any', 'c'), { code: 'BROKER_TOO_OLD' });
+    });
+  });
+});
