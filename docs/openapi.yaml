@@ -83,6 +83,7 @@ paths:
             conversation over.
           schema: { type: string }
         - $ref: '#/components/parameters/tenant'
+        - $ref: '#/components/parameters/tenantConcurrency'
         - $ref: '#/components/parameters/label'
         - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
@@ -605,6 +606,7 @@ paths:
         - $ref: '#/components/parameters/retryCap'
         - $ref: '#/components/parameters/conversation'
         - $ref: '#/components/parameters/tenant'
+        - $ref: '#/components/parameters/tenantConcurrency'
         - $ref: '#/components/parameters/label'
         - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
@@ -1794,6 +1796,11 @@ components:
       in: query
       description: The user or customer that the task is for, in up to 64 bytes. The tenants of an asker take turns.
       schema: { type: string }
+    tenantConcurrency:
+      name: tenantConcurrency
+      in: query
+      description: At most this many of the tenant's tasks run at a time in the capability. The latest value holds.
+      schema: { type: integer, minimum: 1, maximum: 1000000 }
     label:
       name: label
       in: query
@@ -2302,6 +2309,7 @@ components:
           additionalProperties: { type: string }
           description: Its own labels and those of its parent. Absent if it has none.
         tenant: { type: string, description: "Its own tenant, or else its parent's." }
+        tenantConcurrency: { type: integer, description: The limit with which it was submitted or which it has inherited. }
         budget: { $ref: '#/components/schemas/Budget' }
         usage: { $ref: '#/components/schemas/TaskUsage' }
         suspended: { $ref: '#/components/schemas/Suspension' }
@@ -2339,7 +2347,7 @@ components:
       properties:
         reason: { $ref: '#/components/schemas/WaitReason' }
         until: { $ref: '#/components/schemas/Time', description: 'When the wait ends, if that is known.' }
-        name: { type: string, description: 'The key, the quota, the budget, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
+        name: { type: string, description: 'The key, the quota, the budget, the tenant, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
         stopped: { type: string, description: 'The address of the task that holds the key, if that task has stopped and waits for a retry.' }
     WaitReason:
       type: string
@@ -2353,7 +2361,8 @@ components:
         - `quota`: its handler waits for a shared rate limit. Its state is `working`.
         - `budget`: an LLM call waits for its named budget. Its state is `working`.
         - `room`: its mailbox or node is full, so begun tasks must end first. If it is `working`, a step or a subtask waits.
-      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota, budget, room]
+        - `tenant`: its tenant runs as many tasks as `tenantConcurrency` allows. If it is `working`, its handler waits to go on.
+      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota, budget, room, tenant]
     Suspension:
       type: object
       description: Present while a durable task waits without occupying a worker.

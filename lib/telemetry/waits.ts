@@ -48,7 +48,15 @@ export function showReason({ reason, until, name, stopped }: Waiting, now: numbe
     budget: `a model call waits for the budget ${name}, whose rest is reserved or out of reach`,
     room:
       name === undefined ? 'a step or a subtask waits for room, until other tasks end' : showShortage(name),
+    tenant: `${name === undefined ? 'its asker' : `the tenant ${name}`} runs as many tasks as tenantConcurrency allows`,
   }[reason];
+}
+
+/** Null if the task has no `tenantConcurrency`. */
+export function showTenantLimit({ tenantConcurrency }: TaskRecord): string | null {
+  return tenantConcurrency === undefined
+    ? null
+    : `${counted(tenantConcurrency, 'task')} of its tenant at a time`;
 }
 
 /** `limit` is a setting, or `disk`. */

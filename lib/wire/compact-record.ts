@@ -64,6 +64,7 @@ export function unpackRecord(from: Unpacker): TaskRecord {
  */
 export function packProgress(out: Packer, task: TaskRecord): void {
   const { createdAt, error, suspended, usage, waiting, unreadNotes, after, afterCreatedAt } = task;
+  const { tenantConcurrency } = task;
   out.number(createdAt);
   out.text(task.asker);
   out.text(task.parent);
@@ -76,9 +77,10 @@ export function packProgress(out: Packer, task: TaskRecord): void {
   out.time(task.startedAt, createdAt);
   out.time(task.updatedAt, createdAt);
   out.time(task.endedAt, createdAt);
-  const hasRare =
-    (error ?? suspended ?? usage ?? waiting ?? unreadNotes) !== undefined || after !== undefined;
-  out.json(hasRare ? { error, suspended, usage, waiting, unreadNotes, after, afterCreatedAt } : undefined);
+  const hasOptions = after !== undefined || tenantConcurrency !== undefined;
+  const options = hasOptions ? { after, afterCreatedAt, tenantConcurrency } : undefined;
+  const hasRare = (error ?? suspended ?? usage ?? waiting ?? unreadNotes ?? options) !== undefined;
+  out.json(hasRare ? { error, suspended, usage, waiting, unreadNotes, ...options } : undefined);
 }
 
 /** The other fields are those of a task without options, and the digits of its address stand for its id. */

@@ -91,6 +91,11 @@ export function addTaskOptions(command: Command): void {
     .option('--key <key>', 'tasks with the same key run in order')
     .option('--conversation <name>', 'the conversation that the task belongs to')
     .option('--tenant <name>', 'the user or customer that the task is for; tenants take turns')
+    .option(
+      '--tenant-concurrency <number>',
+      "run at most this many of the tenant's tasks at a time",
+      parseCount,
+    )
     .addOption(labelOption('label that lists filter by, never encrypted'))
     .option('--budget-name <name>', "share --budget-tokens with the asker's other tasks of this name")
     .addOption(budgetOption('tokens'))

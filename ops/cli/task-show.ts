@@ -4,7 +4,7 @@ import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/enc
 import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
 import { RunReader } from '../../lib/telemetry/run-reader.js';
 import { showBudget, showUsage } from '../../lib/telemetry/tokens.js';
-import { showSuspension, showWaiting } from '../../lib/telemetry/waits.js';
+import { showSuspension, showTenantLimit, showWaiting } from '../../lib/telemetry/waits.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
 import { showLabels } from '../../lib/wire/labels.js';
 import {
@@ -159,6 +159,7 @@ function fieldsOf(task: TaskRecord): string[][] {
     to,
     asker,
     tenant,
+    limit: showTenantLimit(task),
     parent,
     conversation,
     after: task.after === null ? 'none, it starts over' : (task.after ?? null),

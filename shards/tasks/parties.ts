@@ -11,8 +11,12 @@ import type { Task } from './task.js';
 const MAX_LISTED = 10;
 
 /** A subtask that 0.1.0 has stored does not know its root's asker, and counts for its own. */
-export function partyOf({ task, lineage }: Head): Party {
-  return { asker: lineage?.asker ?? task.asker, tenant: task.tenant };
+export function partyOf({ task, lineage, round }: Head): Party {
+  const { tenant, tenantConcurrency: concurrency } = task;
+  const asker = lineage?.asker ?? task.asker;
+  return concurrency === undefined
+    ? { asker, tenant }
+    : { asker, tenant, concurrency, isRetry: Boolean(round) };
 }
 
 /** Counts on demand, so that tasks pay nothing for it. */

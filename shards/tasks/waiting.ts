@@ -2,10 +2,12 @@
 import type { Waiting } from '../../lib/wire/task.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
 import { EntryState, type MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
+import { isAtLimit } from '../mailbox-queue/tenant-limits.js';
 import { readMark } from '../marks/mark.js';
 import { shortFailure } from './failures.js';
 import { lacksWorker } from './life.js';
 import { waitsForBudget } from './named-budgets.js';
+import { awaitsPlace } from './places.js';
 import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
 
@@ -17,6 +19,8 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
   const { mailbox } = index.home;
   if (waitsForBudget(task)) return { reason: 'budget', name: task.record.budget!.name };
   const job = waitingJobOf(task);
+  const forTenant = { reason: 'tenant', name: task.record.tenant } as const;
+  if (awaitsPlace(task)) return forTenant;
   if (job === undefined)
     return index.begun.wasRefused(task)
       ? { reason: 'room', name: index.begun.shortage ?? undefined }
@@ -28,6 +32,7 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
   if (job.state === EntryState.leased) return { reason: job.consumer!.left ? 'no-worker' : 'busy' };
   if (mailbox.waitsForKey(job))
     return { reason: 'key', name: job.key, stopped: stoppedHolderOf(index, job.key) };
+  if (isAtLimit(job)) return forTenant;
   const shortage = isPaused ? null : mailbox.gate?.shortage;
   if (shortage && mailbox.gate!.verdictOn(job.offset) !== 'pass') return { reason: 'room', name: shortage };
   return obstacleOf(index, isPaused);
@@ -35,8 +40,8 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
 
 /** The address of the stopped task that holds this key. Its placeholder has the offset of its `input`. */
 function stoppedHolderOf({ home: { mailbox }, byAddress }: TaskIndex, key: string): string | undefined {
-  const holder = mailbox.holderOf(key)!;
-  const entry = holder.state === EntryState.gone ? mailbox.peek(holder.offset) : null;
+  const holder = mailbox.holderOf(key);
+  const entry = holder?.state === EntryState.gone ? mailbox.peek(holder.offset) : null;
   const address = (entry && readMark(entry))?.task.address;
   return address !== undefined && byAddress.get(address)?.keyHolder === holder ? address : undefined;
 }

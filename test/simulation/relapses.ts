@@ -24,6 +24,15 @@ export interface Relapse extends Replacement {
 }
 
 export const RELAPSES: Record<string, Relapse> = {
+  /** A handler gets its answer, and goes on, while all places of its tenant are taken. */
+  'answer-without-place': {
+    finding: 'tenant-over-limit',
+    scenario: 'tenants',
+    seed: 2,
+    file: 'shards/tasks/places.js',
+    right: 'endsWait(answer) && !hasPlace(task)',
+    wrong: 'false',
+  },
   /** A shard sends a topic id to a peer without announcing it to that peer. */
   'third-shard-deaf': {
     finding: 'deaf-subscriber',

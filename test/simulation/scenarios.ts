@@ -234,6 +234,14 @@ export const SCENARIOS = {
   payloads: TASKS,
   /** The same with durable handlers, which store steps, sleep and leave their workers. Workers also drain. */
   durable: { ...TASKS, isDurable: true, weights: { ...TASKS.weights, die: 2, drain: 2 } },
+  /** Durable tasks with `tenantConcurrency`. It has no partitions, in which each side would have the whole limit. */
+  tenants: {
+    ...TASKS,
+    isDurable: true,
+    agents: [3, 4],
+    pace: [50, 700],
+    weights: { ...TASKS.weights, part: 0, drain: 1 },
+  },
   /** Tasks with copies, while nodes are cut off, paused or down. Half of the outages end before the node is called dead. */
   partitions: {
     ...TASKS,
@@ -414,6 +422,7 @@ export const DRAWN = SCENARIO_NAMES.filter(
       'payloads',
       'durable',
       'budgets',
+      'tenants',
       'partitions',
       'sick',
       'damage',

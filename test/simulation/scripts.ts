@@ -122,7 +122,7 @@ function drawScript(random: Random, depth: number, isDoomed: boolean, isDurable:
     : withoutStalls(script);
 }
 
-function withoutStalls(script: Script): Script {
+export function withoutStalls(script: Script): Script {
   const moves = script.moves.filter((move) => move !== 'stall');
   return { ...script, moves: moves.map((move) => (typeof move === 'string' ? move : withoutStalls(move))) };
 }

@@ -65,6 +65,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 2 runs with limited tenants (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'tenants', '--from', '1', '--runs', '2');
+    assert.equal(status, 0, text);
+  });
+
   it('finds nothing in 20 runs with partitions (long)', async () => {
     const { status, text } = await simulate('--scenario', 'partitions', '--from', '1', '--runs', '20');
     assert.equal(status, 0, text);

@@ -15,8 +15,9 @@ import type { Stage } from './member.js';
 import type { AgentAction, AgentPlan, Plan } from './plan.js';
 import { Replays } from './replays.js';
 import { SCENARIOS } from './scenarios.js';
-import { CAPABILITIES, type Script, type Wish } from './scripts.js';
+import { CAPABILITIES, type Script, type Wish, withoutStalls } from './scripts.js';
 import { type Attempt, type Life, type Output, Tasks } from './tasks.js';
+import { Tenants } from './tenants.js';
 import { Process } from './world.js';
 
 /** The time until a dead program is restarted (ms). */
@@ -59,8 +60,9 @@ export class Team {
     if (scenario === 'budgets') this.#tasks.budgets = new Budgets(stage);
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
     const ballast = scenario === 'payloads' ? BALLAST : undefined;
+    const tenants = scenario === 'tenants' ? new Tenants(stage) : null;
     this.#programs = agents.map(
-      (plan) => new Program(stage, this.#tasks, plan, workers, config.lease!, ballast),
+      (plan) => new Program(stage, this.#tasks, plan, workers, config.lease!, ballast, tenants),
     );
   }
 
@@ -106,6 +108,7 @@ class Program {
   readonly #workers: readonly string[];
   readonly #lease: number;
   readonly #ballast: string | undefined;
+  readonly #tenants: Tenants | null;
   #life!: Life;
   /** Null while it starts. */
   #agent: Agent | null = null;
@@ -119,6 +122,7 @@ class Program {
     workers: readonly string[],
     lease: number,
     ballast: string | undefined,
+    tenants: Tenants | null,
   ) {
     this.#stage = stage;
     this.#model = model;
@@ -126,6 +130,7 @@ class Program {
     this.#workers = workers;
     this.#lease = lease;
     this.#ballast = ballast;
+    this.#tenants = tenants;
   }
 
   async start(): Promise<void> {
@@ -147,8 +152,10 @@ class Program {
     });
   }
 
-  ask(id: string, wish: Wish): void {
+  ask(id: string, drawn: Wish): void {
     const agent = this.#agent;
+    // A subtask that stalls would keep the place that its parent needs in order to fail.
+    const wish = this.#tenants === null ? drawn : { ...drawn, script: withoutStalls(drawn.script) };
     this.wishes.set(id, wish);
     if (agent !== null) this.#begin(agent, id, wish);
   }
@@ -237,6 +244,7 @@ class Program {
     model.onAsk(id, script, wish);
     const options = {
       ...this.#optionsOf(id, script),
+      ...this.#tenants?.optionsOf(this.#plan.name, id, script),
       priority,
       key,
       deadline,
@@ -310,17 +318,23 @@ class Program {
   }
 
   /** The handler ignores its signal where it can, so it goes on writing to a task that it has lost. */
-  async #perform(task: RunningTask, attempt: Attempt, { moves, pause }: Script): Promise<Output> {
+  async #perform(task: RunningTask, attempt: Attempt, script: Script): Promise<Output> {
+    const { moves, pause } = script;
     const model = this.#model;
     const output = (): Output => ({ attempt: attempt.id, index: attempt.outputs++ });
     const children = new Map<string, Task>();
     const durable = model.replays && new DurableRun(task, attempt, model, model.replays, pause);
     for (const [i, move] of moves.entries()) {
-      if (durable !== null && typeof move === 'string' && (await durable.make(move, i))) continue;
+      const began = this.#stage.world.now;
+      if (durable !== null && typeof move === 'string' && (await durable.make(move, i))) {
+        if (children.size === 0) this.#tenants?.onMove(attempt.task, task.tenant, script, move, began);
+        continue;
+      }
       if (model.budgets !== null) await model.budgets.callModel(task, attempt, pause);
       const name = `${attempt.task}.${i}`;
       if (typeof move !== 'string') {
         model.onAsk(name, move);
+        this.#tenants?.onSubtask(attempt.task, name, move);
         const ask = (): Promise<Task> =>
           task.subtask(
             this.#targetOf(move),

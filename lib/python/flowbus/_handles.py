@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import copy
 import hashlib
+import re
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Container, Coroutine, Iterator
@@ -71,6 +72,7 @@ class TaskRecord:
     usage: TaskUsage | None = None
     """None until there is something to count."""
     tenant: str | None = None
+    tenant_concurrency: int | None = None
     after: str | None = None
     """The id of the turn that it follows, if it was submitted with one."""
 
@@ -258,7 +260,7 @@ class TaskHandle(Generic[Data]):
         seen = self._record
         fields: dict[str, Any] = {}
         for name in TaskRecord.__annotations__:
-            value = seen.get(name.replace("_at", "At").replace("_notes", "Notes"))
+            value = seen.get(re.sub("_(.)", lambda match: match[1].upper(), name))
             fields[name] = value / 1000 if value and name.endswith("_at") else value
         if (suspended := fields["suspended"]) and suspended["until"]:
             fields["suspended"] = suspended | {"until": suspended["until"] / 1000}

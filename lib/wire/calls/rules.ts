@@ -39,14 +39,20 @@ export function submissionFrom(f: Fields, body: Body = EMPTY_BODY): Submission {
   return submission;
 }
 
-function checkSubmission(f: Fields, { delay = 0, deadline }: Submission): void {
+function checkSubmission(f: Fields, submission: Submission): void {
+  const { to, delay = 0, deadline, tenantConcurrency } = submission;
+  if (tenantConcurrency !== undefined && to.startsWith('agent:'))
+    f.refuse(
+      'tenantConcurrency',
+      "absent in a task for an agent, because an agent's mailbox keeps one order",
+    );
   if (deadline !== undefined && deadline <= delay)
     f.refuse('deadline', 'longer than delay: both begin when the task is asked for');
 }
 
 function makeCleanUp(f: Fields, call: Writable<AskCall>): void {
   if (call.parent === undefined) f.refuse('parent', 'given for a clean-up');
-  for (const name of ['delay', 'deadline', 'budget'] as const)
+  for (const name of ['delay', 'deadline', 'budget', 'tenantConcurrency'] as const)
     if (call[name] !== undefined) f.refuse(name, 'absent for a clean-up');
   call.waitForWorker = true;
 }

@@ -25,6 +25,7 @@ import {
   MAX_SLEEP,
   MAX_TASK_ID,
   MAX_TENANT,
+  MAX_TENANT_CONCURRENCY,
   MAX_WAITS,
   mailboxOfTask,
   type Parent,
@@ -134,6 +135,7 @@ export const SHARED_OPTIONS = {
   conversation: name(MAX_CONVERSATION),
   labels: LABELS,
   tenant: name(MAX_TENANT),
+  tenantConcurrency: newer('limit a tenant', count(1, MAX_TENANT_CONCURRENCY)),
   budget: BUDGET,
   headers: HEADERS,
   /** HTTP has a header for it. */

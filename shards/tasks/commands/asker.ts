@@ -60,6 +60,8 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
     lineage: parent?.lineage,
   };
   if (link !== undefined) Object.assign(head.task, link);
+  const { tenantConcurrency } = call;
+  if (tenantConcurrency !== undefined) Object.assign(head.task, { tenantConcurrency });
   const task = index.create(head, call, waitingParentOf(caller));
   whenSafe(index, task, reply);
   reserveWorker(index, task, call);

@@ -9,6 +9,7 @@ import { find, findHeld } from '../access.js';
 import { Follower, skipsBegin } from '../follower.js';
 import { isDone } from '../life.js';
 import { bodyOf } from '../messages.js';
+import { afterPlace } from '../places.js';
 import { untilSafe } from '../safe-wait.js';
 import { noteHeard } from '../settling.js';
 import type { Task } from '../task.js';
@@ -18,7 +19,9 @@ import type { Command, CommandParts, Query } from './command.js';
 
 /** Answers with the record, and with the steps behind `after` or the input. With `follow`, later steps come too. */
 export const read: Command<ReadCall> = (index, query, reply, parts) => {
-  answerRead(index, taskToRead(index, query.caller, query.call), query, reply, parts);
+  const { caller, call } = query;
+  const task = taskToRead(index, caller, call);
+  answerRead(index, task, query, call.run && call.wait ? afterPlace(task, call, reply) : reply, parts);
 };
 
 /** Ends the caller's open read that has the tag `ends`. Otherwise the task's result would count as read by it. */

@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
 import { isEncryptedValue } from '../../../../lib/telemetry/model-call-reader.js';
 import { showBudget, showUsage } from '../../../../lib/telemetry/tokens.js';
-import { showWaiting } from '../../../../lib/telemetry/waits.js';
+import { showTenantLimit, showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
 import { canRunAgain, type TaskFailure, type TaskRecord, topicOfTarget } from '../../../../lib/wire/task.js';
 import { ask, brokerTime } from '../api.js';
@@ -98,6 +98,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     To: <a href={linkTo('mailboxes', { name: task.to })}>{task.to}</a>,
     Asker: task.asker,
     Tenant: task.tenant ?? null,
+    Limit: showTenantLimit(task),
     Worker: task.worker && (
       <a href={linkTo('tasks', { worker: task.worker, subtasks: 'true' })}>{task.worker}</a>
     ),
