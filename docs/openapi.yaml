@@ -84,6 +84,9 @@ paths:
           schema: { type: string }
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/tenantConcurrency'
+        - $ref: '#/components/parameters/replace'
+        - $ref: '#/components/parameters/replaceOrder'
+        - $ref: '#/components/parameters/replaceWithin'
         - $ref: '#/components/parameters/label'
         - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
@@ -607,6 +610,9 @@ paths:
         - $ref: '#/components/parameters/conversation'
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/tenantConcurrency'
+        - $ref: '#/components/parameters/replace'
+        - $ref: '#/components/parameters/replaceOrder'
+        - $ref: '#/components/parameters/replaceWithin'
         - $ref: '#/components/parameters/label'
         - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
@@ -1796,6 +1802,21 @@ components:
       in: query
       description: The user or customer that the task is for, in up to 64 bytes. The tenants of an asker take turns.
       schema: { type: string }
+    replace:
+      name: replace
+      in: query
+      description: Cancels the asker's tasks with the same target, tenant and `key` that have not begun.
+      schema: { type: boolean }
+    replaceOrder:
+      name: replaceOrder
+      in: query
+      description: Like `replace`, with a revision or a time. A task below the highest known one is cancelled at once.
+      schema: { type: integer, format: int64, minimum: 0 }
+    replaceWithin:
+      name: replaceWithin
+      in: query
+      description: Like `replace`, but the `delay` ends at most this many milliseconds after the first replaced task was submitted.
+      schema: { type: integer, minimum: 1, maximum: 604800000 }
     tenantConcurrency:
       name: tenantConcurrency
       in: query
@@ -2310,6 +2331,15 @@ components:
           description: Its own labels and those of its parent. Absent if it has none.
         tenant: { type: string, description: "Its own tenant, or else its parent's." }
         tenantConcurrency: { type: integer, description: The limit with which it was submitted or which it has inherited. }
+        replace:
+          type: object
+          description: Absent unless it was submitted with `replace`.
+          required: [group, since]
+          properties:
+            group: { type: string, description: 'A digest of the owner, tenant and key. Tasks with the same one replace each other.' }
+            order: { type: integer, format: int64, description: Its `replaceOrder`. }
+            since: { $ref: '#/components/schemas/Time', description: 'When the first task that it has replaced was submitted, or else its own time.' }
+        replacedBy: { type: string, description: The address of the task that has replaced and so cancelled it. }
         budget: { $ref: '#/components/schemas/Budget' }
         usage: { $ref: '#/components/schemas/TaskUsage' }
         suspended: { $ref: '#/components/schemas/Suspension' }

@@ -19,6 +19,7 @@ export type { Retry } from '../wire/retry.js';
 export type { ScheduleRecord, ScheduleRun } from '../wire/schedule.js';
 export type {
   Checkpoint,
+  Replace,
   StepKind,
   Suspension,
   TaskCause,

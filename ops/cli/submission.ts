@@ -42,9 +42,11 @@ export function budgetOption(limit: 'tokens' | 'tasks'): Option {
     limit === 'tokens'
       ? 'tokens that the task and its subtasks may use'
       : 'subtasks that it may have, at any depth';
-  return new Option(`--budget-${limit} <number>`, help).argParser((text) =>
-    text === '0' ? 0 : parseCount(text),
-  );
+  return new Option(`--budget-${limit} <number>`, help).argParser(parseCountFromZero);
+}
+
+function parseCountFromZero(text: string): number {
+  return text === '0' ? 0 : parseCount(text);
 }
 
 export async function payloadOf(
@@ -89,6 +91,13 @@ export function addTaskOptions(command: Command): void {
     .option('--delay <duration>', 'begin only after this time, 1ms to 7d', parseDelay)
     .addOption(new Option('--priority <lane>', 'priority of the task (default: normal)').choices(LANES))
     .option('--key <key>', 'tasks with the same key run in order')
+    .option('--replace', 'cancel the tasks with this key that have not begun')
+    .option('--replace-order <number>', 'like --replace, but the highest number wins', parseCountFromZero)
+    .option(
+      '--replace-within <duration>',
+      'like --replace, and end the delay this long after the first',
+      parseDelay,
+    )
     .option('--conversation <name>', 'the conversation that the task belongs to')
     .option('--tenant <name>', 'the user or customer that the task is for; tenants take turns')
     .option(

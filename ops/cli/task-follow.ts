@@ -128,25 +128,29 @@ export class TaskFollower {
     this.note('gap', { after, steps }, `the output is incomplete before event ${n}: ${why}`);
   }
 
+  async #recordOf(address: string): Promise<TaskRecord> {
+    return (await this.#client.ask<{ task: TaskRecord }>('GET', pathOf(address))).task;
+  }
+
   /** Returns whether the task is done. */
   async #take(address: string, step: JsonStep, json: string): Promise<boolean> {
     const { kind, from, n } = step;
     // A late follower also gets the questions that have been answered.
-    const isOpen =
-      kind === 'question' &&
-      (await this.#client.ask<{ task: TaskRecord }>('GET', pathOf(address))).task.question === n;
+    const isOpen = kind === 'question' && (await this.#recordOf(address)).question === n;
     if (ENDS_QUESTION.includes(kind)) this.#prompt?.close();
     if (this.#json) this.#output.line(json);
     else this.#print(step, json);
     if (isOpen) this.#ask(address, n);
     const name = shellWord(address);
-    if (kind === 'cancelled')
+    if (kind === 'cancelled') {
+      const successor = from === 'flowbus' && (await this.#recordOf(address)).replacedBy;
       throw new CommandError(
         Exit.interrupted,
         'TASK_CANCELLED',
-        `${from} cancelled the task`,
+        successor ? `the task was replaced by ${successor}` : `${from} cancelled the task`,
         '"flowbus task retry" runs it again',
       );
+    }
     if (kind !== 'failed') return kind === 'done';
     const isOverBudget = (step.data as TaskFailure).cause === 'budget';
     const remedy = `see "flowbus task show ${name}", or run it again with "flowbus task retry"${isOverBudget ? ' and --budget-tokens or --budget-tasks' : ''}`;

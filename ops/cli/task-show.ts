@@ -160,6 +160,8 @@ function fieldsOf(task: TaskRecord): string[][] {
     asker,
     tenant,
     limit: showTenantLimit(task),
+    order: task.replace?.order ?? null,
+    'replaced by': task.replacedBy ?? null,
     parent,
     conversation,
     after: task.after === null ? 'none, it starts over' : (task.after ?? null),

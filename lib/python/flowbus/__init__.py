@@ -9,6 +9,7 @@ from ._errors import BadValue, Disconnected, FlowbusError, Suspended, Timeout
 from ._handles import Step, TaskHandle, TaskRecord, WorkerError
 from ._messages import Message
 from ._quotas import Quota, QuotaTicket
+from ._replace import Replace
 from ._resolving import Resolution
 from ._schedules import Schedule, ScheduleRun
 from ._schemas import capability
@@ -38,6 +39,7 @@ __all__ = [
     "Priority",
     "Quota",
     "QuotaTicket",
+    "Replace",
     "Reply",
     "Resolution",
     "Schedule",

@@ -73,6 +73,8 @@ class TaskRecord:
     """None until there is something to count."""
     tenant: str | None = None
     tenant_concurrency: int | None = None
+    replaced_by: str | None = None
+    """The address of the task that has cancelled it with `replace`."""
     after: str | None = None
     """The id of the turn that it follows, if it was submitted with one."""
 
@@ -291,6 +293,8 @@ class TaskHandle(Generic[Data]):
             raise FlowbusError(
                 "TASK_FAILED", f"The task {self.id} has failed: {failure['message']}"
             ) from cause
+        if last.kind == "cancelled" and (successor := self._record.get("replacedBy")):
+            raise FlowbusError("TASK_CANCELLED", f"The task {self.id} was replaced by {successor}.")
         if last.kind == "cancelled":
             how = f"because on_question raised {self._thrown!r}" if self._thrown else f"by {last.sender}"
             raise FlowbusError("TASK_CANCELLED", f"The task {self.id} was cancelled {how}.") from self._thrown

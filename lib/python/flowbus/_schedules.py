@@ -14,6 +14,7 @@ from ._errors import FlowbusError
 from ._generics import NO_DATA, Input
 from ._handles import BlockingTaskHandle, Scope, TaskHandle
 from ._line import Event
+from ._replace import Replace
 from ._schemas import encode_input
 from ._task_calls import PATIENCE
 from ._threads import Blocking, blocking, blocking_as, on_line
@@ -143,6 +144,7 @@ async def schedule(
     tenant_concurrency: int | None = None,
     budget: Budget | None = None,
     key: str | None = None,
+    replace: bool | Replace = False,
     priority: check.Priority | None = None,
     delay: float | None = None,
     headers: Mapping[str, str] | None = None,
@@ -181,6 +183,7 @@ async def schedule(
         tenant_concurrency=tenant_concurrency,
         budget=budget,
         key=key,
+        replace=replace,
         priority=priority,
         headers=headers,
     )

@@ -66,3 +66,21 @@ async def test_a_held_answer_and_a_held_result_outlast_a_second_read(url, name):
         assert begun == ["busy"]
         busy_ends.set()
         assert [(await task.result()).data for task in tasks[:2]] == ["answer", "result"]
+
+
+async def test_only_the_highest_order_of_a_key_runs(url, name):
+    async with flowbus.connect(url) as bus:
+        options = {"key": "ticket", "wait_for_worker": True}
+        first = await bus.task(capability(name), "first", replace=True, **options)
+        newest, late = [
+            await bus.task(capability(name), order, replace=flowbus.Replace(order, within=60), **options)
+            for order in (2, 1)
+        ]
+        bus.work(name)(lambda task: task.data)
+        assert (await newest.result()).data == 2
+        for replaced in (first, late):
+            with pytest.raises(FlowbusError, match=f"TASK_CANCELLED.*replaced by {newest.address}"):
+                await replaced.result()
+            assert replaced.record.replaced_by == newest.address
+        with pytest.raises(FlowbusError, match=r"BAD_OPTION.*key"):
+            await bus.task(capability(name), replace=True)

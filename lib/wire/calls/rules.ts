@@ -40,7 +40,9 @@ export function submissionFrom(f: Fields, body: Body = EMPTY_BODY): Submission {
 }
 
 function checkSubmission(f: Fields, submission: Submission): void {
-  const { to, delay = 0, deadline, tenantConcurrency } = submission;
+  const { to, delay = 0, deadline, tenantConcurrency, replace, key } = submission;
+  if (replace !== undefined && key === undefined)
+    f.refuse('key', 'given with replace, which replaces the tasks of that key');
   if (tenantConcurrency !== undefined && to.startsWith('agent:'))
     f.refuse(
       'tenantConcurrency',
@@ -52,7 +54,7 @@ function checkSubmission(f: Fields, submission: Submission): void {
 
 function makeCleanUp(f: Fields, call: Writable<AskCall>): void {
   if (call.parent === undefined) f.refuse('parent', 'given for a clean-up');
-  for (const name of ['delay', 'deadline', 'budget', 'tenantConcurrency'] as const)
+  for (const name of ['delay', 'deadline', 'budget', 'tenantConcurrency', 'replace'] as const)
     if (call[name] !== undefined) f.refuse(name, 'absent for a clean-up');
   call.waitForWorker = true;
 }

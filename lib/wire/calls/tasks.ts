@@ -30,6 +30,7 @@ import {
   mailboxOfTask,
   type Parent,
   PROPOSED_STEPS,
+  type Replace,
   STEP_KINDS,
   TASK_CAUSES,
   type TaskFailure,
@@ -52,6 +53,7 @@ import {
   nullable,
   type Optional,
   on,
+  orTrue,
   type Row,
   record,
   records,
@@ -132,6 +134,10 @@ export const SHARED_OPTIONS = {
   delay: refined(count(0, MAX_DELAY), (ms) => ms || undefined),
   /** Milliseconds from now. */
   deadline: count(1, MAX_DEADLINE),
+  replace: newer(
+    'replace tasks',
+    orTrue(closedRecord<Replace>({ order: count(), within: count(1, MAX_DELAY) })),
+  ),
   conversation: name(MAX_CONVERSATION),
   labels: LABELS,
   tenant: name(MAX_TENANT),

@@ -5,9 +5,9 @@ import { isStopped } from '../../../lib/wire/stops.js';
 import type { AskCall, StepCall, TaskRecord } from '../../../lib/wire/task.js';
 import { checkTenant } from '../../../lib/wire/tenants.js';
 import type { Budget } from '../../../lib/wire/usage.js';
-import { type Caller, ignoreRefusal, type Reply, replyWith } from '../../control/task-query.js';
+import { type Caller, ignoreRefusal, type Reply, refuse, replyWith } from '../../control/task-query.js';
 import { neverServed, unavailable } from '../../mailboxes/errors.js';
-import { readMark } from '../../marks/mark.js';
+import { type Head, readMark } from '../../marks/mark.js';
 import { find } from '../access.js';
 import { addressOf } from '../address.js';
 import { budgetOf, failureFromParent, largerOf, raisesNamed } from '../budgets.js';
@@ -62,6 +62,10 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   if (link !== undefined) Object.assign(head.task, link);
   const { tenantConcurrency } = call;
   if (tenantConcurrency !== undefined) Object.assign(head.task, { tenantConcurrency });
+  if (call.replace !== undefined) {
+    createReplacing(index, head, query, reply);
+    return;
+  }
   const task = index.create(head, call, waitingParentOf(caller));
   whenSafe(index, task, reply);
   reserveWorker(index, task, call);
@@ -82,6 +86,24 @@ function linkOf(
     'UNKNOWN_TASK',
     `The option after names no turn of the conversation ${conversation}. Pass the id of a task with the same asker, target and tenant, which ${after} is not.`,
   );
+}
+
+/** Answers when the cancels are safe too, so that the asker reads no replaced task as waiting. */
+function createReplacing(index: TaskIndex, head: Head, { caller, call }: Query<AskCall>, reply: Reply): void {
+  const { replacements } = index;
+  const { replace, delay, earlier } = replacements.plan(head, call);
+  Object.assign(head.task, { replace });
+  const task = index.create(head, { ...call, delay }, waitingParentOf(caller));
+  // The job may go out before it is safe.
+  replacements.cancelIfOutdated(task);
+  const settle = async (one: Task): Promise<void> => {
+    if (!one.isGone) catchUp(index, one);
+    await untilSafe(index, one);
+  };
+  untilSafe(index, task)
+    .then(() => Promise.all([task, ...earlier].map((one) => settle(one).catch(ignoreRefusal))))
+    .then(() => whenSafe(index, task, reply))
+    .catch((error: unknown) => refuse(reply, error));
 }
 
 function submitAgain(

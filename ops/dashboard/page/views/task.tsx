@@ -99,6 +99,8 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     Asker: task.asker,
     Tenant: task.tenant ?? null,
     Limit: showTenantLimit(task),
+    Order: task.replace?.order ?? null,
+    'Replaced by': task.replacedBy ? <Parent address={task.replacedBy} /> : null,
     Worker: task.worker && (
       <a href={linkTo('tasks', { worker: task.worker, subtasks: 'true' })}>{task.worker}</a>
     ),

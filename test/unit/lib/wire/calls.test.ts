@@ -84,7 +84,7 @@ describe('the table of a call', () => {
     const call = { call: 'step', failedSteps: true };
     assert.equal(refusalOfOlder('The broker', call)?.code, 'BROKER_TOO_OLD');
     assert.throws(() => checkNodesFor({ cluster: { olderNode: 'a' } }, call), /Node a cannot retry failed/);
-    for (const option of [{ tenantConcurrency: 1 }])
+    for (const option of [{ tenantConcurrency: 1 }, { replace: {} }])
       for (const kind of ['ask', 'schedule'])
         assert.equal(refusalOfOlder('The broker', { call: kind, ...option })?.code, 'BROKER_TOO_OLD');
     checkNodesFor({ cluster: { olderNode: null } }, call);

@@ -1,0 +1,133 @@
+/**
+ * A task with `replace` cancels the tasks of its *group* that have not begun. A group has one owner, tenant and key.
+ *
+ * The cancels follow only when the new job is safe. If they went with it, a copy could get them without the job, and a
+ * takeover would lose both tasks. A restart repeats them from the records, and a replaced task cannot begin meanwhile.
+ */
+import { hash } from 'node:crypto';
+import type { AskCall } from '../../lib/wire/calls/tasks.js';
+import type { Replacing } from '../../lib/wire/task.js';
+import type { Highest } from '../archive/lookups.js';
+import type { Head } from '../marks/mark.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
+import { hasEnded, type TaskEvent } from './life.js';
+import type { Task } from './task.js';
+
+const GROUP_DIGITS = 20;
+
+interface Group {
+  readonly name: string;
+  /** Its tasks in memory. */
+  size: number;
+  /** Those that may not have begun, oldest first. */
+  readonly waiting: Set<Task>;
+  /** Among its tasks in memory, or those that were there. */
+  highest: Highest | null;
+  hasAskedArchive: boolean;
+}
+
+export interface ReplacementParts {
+  highestInArchive(group: string): Highest | null;
+  /** The task must take this event before any other. */
+  onReplaced(task: Task, cancel: TaskEvent): void;
+}
+
+/** The groups of one mailbox. It has none until its first task with `replace`, so that other mailboxes pay nothing. */
+export class Replacements {
+  readonly #byName = new Map<string, Group>();
+  readonly #byTask = new Map<Task, Group>();
+  readonly #parts: ReplacementParts;
+
+  constructor(tasks: Iterable<Task>, parts: ReplacementParts) {
+    this.#parts = parts;
+    for (const task of tasks) if (task.safe !== null) this.add(task);
+  }
+
+  /** Call this with the first safe message of each task. */
+  add(task: Task): void {
+    const { address, replace } = task.record;
+    const key = replace === undefined && isReplaceable(task) ? task.home.mailbox.peek(task.job)?.key : '';
+    const name = key ? groupOf(task.head, key) : replace?.group;
+    if (name === undefined) return;
+    const group = this.#byName.getOrInsertComputed(name, newGroup);
+    this.#byTask.set(task, group);
+    group.size++;
+    group.waiting.add(task);
+    if (replace?.order !== undefined) raise(group, { order: replace.order, address });
+  }
+
+  /** The task has left the memory. */
+  remove(task: Task): void {
+    const group = this.#byTask.get(task);
+    if (group === undefined) return;
+    this.#byTask.delete(task);
+    group.waiting.delete(task);
+    if (--group.size === 0) this.#byName.delete(group.name);
+  }
+
+  /** What a new task with `replace` is about to do. `earlier` are the tasks that it may cancel. */
+  plan(head: Head, call: AskCall): { replace: Replacing; delay: number | undefined; earlier: Task[] } {
+    const { order, within = Number.POSITIVE_INFINITY } = call.replace!;
+    const group = groupOf(head, call.key!);
+    const earlier = [...(this.#byName.get(group)?.waiting ?? [])].filter(isReplaceable);
+    const now = head.task.createdAt;
+    const first = earlier[0]?.record;
+    const since = Math.min(now, first?.replace?.since ?? first?.createdAt ?? now);
+    const delay = Math.max(0, Math.min(call.delay ?? 0, since + within - now)) || undefined;
+    return { replace: { group, order, since }, delay, earlier };
+  }
+
+  /** Returns true if a task with a higher `order` is known. That one then replaces this one, unless it has begun. */
+  cancelIfOutdated(task: Task): boolean {
+    const { group: name, order } = task.record.replace!;
+    if (order === undefined) return false;
+    const group = this.#byName.get(name) ?? newGroup(name);
+    if (!group.hasAskedArchive) raise(group, this.#parts.highestInArchive(name));
+    group.hasAskedArchive = true;
+    if (group.highest === null || group.highest.order <= order) return false;
+    if (isReplaceable(task)) this.#cancel(task, group.highest.address);
+    return true;
+  }
+
+  /** Call this when the job of a task with `replace` is safe, and when the task is restored. */
+  cancelEarlier(task: Task): void {
+    // A retry is no new submission.
+    if (task.head.round || this.cancelIfOutdated(task)) return;
+    const { waiting } = this.#byTask.get(task)!;
+    for (const other of waiting) {
+      if (other === task) return;
+      if (isReplaceable(other) && !cameBefore(other, task)) continue;
+      waiting.delete(other);
+      if (isReplaceable(other)) this.#cancel(other, task.record.address);
+    }
+  }
+
+  #cancel(task: Task, replacedBy: string): void {
+    this.#parts.onReplaced(task, { kind: 'cancelled', from: BUS_NAME, replacedBy });
+  }
+}
+
+function newGroup(name: string): Group {
+  return { name, size: 0, waiting: new Set(), highest: null, hasAskedArchive: false };
+}
+
+/** A digest, because a key often names a user, and records are shown to more people than payloads are. */
+function groupOf({ task, parentAt }: Head, key: string): string {
+  const names = [task.parent ?? task.asker, parentAt, task.tenant, key];
+  return hash('sha256', JSON.stringify(names), 'hex').slice(0, GROUP_DIGITS);
+}
+
+function raise(group: Group, other: Highest | null): void {
+  if (other !== null && other.order > (group.highest?.order ?? -1)) group.highest = other;
+}
+
+/** Whoever retries a task wants it to run. */
+function isReplaceable({ record, head, reported }: Task): boolean {
+  const isCancelled = reported?.some(({ kind }) => kind === 'cancelled');
+  return record.startedAt === null && !hasEnded(record) && !head.round && !isCancelled;
+}
+
+/** Offsets are out of order after two homes have merged, and times after the clock was set. In doubt both tasks run. */
+function cameBefore(one: Task, other: Task): boolean {
+  return one.job < other.job && one.record.createdAt <= other.record.createdAt;
+}
