@@ -84,7 +84,7 @@ function countOlder(block: readonly Listed[], place: Place): number {
 export class TaskLists {
   readonly #ended = new Set<Listed>();
   readonly #all = new TaskList();
-  /** No list here is empty, so the tasks of the mailbox bound the map. */
+  /** See `keysOf`. No list here is empty, so the tasks of the mailbox bound the map. */
   readonly #byOwner = new Map<string, TaskList>();
   readonly #unlisted = new CountedMap<number, Listed>();
   /** The keys of `#unlisted` are above `#listedUpTo`, and at most `#lastKey`. */
@@ -97,10 +97,10 @@ export class TaskLists {
     return this.#ended;
   }
 
-  /** `owner` is null for an admin. */
-  of(owner: string | null): TaskList | undefined {
+  /** `owner` is null for an admin. With a `conversation`, an owner gets only the tasks of that. */
+  of(owner: string | null, conversation?: string): TaskList | undefined {
     this.#listUpTo(this.#lastKey);
-    return owner === null ? this.#all : this.#byOwner.get(owner);
+    return owner === null ? this.#all : this.#byOwner.get(keyOf(owner, conversation));
   }
 
   /** Gives the task a new safe record, or its first. */
@@ -119,8 +119,7 @@ export class TaskLists {
     if (task.unlistedKey || isInSameState(before, record)) return;
     if (hasEnded(record)) this.#ended.add(task);
     else if (hasEnded(before)) this.#ended.delete(task);
-    for (const list of [this.#all, this.#ownList(record)]) {
-      if (list === undefined) continue;
+    for (const list of [this.#all, ...keysOf(record).map((key) => this.#byOwner.get(key)!)]) {
       list.counts[before.state]--;
       list.counts[record.state]++;
     }
@@ -130,9 +129,11 @@ export class TaskLists {
     if (task.safe === null || this.#takeOut(task)) return;
     this.#all.delete(task);
     this.#ended.delete(task);
-    const own = this.#ownList(task.safe);
-    own?.delete(task);
-    if (own?.isEmpty) this.#byOwner.delete(task.safe.asker);
+    for (const key of keysOf(task.safe)) {
+      const own = this.#byOwner.get(key)!;
+      own.delete(task);
+      if (own.isEmpty) this.#byOwner.delete(key);
+    }
   }
 
   #listUpTo(key: number): void {
@@ -151,16 +152,19 @@ export class TaskLists {
   }
 
   #add(task: Listed): void {
-    const { asker, parent } = task.safe!;
     if (hasEnded(task.safe!)) this.#ended.add(task);
     this.#all.add(task);
-    if (parent !== null) return;
-    const own = this.#byOwner.get(asker) ?? new TaskList();
-    this.#byOwner.set(asker, own);
-    own.add(task);
+    for (const key of keysOf(task.safe!))
+      this.#byOwner.getOrInsertComputed(key, () => new TaskList()).add(task);
   }
+}
 
-  #ownList({ asker, parent }: TaskRecord): TaskList | undefined {
-    return parent === null ? this.#byOwner.get(asker) : undefined;
-  }
+/** A conversation has a list of its own, so that a look at its turns passes no other open task. */
+function keysOf({ asker, parent, conversation }: TaskRecord): string[] {
+  if (parent !== null) return [];
+  return conversation ? [asker, keyOf(asker, conversation)] : [asker];
+}
+
+function keyOf(owner: string, conversation?: string): string {
+  return conversation === undefined ? owner : `${owner}\n${conversation}`;
 }

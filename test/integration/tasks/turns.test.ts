@@ -118,11 +118,11 @@ describe('The turns of a conversation', function () {
     assert.equal(await listed('&asker=web', await tokenFor('stranger')), '');
     assert.equal((await call(node, token, `GET /v1/tasks?turns=true&${where}&id=a`)).status, 400);
     assert.equal((await call(node, root, `DELETE /v1/tasks?turns=true&${where}`)).status, 400);
-    assert.match(await flowbus(`run ${to.capability} x --conversation c --id c --after b`), /a b/);
-    assert.match(await flowbus('show c'), /^after +b$/m);
+    assert.match(await flowbus(`run ${to.capability} x --conversation c --id cli --after b`), /a b/);
+    assert.match(await flowbus('show cli'), /^after +b$/m);
     assert.match(
       await flowbus(`ls --capability ${to.capability} --conversation c --turns`),
-      /\nc .*\nb .*\na /,
+      /\ncli .*\nb .*\na /,
     );
     await call(node, token, `POST /v1/tasks?${where}&id=new&after=&wait=10000`, 'x');
     assert.equal(await listed(), 'new');
