@@ -45,7 +45,7 @@ export interface Budget {
   readonly tasks?: number | undefined;
 }
 
-/** What an attempt asks of its named budget. The sums only grow, so a repeated or late message changes nothing. */
+/** An attempt's request to its named budget. The sums only grow, so a repeated or late message changes nothing. */
 export interface Reservation {
   /** The estimate of a new call, or 0. */
   readonly tokens: number;

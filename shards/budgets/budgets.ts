@@ -46,8 +46,8 @@ export class Budgets implements KeptHooks {
     if (request.action === 'erase') return { op, ...(await this.#erase(request.tenant)) };
     const outcome = await this.#inTurn(request, async (counter) => {
       if (request.action === 'limit') await this.#setLimit(counter, request);
-      const granted = request.action === 'report' ? await this.#takeReport(counter, request) : undefined;
-      return { budget: shown(counter, this.#now), granted };
+      const mustWait = request.action === 'report' ? await this.#takeReport(counter, request) : undefined;
+      return { budget: shown(counter, this.#now), mustWait };
     });
     return { op, ...outcome };
   }
@@ -88,16 +88,16 @@ export class Budgets implements KeptHooks {
   }
 
   /** A budget that was erased stays so, whatever its tasks still report. */
-  async #takeReport(counter: Counter, report: Report): Promise<number | undefined> {
+  async #takeReport(counter: Counter, report: Report): Promise<true | undefined> {
     if (counter.totals === undefined) return undefined;
     const known = counter.shareOf(report.task);
     const others = report.wish === undefined ? 0 : counter.reserved(this.#now, report.task);
-    const { totals, share, granted, refusal } = judge(counter.totals, known, report, others);
+    const { totals, share, mustWait, refusal } = judge(counter.totals, known, report, others);
     const isIdle = share.isConfirmed && share.begun <= share.ended && share.guess === 0;
     // A repeated guess must be written too, because it ages from its write.
     if (known ? share.guess > 0 || !isSame(known, share) : !isIdle) await this.#write(counter, totals, share);
     if (refusal) throw refusal;
-    return granted;
+    return mustWait;
   }
 
   async #erase(tenant: string): Promise<BudgetOutcome> {

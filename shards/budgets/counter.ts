@@ -35,7 +35,7 @@ export class Counter implements Kept {
   /** The latest message. */
   stored: Stored | null = null;
   pendingWrite: Kept['pendingWrite'] = null;
-  /** The version of a write that has failed while its message waits for the copy. No other change may overtake it. */
+  /** The version of a write that has failed while its message waits for the copy. Later changes must build on that message. */
   awaited: number | null = null;
   /** By task. */
   readonly #shares = new Map<string, Stored>();

@@ -26,7 +26,7 @@ export interface Totals extends Limit {
   readonly least?: number | undefined;
 }
 
-/** What a budget knows of one task. */
+/** The part of one task in a budget. */
 export interface Share {
   readonly task: string;
   /** The usage that is part of the totals, and whether the task has stored that it is. */
@@ -43,7 +43,7 @@ export interface Verdict {
   readonly totals: Totals;
   readonly share: Share;
   /** See `BudgetOutcome`. */
-  readonly granted?: number | undefined;
+  readonly mustWait?: true | undefined;
   readonly refusal?: FlowbusError | undefined;
 }
 
@@ -93,13 +93,13 @@ export function judge(before: Totals, known: Share | undefined, report: Report, 
     ended: Math.max(held.ended, sums.ended),
     guess: wants || models !== old ? 0 : held.guess,
   };
-  if (!wants) return { totals, share, granted: 0 };
+  if (!wants) return { totals, share };
 
   const left = leftOf(totals);
   const tokens = wish === 'guess' ? Math.max(1, Math.min(meanOf(totals), left)) : wish.tokens;
   const begun = wish === 'guess' ? share.begun : wish.begun + tokens;
   const isRepeat = wish !== 'guess' && share.begun >= begun;
-  if (isRepeat) return { totals, share, granted: tokens };
+  if (isRepeat) return { totals, share };
   if (tokens > left)
     return {
       totals,
@@ -107,9 +107,9 @@ export function judge(before: Totals, known: Share | undefined, report: Report, 
       refusal: spent(totals, left > 0 ? `, and the call may need ${exactly(tokens)}` : ''),
     };
   const next = { ...share, begun, guess: wish === 'guess' ? tokens : 0 };
-  if (others + reservedBy(next, 0) > left) return { totals, share };
+  if (others + reservedBy(next, 0) > left) return { totals, share, mustWait: true };
   const least = wish === 'guess' ? totals.least : Math.min(totals.least ?? tokens, tokens);
-  return { totals: { ...totals, least }, share: next, granted: tokens };
+  return { totals: { ...totals, least }, share: next };
 }
 
 /** Of two running totals of one task, the later one. The first if they are equal. */

@@ -52,12 +52,12 @@ export class Accounts {
     const { run } = task.head;
     const left = spends ? await this.admit(index, task) : Number.POSITIVE_INFINITY;
     if (task.record.budget?.name === undefined || (spends && reserve?.tokens === 0)) return left;
-    const granted = await this.#noteRefusal(task, this.named.reserve(index, task, run!, reserve ?? 'guess'));
-    // A worker of 0.4.0 sends no estimate, and begins as many calls at once as this answer leaves room for.
-    return reserve === undefined ? Math.min(left, granted) : left;
+    await this.#noteRefusal(task, this.named.reserve(index, task, run!, reserve ?? 'guess'));
+    // A worker of 0.4.0 sends no estimate, and a guess covers one call. With one token left, it runs one at a time.
+    return reserve === undefined ? Math.min(left, 1) : left;
   }
 
-  async #noteRefusal(task: Task, consent: Promise<number>): Promise<number> {
+  async #noteRefusal<T>(task: Task, consent: Promise<T>): Promise<T> {
     const { run } = task.head;
     try {
       return await consent;

@@ -1,6 +1,6 @@
 /**
- * What the home of a task does for the task's named budget: it reserves tokens for the worker, reports the task's own
- * usage, and frees the reservations of an attempt that has ended. shards/budgets/rules.ts says why each call counts once.
+ * The task's side of a named budget. Its home reserves tokens for the worker, reports the task's own usage, and frees
+ * the reservations of an attempt that has ended. shards/budgets/rules.ts says why each call counts once.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { backoff, jittered, sleep } from '../../lib/repeating.js';
@@ -49,13 +49,8 @@ export class NamedBudgets {
     this.#indexes = indexes;
   }
 
-  /** Resolves with the tokens that are reserved for the call. Rejects with BUDGET_SPENT, or asks for a repeat. */
-  async reserve(
-    index: TaskIndex,
-    task: Task,
-    run: string,
-    wish: NonNullable<Report['wish']>,
-  ): Promise<number> {
+  /** Resolves when the budget has granted the wish. Rejects with BUDGET_SPENT, or asks for a repeat. */
+  async reserve(index: TaskIndex, task: Task, run: string, wish: NonNullable<Report['wish']>): Promise<void> {
     const name = task.record.budget!.name!;
     const wants = wish === 'guess' || wish.tokens > 0;
     const end = performance.now() + LONGEST_WAIT;
@@ -64,11 +59,11 @@ export class NamedBudgets {
         // The budget must get the usage of a call no later than the end of its reservation.
         await untilSafe(index, task);
         if (runOf(task) !== run) break;
-        const { budget, granted } = await this.#send(task, wish);
+        const { budget, mustWait } = await this.#send(task, wish);
         if (budget === null && wants) throw erased(name);
-        if (budget === null || granted !== undefined) {
+        if (!mustWait) {
           if (wants) waits.delete(task);
-          return granted ?? 0;
+          return;
         }
         waits.set(task, run);
         await sleep(jittered(backoff(tries, FIRST_PAUSE, LONGEST_PAUSE)), { ref: false });

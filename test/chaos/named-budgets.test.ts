@@ -1,14 +1,74 @@
-/** A burst under a named budget on three nodes, while the node of its counter or of its tasks is killed. */
+/** Named budgets under rights, through a backup, and on three nodes while one is killed in a burst. */
 import assert from 'node:assert/strict';
+import type { Agent } from '../../lib/client/index.js';
+import type { Grant } from '../../lib/security/grant.js';
 import { BUDGETS_MAILBOX } from '../../shards/control/queries/budgets.js';
 import { heaviest } from '../../shards/control/rendezvous.js';
 import { closeAgents, join } from '../integration/broker/node.js';
+import { Run } from '../integration/cli/run.js';
+import { call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';
 import { CALL_TOKENS, PaidModel } from '../support/paid-model.js';
+import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
+import { Broker } from './broker.js';
 import { PATIENT, ProxiedCluster } from './proxied-cluster.js';
 
 const NODES = ['a', 'b', 'c'];
 const CALLS = 12;
+
+describe('A named budget on one node', function () {
+  this.timeout(60_000);
+  const budget = { name: 'plan', tokens: 1.5 * CALL_TOKENS };
+  let running: { stop(): Promise<unknown> };
+  afterEach(async () => {
+    await closeAgents();
+    await running.stop();
+  });
+
+  async function spend(agent: Agent): Promise<void> {
+    await agent.work('reply', (task) => new PaidModel().call(task));
+    await (await agent.task({ capability: 'reply' }, '', { tenant: 'acme', budget })).result();
+  }
+
+  it('can be read by its owner and by admins of all topics, and erased only by those admins', async () => {
+    const node = await startSecured({ shards: 1, dataDir: tempDir('budget-rights'), adminNeedsClaim: true });
+    running = node;
+    await spend(await joinWith(node, 'desk'));
+    const statusOf = async (agentId: string | undefined, grant: Grant | undefined, request: string) =>
+      (await call(node, await tokenFor(agentId, grant), request)).status;
+    const [read, erase] = ['GET /v1/budgets/plan?owner=desk', 'DELETE /v1/tasks?tenant=acme'];
+    const ofOneTeam = { admin: ['_capability.reply'] };
+    assert.equal(await statusOf('rival', undefined, read), 403);
+    assert.equal(await statusOf('team', ofOneTeam, read), 403);
+    assert.equal(
+      await statusOf(undefined, undefined, 'POST /v1/tasks?capability=reply&budgetName=plan&budgetTokens=9'),
+      403,
+    );
+    assert.equal(await statusOf('team', ofOneTeam, erase), 200);
+    assert.equal(await statusOf('desk', undefined, read), 200);
+    assert.equal(await statusOf('ops', { admin: 'read' }, read), 200);
+    assert.equal(await statusOf('ops', { admin: true }, erase), 200);
+    assert.equal(await statusOf('desk', undefined, read), 404);
+  });
+
+  it('is still spent after a backup and a restore', async () => {
+    const dir = tempDir('budget-backup');
+    const broker = await Broker.start({ shards: 1, dataDir: `${dir}/old` });
+    running = broker;
+    await spend(await join(broker.url, 'desk'));
+    await closeAgents();
+    for (const [verb, data] of [
+      ['backup', 'old'],
+      ['restore', 'new'],
+    ]) {
+      const command = new Run([verb, 'backup', '--data-dir', data], {}, dir);
+      assert.equal(await command.exit(), 0, command.err);
+    }
+    await broker.kill();
+    await broker.begin({ dataDir: `${dir}/new` });
+    await assert.rejects(spend(await join(broker.url, 'desk')), { code: 'BUDGET_SPENT' });
+  });
+});
 
 describe('A named budget on three nodes', function () {
   this.timeout(180_000);

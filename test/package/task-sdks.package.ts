@@ -9,6 +9,7 @@ import { ALL_KINDS, TaskLoad } from '../chaos/task-load.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { assertSeedsPass } from '../replays/sample.js';
+import { CALL_TOKENS, PaidModel } from '../support/paid-model.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { LAST_VERSION, lastRelease } from './last-release.js';
@@ -57,6 +58,33 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
     const task = await agent.task({ capability: 'wait' }, 'x');
     for (let waits = 0; waits < 2; waits++) await wake(broker.url, task, undefined);
     assert.equal((await task.result()).text(), 'TIMEOUT');
+  });
+
+  it(`keep a burst of parallel calls within a named budget in a worker of ${LAST_VERSION}`, async () => {
+    const broker = await start('today');
+    const asker = await agents.join(TODAY, [broker], 'asker');
+    const model = new PaidModel();
+    const { promise: submitted, resolve } = Promise.withResolvers<void>();
+    model.pause = () => submitted;
+    const handler = (task: RunningTask) => Promise.all([...'abcd'].map((prompt) => model.call(task, prompt)));
+    await (await agents.join(last, [broker])).work('reply', handler, { durable: true, concurrency: 20 });
+    const budget = { name: 'acme', tokens: 10 * CALL_TOKENS };
+    const tasks = await Promise.all(
+      Array.from({ length: 20 }, () => asker.task({ capability: 'reply' }, '', { budget })),
+    );
+    resolve();
+    await Promise.allSettled(tasks.map((task) => task.result()));
+    assert.deepEqual([model.paid, (await asker.budget('acme'))!.used], [10, budget.tokens]);
+  });
+
+  it(`get no named budget from a broker of ${LAST_VERSION}`, async () => {
+    const asker = await agents.join(TODAY, [await start(LAST_VERSION)], 'asker');
+    const refusal = { code: 'BROKER_TOO_OLD', message: /cannot share a budget/ };
+    await assert.rejects(
+      asker.task({ capability: 'reply' }, '', { budget: { name: 'acme', tokens: 1 } }),
+      refusal,
+    );
+    await assert.rejects(asker.budget('acme'), refusal);
   });
 
   for (const [begins, resumes] of [names, names.toReversed()])

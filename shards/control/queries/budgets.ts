@@ -7,6 +7,7 @@ import {
   type Checked,
   count,
   either,
+  flag,
   object,
   oneOf,
   orNothing,
@@ -24,7 +25,7 @@ export const RESERVATION_AGE = 30 * 60_000;
 
 const key = { owner: text, name: text };
 
-/** What the home of a task tells the task's budget. It has only running totals, so it is safe to repeat. */
+/** The home of a task sends this to the task's budget. It has only running totals, so it is safe to repeat. */
 const report = object({
   ...key,
   /** Its address and its creation time. */
@@ -64,7 +65,7 @@ export const answer = object({
       models,
     }),
   ),
-  /** For a report with a wish: the tokens that are reserved for the call. Absent if the call must wait. */
-  granted: orNothing(count),
+  /** The wish of a report does not fit beside the running calls. */
+  mustWait: orNothing(flag),
 });
 export type BudgetOutcome = Checked<typeof answer>;

@@ -54,10 +54,10 @@ describe('The rules of a named budget', () => {
   });
 
   it('grants an estimate only beside all others, and a repeated one once', () => {
-    assert.equal(report(ask(400), 600).granted, 400);
-    assert.equal(report(ask(400), 700).granted, 400);
-    const { granted, refusal } = report(ask(1, 400), 600);
-    assert.deepEqual([granted, refusal, reserved()], [undefined, undefined, 400]);
+    assert.ok(!report(ask(400), 600).mustWait);
+    assert.ok(!report(ask(400), 700).mustWait);
+    const { mustWait, refusal } = report(ask(1, 400), 600);
+    assert.deepEqual([mustWait, refusal, reserved()], [true, undefined, 400]);
   });
 
   it('frees a reservation with the end of its call or attempt, and lets no late message renew it', () => {
@@ -82,12 +82,14 @@ describe('The rules of a named budget', () => {
   });
 
   it('guesses the mean call, until the task reports a call or brings an estimate', () => {
-    assert.equal(report({ models: calls(2), wish: 'guess' }).granted, 100);
+    report({ models: calls(2), wish: 'guess' });
+    assert.equal(reserved(), 100);
     report({ models: calls(3) });
     assert.equal(reserved(), 0);
     report({ models: calls(3), wish: 'guess' });
     assert.equal(reservedBy(share!, 600_000), 0);
-    assert.equal(report({ models: calls(3), ...ask(700) }).granted, 700);
+    report({ models: calls(3), ...ask(700) });
+    assert.equal(reserved(), 700);
     assert.equal(report({ models: calls(10), wish: 'guess' }).refusal?.code, 'BUDGET_SPENT');
   });
 
