@@ -1,4 +1,5 @@
 /** A large payload must be in the mailbox before the message that stands for it. */
+import { LANE_NORMAL } from '../../../lib/wire/frame.js';
 import { MAX_CARRIED } from '../../../lib/wire/payload-calls.js';
 import type { InParts } from '../../../lib/wire/stand-in.js';
 import type { AskCall, TaskAnswer } from '../../../lib/wire/task.js';
@@ -41,7 +42,7 @@ export function waitsForPayload(
   if (payload !== null) {
     const { keeper } = parts;
     const keeping = keepingOf(index, task, query, payload, parts);
-    const bytes = keeper.atHand(payload);
+    const bytes = followsParts(home, call) ? keeper.atHand(payload) : null;
     try {
       if (bytes === null) kept = keeper.keep(home, payload, keeping);
       else if (before === undefined) {
@@ -66,6 +67,11 @@ export function waitsForPayload(
     reply,
   );
   return true;
+}
+
+/** Parts and steps go to the copy in the normal lane. A small job in any other lane overtakes them, even in a less urgent one. */
+function followsParts({ replica }: Home, call: AskCall | AddingCall): boolean {
+  return replica === null || call.call !== 'ask' || call.lane === LANE_NORMAL;
 }
 
 function keepingOf(

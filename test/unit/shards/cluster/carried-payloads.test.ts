@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { mock } from 'node:test';
-import { Encoding } from '../../../../lib/wire/frame.js';
+import { Encoding, LANES } from '../../../../lib/wire/frame.js';
 import { OLDEST_PROTOCOL } from '../../../../lib/wire/protocol.js';
 import { addressInMailbox, STAND_IN_BODY, standInValue } from '../../../../lib/wire/stand-in.js';
 import type { TaskAnswer } from '../../../../lib/wire/task.js';
@@ -10,7 +10,7 @@ import { TaskRelay } from '../../../../shards/cluster/task-relay.js';
 import type { PayloadClient } from '../../../../shards/payloads/payloads.js';
 import type { Shard } from '../../../../shards/shard.js';
 import type { Node } from '../cluster.js';
-import { answered, begin, eachWithCluster, open, runUntil } from './mailbox-cluster.js';
+import { answered, begin, copiesOf, eachWithCluster, open, replicated, runUntil } from './mailbox-cluster.js';
 import { BODY, call, MAILBOX, work } from './task-calls.js';
 
 const BYTES = randomBytes(200_000);
@@ -95,5 +95,30 @@ describe('a payload between two nodes', () => {
     assert.deepEqual([carried.mock.callCount(), queries()], [0, 4]);
     assert.ok(BYTES.equals(await read()));
     assert.ok(queries() >= 8);
+  });
+});
+
+describe('a payload on its way to the copy', () => {
+  eachWithCluster();
+
+  it('arrives before its job, whatever the priority, and needs no query', async () => {
+    const { nodes } = await replicated();
+    await work(open(nodes[0], 0, 'ann'));
+    const shards = nodes.flatMap((node) => node.shards);
+    const home = shards.flatMap(({ table }) => table.named(MAILBOX)?.home ?? [])[0];
+    await runUntil(() => home.replica?.isWhole === true);
+    const copied = mock.method(nodes.flatMap((node) => copiesOf(node, MAILBOX))[0], 'add');
+    const queries = shards.map(({ payloads }) => mock.method(payloads.reads, 'answer'));
+    const far = nodes.find((node) => node.shards.every(({ table }) => !table.named(MAILBOX)?.home))!;
+    const info = { ...INFO, size: 100_000, length: 100_000 };
+    for (const [lane, priority] of LANES.entries()) {
+      const address = far.shards[0].payloads.pool.add('boss', info, BYTES.subarray(0, info.length));
+      const body = { encoding: STAND_IN_BODY, data: standInValue({ ...info, address }) };
+      copied.mock.resetCalls();
+      await answered(call(far, 'boss', { call: 'ask', to: MAILBOX, id: priority, body, lane }));
+      const senders = copied.mock.calls.map(({ arguments: [entry] }) => entry.from);
+      assert.deepEqual([priority, senders], [priority, ['flowbus', 'flowbus', 'boss']]);
+    }
+    assert.ok(queries.every((spy) => spy.mock.callCount() === 0));
   });
 });
