@@ -31,13 +31,14 @@ describe('the support desk', function () {
     workers.push(await start('worker.ts', { OPENAI_BASE_URL: urlOf(model), OPENAI_API_KEY: 'mock' }));
   const printed = (text: string): string[] =>
     workers.flatMap(({ lines }) => lines.filter((line) => line.includes(text)));
-  const post = (server: number, id: string, text: unknown) =>
-    fetch(`${servers[server]}chat/ann`, { method: 'POST', body: JSON.stringify({ id, text }) });
+  const postTo = (server: number, path: string, body: object) =>
+    fetch(servers[server] + path, { method: 'POST', body: JSON.stringify(body) });
+  const post = (server: number, id: string, text: unknown) => postTo(server, 'chat/ann', { id, text });
 
-  async function replies(server: number, count: number): Promise<string[]> {
+  async function replies(server: number, count: number, user = 'ann'): Promise<string[]> {
     let turns: { reply?: string }[] = [];
     await until(`${count} replies`, async () => {
-      turns = await (await fetch(`${servers[server]}chat/ann`)).json();
+      turns = await (await fetch(`${servers[server]}chat/${user}`)).json();
       return turns.filter(({ reply }) => reply !== undefined).length >= count;
     });
     return turns.map(({ reply }) => reply!);
@@ -52,6 +53,13 @@ describe('the support desk', function () {
   async function approvalLink(count: number): Promise<string> {
     await until('the mail', () => printed('manager@acme').length === count);
     return /http\S+/.exec(printed('manager@acme')[count - 1])![0];
+  }
+
+  /** A worker that died before the suspension makes the next attempt ask again, under another number. */
+  async function approve(link: string): Promise<void> {
+    const answer = async () =>
+      fetch(`${link}/answer?question=${(await refund()).question}`, { method: 'POST', body: 'yes' });
+    await until('the approval', async () => (await answer()).ok);
   }
 
   before(async () => {
@@ -87,10 +95,9 @@ describe('the support desk', function () {
     await until('the question', async () => (await refund()).state === 'asking');
     workers[0].child.kill('SIGKILL');
     await startWorker();
-    // The worker may have died before the suspension. The next attempt then asks again, under another number.
-    const approve = async () =>
-      fetch(`${link}/answer?question=${(await refund()).question}`, { method: 'POST', body: 'yes' });
-    await until('the approval', async () => (await approve()).ok);
+    await approve(link);
+    await until('the wait for the webhook', async () => (await refund()).suspended?.for[0] === 'promise');
+    assert.ok((await postTo(0, 'webhook', { payment: 're_17', status: 'succeeded' })).ok);
     assert.deepEqual(await replies(1, 3), [
       'That was message 1. Which order is it about?',
       'That was message 2. Which order is it about?',
@@ -119,5 +126,37 @@ describe('the support desk', function () {
     assert.equal((await run.result()).data, '4 messages were answered.');
     await until('the reminder', () => printed('owner@acme').length === 2);
     await assert.rejects(broker.wake(run), { code: 'TASK_ENDED' });
+  });
+
+  it('takes a webhook that comes before its payment is stored', async () => {
+    await postTo(1, 'webhook', { payment: 're_19', status: 'canceled' });
+    await post(0, 'fifth', 'Then order 19.');
+    await approve(await approvalLink(3));
+    assert.equal((await replies(0, 5))[4], 'Your refund has ended as: failed.');
+  });
+
+  it("regenerates a reply without the old one, and counts both in the month of the tenant's plan", async () => {
+    for (const id of ['one', 'two']) await postTo(0, 'chat/bob', { id, text: 'Hello' });
+    const before = await replies(0, 2, 'bob');
+    await postTo(1, 'regenerate/bob', { id: 'again' });
+    assert.deepEqual(await replies(1, 2, 'bob'), before);
+    assert.deepEqual(
+      model.lines.slice(-3),
+      [2, 4, 4].map((count) => `call with ${count} messages`),
+    );
+    const [task] = (await owner.tasks({ id: 'globex/bob/again' })).tasks;
+    assert.equal(task.tenantConcurrency, 1);
+    const { tokens, used } = (await owner.budget(task.budget!.name!))!;
+    assert.deepEqual({ tokens, used }, { tokens: 50_000, used: 30 * (2 + 4 + 4) + 12 * 3 });
+  });
+
+  it('searches only for the last draft of a burst, in whatever order the drafts come', async () => {
+    const drafts = [2, 4, 0, 3, 1].map(async (revision) => {
+      const text = 'order'.slice(0, revision + 1);
+      return (await postTo(revision % 2, 'draft/ann', { text, revision })).json();
+    });
+    assert.deepEqual(await Promise.all(drafts), [null, 'Help: Where is my order?', null, null, null]);
+    await until('the search', () => printed('search for').length > 0);
+    assert.deepEqual(printed('search for'), ['search for order']);
   });
 });

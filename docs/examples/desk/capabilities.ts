@@ -7,6 +7,7 @@ export const Order = z.object({ order: z.string(), euros: z.number().positive() 
 export const chat = capability('chat', { input: z.string().min(1), result: z.string() });
 export const refund = capability('refund', {
   input: Order,
-  result: z.enum(['refunded', 'declined', 'expired']),
+  result: z.enum(['refunded', 'declined', 'expired', 'failed']),
 });
+export const suggest = capability('suggest', { input: z.string(), result: z.string() });
 export const digest = capability('digest', { input: z.object({}), result: z.string() });

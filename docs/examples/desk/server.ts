@@ -3,32 +3,28 @@ import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { json } from 'node:stream/consumers';
 import { connect } from 'flowbus';
-import { chat, digest } from './capabilities.ts';
+import { chat, digest, refund, suggest } from './capabilities.ts';
+import { planOf } from './plans.ts';
 
 // Start as many as you like: all share their tasks, and the schedule exists once.
 const agent = await connect(process.env.FLOWBUS_URL ?? 'ws://127.0.0.1:8081', { owner: 'web' });
-const tenant = 'acme';
-await agent.schedule('digest', digest, {}, { cron: '0 3 * * *', tenant, overlap: true, waitForWorker: true });
+const nightly = { cron: '0 3 * * *', tenant: 'acme', overlap: true, waitForWorker: true };
+await agent.schedule('digest', digest, {}, nightly);
 
 // A real server takes the tenant and the user from its sign-in, and not from the path.
-async function serve(request: IncomingMessage, user: string): Promise<unknown> {
-  // Ids and keys are shared by all tenants, and the browser chooses its part of the id.
+function signIn(user: string) {
+  const tenant = user === 'ann' ? 'acme' : 'globex';
+  // Ids and keys are shared by all tenants.
   const conversation = `${tenant}/${user}`;
-  if (request.method === 'POST') {
-    const { id, text } = (await json(request)) as { id: string; text: string };
-    const options = {
-      id: `${conversation}/${id}`,
-      conversation,
-      key: conversation,
-      tenant,
-      budget: { tokens: 20_000 },
-      waitForWorker: true,
-    };
-    return { text, link: await (await agent.task(chat, text, options)).share() };
-  }
-  const turns = await agent.turns(chat, conversation, { tenant });
+  return { ...planOf(tenant), conversation, key: conversation, waitForWorker: true };
+}
+type User = ReturnType<typeof signIn>;
+
+const turnsOf = ({ conversation, tenant }: User) => agent.turns(chat, conversation, { tenant });
+
+async function history(user: User) {
   return Promise.all(
-    turns.map(async ({ task, input, result }) => ({
+    (await turnsOf(user)).map(async ({ task, input, result }) => ({
       text: input,
       reply: result,
       link: result === undefined ? await task.share() : null,
@@ -36,11 +32,41 @@ async function serve(request: IncomingMessage, user: string): Promise<unknown> {
   );
 }
 
+// The browser chooses its part of the id, so it can send a message again.
+async function send(user: User, { id, text }: { id: string; text: string }, after?: string | null) {
+  const task = await agent.task(chat, text, { ...user, id: `${user.conversation}/${id}`, after });
+  return { text, link: await task.share() };
+}
+
+async function regenerate(user: User, { id }: { id: string }) {
+  const [last, before] = (await turnsOf(user)).toReversed();
+  return last ? send(user, { id, text: last.input }, before?.id ?? null) : null;
+}
+
+// Each keystroke comes here, but only the draft before a pause reaches a worker.
+async function draft(user: User, { text, revision }: { text: string; revision: number }) {
+  const latest = { key: `${user.key}/draft`, delay: 500, replace: { order: revision } };
+  const task = await agent.task(suggest, text, { ...user, ...latest });
+  const result = await task.result().catch((error) => (task.replacedBy ? null : Promise.reject(error)));
+  return result?.data ?? null;
+}
+
+// A real server first checks the provider's signature. The webhook may come before the task waits for it.
+function webhook(_: User, { payment, status }: { payment: string; status: string }) {
+  return agent.resolve(refund, `payment/${payment}`, status);
+}
+
+const POSTS = new Map(Object.entries({ chat: send, regenerate, draft, webhook }));
+
+async function serve(request: IncomingMessage, route: string, user: User): Promise<unknown> {
+  return request.method === 'POST' ? POSTS.get(route)!(user, (await json(request)) as never) : history(user);
+}
+
 const server = createServer((request, response) => {
   const [, route, user = ''] = request.url!.split('/');
-  if (route !== 'chat') response.setHeader('content-type', 'text/html').end(readFileSync('page.html'));
+  if (!POSTS.has(route)) response.setHeader('content-type', 'text/html').end(readFileSync('page.html'));
   else
-    serve(request, user).then(
+    serve(request, route, signIn(user)).then(
       (answer) => response.end(JSON.stringify(answer)),
       (error) => response.writeHead(400).end(error.message),
     );

@@ -1,12 +1,15 @@
 import { createOpenAI } from '@ai-sdk/openai';
 import { type ModelMessage, stepCountIs, streamText, tool } from 'ai';
 import { connect, FlowbusError, type TaskHandler } from 'flowbus';
-import { chat, digest, Order, refund } from './capabilities.ts';
+import { chat, digest, Order, refund, suggest } from './capabilities.ts';
 
 const DAY = 86_400_000;
 // These two stand in for your mail server and your payment provider.
 const mail = (to: string, text: string) => console.log(`mail to ${to}: ${text}`);
-const pay = (order: string, euros: number, key: string) => console.log(`paid ${euros} for ${order} (${key})`);
+function pay(order: string, euros: number, key: string): string {
+  console.log(`paid ${euros} for ${order} as re_${order} (${key})`);
+  return `re_${order}`;
+}
 
 const onChat: TaskHandler<typeof chat> = async (task) => {
   const earlier = (await task.turns()).flatMap(({ input, result }): ModelMessage[] => [
@@ -44,8 +47,15 @@ const onRefund: TaskHandler<typeof refund> = async (task) => {
     if (error instanceof FlowbusError && error.code === 'TIMEOUT') return 'expired';
     throw error;
   }
-  await task.tool('pay', task.data, (key) => pay(order, euros, key), { retry: true });
-  return 'refunded';
+  const payment = await task.tool('pay', task.data, (key) => pay(order, euros, key), { retry: true });
+  const status = await task.promise(`payment/${payment}`, { timeout: 7 * DAY }); // from the webhook
+  return status === 'succeeded' ? 'refunded' : 'failed';
+};
+
+// This stands in for a search of your help pages.
+const onSuggest: TaskHandler<typeof suggest> = (task) => {
+  console.log(`search for ${task.data}`);
+  return /order/i.test(task.data) ? 'Help: Where is my order?' : '';
 };
 
 const onDigest: TaskHandler<typeof digest> = async (task) => {
@@ -64,6 +74,7 @@ const agent = await connect(process.env.FLOWBUS_URL ?? 'ws://127.0.0.1:8081', { 
 const options = { durable: true, concurrency: 8, suspendAfter: 1000 } as const;
 await agent.work(chat, onChat, options);
 await agent.work(refund, onRefund, options);
+await agent.work(suggest, onSuggest, options);
 await agent.work(digest, onDigest, options);
 process.once('SIGTERM', () => agent.drain({ timeout: 30_000 }).finally(() => agent.close()));
 console.log('ready');
