@@ -1,10 +1,11 @@
 /** All calls that a client can send in the frame `task`. Browsers load this file, so it must not import from Node. */
 
 import { askCallFrom, readCallFrom, stepCallFrom } from './calls/rules.js';
+import type { TaskCall } from './calls/tasks.js';
 import { MAX_AGENT_ID } from './control.js';
 import type { Fields } from './fields.js';
 import { isService, SERVICE_NAMES, SERVICE_PARSERS, type ServiceCall } from './service.js';
-import type { Body, ListCall, Parent, PiecesCall, TaskCall, UnfollowCall } from './task.js';
+import type { Body, ListCall, Parent, PiecesCall, UnfollowCall } from './task.js';
 import { listCallFrom, parentFrom, piecesCallFrom } from './task-parser.js';
 
 /** In whose name a call acts. Only the client's own shard reads these fields. */

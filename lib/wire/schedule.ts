@@ -3,17 +3,10 @@
  * so it must not import from Node. Times are milliseconds since the Unix epoch.
  */
 import { submissionFrom } from './calls/rules.js';
+import type { AskCall } from './calls/tasks.js';
 import { MAX_AGENT_ID } from './control.js';
 import type { Fields } from './fields.js';
-import {
-  type AskCall,
-  type Body,
-  MAX_SLEEP,
-  MAX_TASK_PAGE,
-  MAX_TENANT,
-  type TaskRecord,
-  type TaskState,
-} from './task.js';
+import { type Body, MAX_SLEEP, MAX_TASK_PAGE, MAX_TENANT, type TaskRecord, type TaskState } from './task.js';
 import { nameFrom, optional, targetFrom } from './task-parser.js';
 
 /** It has either `cron` or `every`. */

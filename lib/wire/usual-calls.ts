@@ -2,8 +2,10 @@
  * Recognises the unpacked calls that every task makes, and that task-parser.ts would return unchanged. That spares them
  * its look at each absent field. Browsers load this file, so it must not import from Node.
  */
+
+import type { TaskCall } from './calls/tasks.js';
 import { Encoding, LANE_COUNT } from './frame.js';
-import { type Body, type Checkpoint, MAX_READ_WAIT, mailboxOfTask, type TaskCall } from './task.js';
+import { type Body, type Checkpoint, MAX_READ_WAIT, mailboxOfTask } from './task.js';
 import { isPlainName, MAX_NUMBER, targetProblem } from './task-parser.js';
 
 export function isUsual(call: TaskCall): boolean {

@@ -7,17 +7,15 @@ import { ASK_PATIENCE } from '../../lib/client/tasks/asker.js';
 import { keyOfChild, NOTE } from '../../lib/client/tasks/durable/actions.js';
 import type { Replay } from '../../lib/client/tasks/durable/replay.js';
 import type { CallOptions } from '../../lib/client/tasks/task-line.js';
+import type { AskCall, ReadCall, TaskCall } from '../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { isStopped } from '../../lib/wire/stops.js';
 import {
-  type AskCall,
   hasEnded,
   type ListCall,
-  type ReadCall,
   type Step,
   type StepKind,
   type TaskAnswer,
-  type TaskCall,
   type TaskPage,
   type TaskRecord,
 } from '../../lib/wire/task.js';

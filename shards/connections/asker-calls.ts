@@ -1,6 +1,7 @@
 /** Adds the door's part to two calls of askers: a submission under a chosen id, and an answer. */
 import type { FlowbusError } from '../../lib/errors.js';
-import type { AskCall, ReadCall, StepCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
+import type { AskCall, ReadCall, StepCall, TaskCall } from '../../lib/wire/calls/tasks.js';
+import type { TaskAnswer } from '../../lib/wire/task.js';
 import { isGeneratedId } from '../../lib/wire/task-ids.js';
 import { type Reply, replyWith } from '../control/task-query.js';
 import type { ConnectionContext } from './context.js';

@@ -4,8 +4,9 @@
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { AdminRights } from '../../lib/security/admin-rights.js';
+import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import type { OnBehalf } from '../../lib/wire/client-call.js';
-import { type ListCall, mailboxOfTask, type ReadCall, topicOfTarget } from '../../lib/wire/task.js';
+import { type ListCall, mailboxOfTask, topicOfTarget } from '../../lib/wire/task.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
 import { adminOf, type TaskClient } from './task-calls.js';

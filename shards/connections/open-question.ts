@@ -1,7 +1,8 @@
 /** Shows the open question in the refusal of an answer. The door reads it, so the caller sees only what it may read. */
 import { FlowbusError } from '../../lib/errors.js';
+import type { ReadCall, StepCall } from '../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../lib/wire/frame.js';
-import type { ReadCall, StepCall, TaskAnswer } from '../../lib/wire/task.js';
+import type { TaskAnswer } from '../../lib/wire/task.js';
 import { ignoreRefusal } from '../control/task-query.js';
 
 /** Characters of a question in an error. */

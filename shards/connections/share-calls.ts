@@ -1,6 +1,7 @@
 /** Checks the rights to make and withdraw links, in all three protocols. */
 import { hash } from 'node:crypto';
 import { FlowbusError } from '../../lib/errors.js';
+import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import { ENCRYPTION_MARK, isEncrypted } from '../../lib/wire/encrypted.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import {
@@ -12,13 +13,7 @@ import {
   type UnshareCall,
 } from '../../lib/wire/share.js';
 import { addressInMailbox, standInOfBody } from '../../lib/wire/stand-in.js';
-import {
-  type Body,
-  mailboxOfTask,
-  type ReadCall,
-  splitTarget,
-  type TaskRecord,
-} from '../../lib/wire/task.js';
+import { type Body, mailboxOfTask, splitTarget, type TaskRecord } from '../../lib/wire/task.js';
 import { expectAnswer } from '../admin/answers.js';
 import { type OpenShare, SHARE_AGENT, type ShareMaker } from '../control/queries/shares.js';
 import type { Query } from '../control/query.js';

@@ -3,11 +3,11 @@
  * tenant. The worker that has a task may read the finished turns before it.
  */
 import { FlowbusError } from '../../lib/errors.js';
+import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import {
   type ListCall,
   MAX_TASK_PAGE,
   type Parent,
-  type ReadCall,
   TASK_MARGIN,
   type TaskAnswer,
   type TaskFilter,

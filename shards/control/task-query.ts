@@ -1,6 +1,7 @@
 /** A call on its way to the home of a task. */
 import { FlowbusError } from '../../lib/errors.js';
-import type { PiecesCall, TaskAnswer, TaskCall } from '../../lib/wire/task.js';
+import type { TaskCall } from '../../lib/wire/calls/tasks.js';
+import type { PiecesCall, TaskAnswer } from '../../lib/wire/task.js';
 import type { ByModel } from '../../lib/wire/usage.js';
 
 /** What a subtask knows of the tasks above it. See tasks/accounts.ts. */

@@ -1,7 +1,8 @@
 /** The rules of budgets: what a subtask inherits, what a budget refuses, and how a refused attempt ends. */
 import { FlowbusError } from '../../lib/errors.js';
 import { counted } from '../../lib/telemetry/format.js';
-import type { StepCall, TaskFailure, TaskRecord } from '../../lib/wire/task.js';
+import type { StepCall } from '../../lib/wire/calls/tasks.js';
+import type { TaskFailure, TaskRecord } from '../../lib/wire/task.js';
 import { type Budget, hasLimit, MAX_TREE, tokensLeft } from '../../lib/wire/usage.js';
 import type { Lineage } from '../control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';

@@ -2,10 +2,12 @@
  * A *clean-up* is a task that the home submits when another one is cancelled or passes its deadline. Until then it is a
  * checkpoint of the bus in that other task. `registerCleanUp` stores it, and clean-ups.ts submits it.
  */
+
+import type { AskCall } from '../../lib/wire/calls/tasks.js';
 import { packCall, unpackCall } from '../../lib/wire/compact-calls.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { Packer, Unpacker } from '../../lib/wire/packing.js';
-import type { AskCall, Body } from '../../lib/wire/task.js';
+import type { Body } from '../../lib/wire/task.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import { bodyOf, jsonBody } from './messages.js';
 

@@ -3,7 +3,8 @@
  * So does a read that is more than a frame behind. Its caller then sets its own pace, page by page.
  */
 import { FlowbusError } from '../../lib/errors.js';
-import { type ReadCall, TASK_MARGIN, type TaskRecord } from '../../lib/wire/task.js';
+import type { ReadCall } from '../../lib/wire/calls/tasks.js';
+import { TASK_MARGIN, type TaskRecord } from '../../lib/wire/task.js';
 import type { Caller, Reply, TaskQuery } from '../control/task-query.js';
 import { taskLeft } from '../mailboxes/errors.js';
 import { isAllowed, isHeldBy, lost, owns } from './access.js';

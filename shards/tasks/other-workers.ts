@@ -2,8 +2,9 @@
  * Old and new code run side by side during a deploy. So a replay that diverges on one worker, or an input that does not
  * fit its schema, fails the task only when all connected workers have refused it. mailbox-queue/refusals.ts routes the job.
  */
+
+import type { StepCall } from '../../lib/wire/calls/tasks.js';
 import { isStop, isStopAbove } from '../../lib/wire/stops.js';
-import type { StepCall } from '../../lib/wire/task.js';
 import { dueAt } from './life.js';
 import { jsonBody } from './messages.js';
 import { restartAge } from './settling.js';

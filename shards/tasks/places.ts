@@ -3,7 +3,8 @@
  * would block its own subtasks. The home then holds back the end of that wait until the task has a place again, so the
  * limit needs nothing from the worker. mailbox-queue/tenant-limits.ts counts the places.
  */
-import type { ReadCall, TaskAnswer } from '../../lib/wire/task.js';
+import type { ReadCall } from '../../lib/wire/calls/tasks.js';
+import type { TaskAnswer } from '../../lib/wire/task.js';
 import type { Reply } from '../control/task-query.js';
 import { limitOf } from '../mailbox-queue/tenant-limits.js';
 import { capacityOf } from '../mailbox-queue/workers-needed.js';

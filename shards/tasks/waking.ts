@@ -1,4 +1,5 @@
-import type { StepCall, Suspension, Wait } from '../../lib/wire/task.js';
+import type { StepCall } from '../../lib/wire/calls/tasks.js';
+import type { Suspension, Wait } from '../../lib/wire/task.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import type { FinishedTasks } from './finished.js';

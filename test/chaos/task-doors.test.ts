@@ -1,8 +1,9 @@
 /** What becomes of open task calls when their answers pile up, at a handover and at a shutdown. */
 import assert from 'node:assert/strict';
 import type { WebSocket } from 'ws';
+import type { AskCall, ReadCall } from '../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../lib/wire/frame.js';
-import type { AskCall, ReadCall, TaskAnswer, TaskRecord } from '../../lib/wire/task.js';
+import type { TaskAnswer, TaskRecord } from '../../lib/wire/task.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { fetchPage, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { wakeAll } from '../integration/security/secured.js';

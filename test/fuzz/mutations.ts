@@ -1,5 +1,6 @@
 /** Builds valid frames, then damages their sensitive parts. */
 import { avroControl } from '../../lib/wire/avro.js';
+import type { TaskCall } from '../../lib/wire/calls/tasks.js';
 import { sealFrame } from '../../lib/wire/checksum.js';
 import { isTaskCall, packCall } from '../../lib/wire/compact-calls.js';
 import type { Hello } from '../../lib/wire/control.js';
@@ -27,7 +28,7 @@ import {
 } from '../../lib/wire/frame.js';
 import { extensionFlags, extensionsSize, writeExtensions } from '../../lib/wire/outgoing-extensions.js';
 import { Packer } from '../../lib/wire/packing.js';
-import type { ListCall, TaskCall } from '../../lib/wire/task.js';
+import type { ListCall } from '../../lib/wire/task.js';
 import { taskCallFrame } from '../../lib/wire/task-frames.js';
 import { encodeControl } from '../../lib/wire/writer.js';
 import type { Random } from './random.js';

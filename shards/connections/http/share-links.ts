@@ -1,9 +1,10 @@
 /** Serves those who hold a link to a task. They have their own limits, so they cannot crowd out clients with tokens. */
 import { createHash } from 'node:crypto';
 import { FlowbusError } from '../../../lib/errors.js';
+import type { TaskCall } from '../../../lib/wire/calls/tasks.js';
 import { isEncrypted } from '../../../lib/wire/encrypted.js';
 import { standInOfBody } from '../../../lib/wire/stand-in.js';
-import { isComplete, type Step, type StepKind, TASK_MARGIN, type TaskCall } from '../../../lib/wire/task.js';
+import { isComplete, type Step, type StepKind, TASK_MARGIN } from '../../../lib/wire/task.js';
 import { type OpenShare, SHARE_AGENT } from '../../control/queries/shares.js';
 import type { Reply } from '../../control/task-query.js';
 import { bodyAsJson } from '../../payloads/json-content.js';

@@ -1,18 +1,12 @@
 /** Writes the steps of a task to an event stream. With `live`, its text comes as it is written, each byte once. */
 
 import { FlowbusError } from '../../../lib/errors.js';
+import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { plainSizeOf } from '../../../lib/wire/encrypted.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
 import { unpackPieces } from '../../../lib/wire/pieces.js';
-import {
-  isComplete,
-  isWanted,
-  type ReadCall,
-  type Step,
-  stepOfPiece,
-  type TaskAnswer,
-} from '../../../lib/wire/task.js';
+import { isComplete, isWanted, type Step, stepOfPiece, type TaskAnswer } from '../../../lib/wire/task.js';
 import { TextCursor } from '../../../lib/wire/text-cursor.js';
 import { bodyAsJson } from '../../payloads/json-content.js';
 import type { EventWriter } from './event-writer.js';

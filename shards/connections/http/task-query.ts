@@ -3,18 +3,16 @@ import { randomUUID } from 'node:crypto';
 import { FlowbusError } from '../../../lib/errors.js';
 import { parameterOf, parametersOf, type Row, type Rows } from '../../../lib/wire/calls/kinds.js';
 import { askCallFrom, readCallFrom, stepCallFrom } from '../../../lib/wire/calls/rules.js';
+import type { AskCall, ReadCall, StepCall } from '../../../lib/wire/calls/tasks.js';
 import { OWN_OPTIONS, RETRY_OPTIONS, SHARED_OPTIONS } from '../../../lib/wire/calls/tasks.js';
 import { Extension, GREATEST_SIZE } from '../../../lib/wire/extensions.js';
 import { Fields } from '../../../lib/wire/fields.js';
 import {
   type ASKER_STEPS,
-  type AskCall,
   type Body,
   hasEnded,
   type ListCall,
   MAX_TASK_PAGE,
-  type ReadCall,
-  type StepCall,
   TASK_STATES,
 } from '../../../lib/wire/task.js';
 import { generatedId } from '../../../lib/wire/task-ids.js';

@@ -1,9 +1,9 @@
 /** The handlers of `/v1/tasks`. See "Tasks" in docs/http.md. */
 
 import { FlowbusError } from '../../../lib/errors.js';
+import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import {
   isComplete,
-  type ReadCall,
   type Step,
   TASK_MARGIN,
   type TaskAnswer,

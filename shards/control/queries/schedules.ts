@@ -1,5 +1,6 @@
 /** The shapes of the queries about schedules. connections/schedule-calls.ts has checked the rights. */
 
+import type { AskCall } from '../../../lib/wire/calls/tasks.js';
 import type { ScheduleAnswer, Timing } from '../../../lib/wire/schedule.js';
 import {
   SCHEDULE_CHANGES,
@@ -7,7 +8,6 @@ import {
   type ScheduleRecord,
   type ScheduleRun,
 } from '../../../lib/wire/schedule.js';
-import type { AskCall } from '../../../lib/wire/task.js';
 import {
   type Checked,
   count,

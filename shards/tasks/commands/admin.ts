@@ -1,7 +1,8 @@
 /** The commands that only admins have. */
 import { FlowbusError } from '../../../lib/errors.js';
+import type { StepCall } from '../../../lib/wire/calls/tasks.js';
 import { TIMED_OUT } from '../../../lib/wire/checkpoint-names.js';
-import type { StepCall, Wait } from '../../../lib/wire/task.js';
+import type { Wait } from '../../../lib/wire/task.js';
 import { unavailable } from '../../mailboxes/errors.js';
 import { BUS_NAME } from '../../routing/sender-ids.js';
 import { hasEnded, isAsking, type TaskEvent } from '../life.js';

@@ -1,8 +1,9 @@
 /** The commands of a task's asker, and of admins. life.ts says in which state a task takes each. */
 import { FlowbusError } from '../../../lib/errors.js';
+import type { AskCall, StepCall } from '../../../lib/wire/calls/tasks.js';
 import { NOTES_CLOSED } from '../../../lib/wire/checkpoint-names.js';
 import { isStopped } from '../../../lib/wire/stops.js';
-import type { AskCall, StepCall, TaskRecord } from '../../../lib/wire/task.js';
+import type { TaskRecord } from '../../../lib/wire/task.js';
 import { checkTenant } from '../../../lib/wire/tenants.js';
 import type { Budget } from '../../../lib/wire/usage.js';
 import { type Caller, ignoreRefusal, type Reply, refuse, replyWith } from '../../control/task-query.js';

@@ -1,7 +1,8 @@
 /** The commands by which the homes of one tree of tasks call each other. forward.ts sends them. Each answers with the record. */
 
+import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { isStopped } from '../../../lib/wire/stops.js';
-import type { ReadCall, TaskAnswer } from '../../../lib/wire/task.js';
+import type { TaskAnswer } from '../../../lib/wire/task.js';
 import { replyWith } from '../../control/task-query.js';
 import { find } from '../access.js';
 import { withinBudgetsAbove } from '../budgets.js';

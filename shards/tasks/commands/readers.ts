@@ -2,7 +2,8 @@
  * The commands that read a task. A read adds no step of its own, and changes no state. It may make the home store a
  * `begin` or text early that it would store later anyway, and the home notes when the asker has got the result.
  */
-import { isWanted, type ReadCall } from '../../../lib/wire/task.js';
+import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
+import { isWanted } from '../../../lib/wire/task.js';
 import { type Caller, type Reply, refuse } from '../../control/task-query.js';
 import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
 import { find, findHeld } from '../access.js';

@@ -5,7 +5,7 @@
  * The wire has only three calls, `ask`, `step` and `read`, so clients and nodes pick the operation with flags.
  * `commandOf` decodes those when a call enters the task's home.
  */
-import type { StepCall } from '../../../lib/wire/task.js';
+import type { StepCall } from '../../../lib/wire/calls/tasks.js';
 import type { Reply, TaskQuery } from '../../control/task-query.js';
 import type { TaskIndex } from '../task-index.js';
 import * as admin from './admin.js';

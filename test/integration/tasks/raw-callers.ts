@@ -2,15 +2,9 @@
 import assert from 'node:assert/strict';
 import { avroControl } from '../../../lib/wire/avro.js';
 import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import type { TaskCall } from '../../../lib/wire/calls/tasks.js';
 import { FrameType } from '../../../lib/wire/frame.js';
-import type {
-  ListCall,
-  StepKind,
-  TaskAnswer,
-  TaskCall,
-  TaskPage,
-  TaskRecord,
-} from '../../../lib/wire/task.js';
+import type { ListCall, StepKind, TaskAnswer, TaskPage, TaskRecord } from '../../../lib/wire/task.js';
 import { readTaskAnswer, taskCallFrame } from '../../../lib/wire/task-frames.js';
 import type { JsonAnswer, JsonClient } from '../../support/json-client.js';
 import { Changes, until } from '../../support/until.js';

@@ -2,17 +2,12 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../lib/errors.js';
+import type { TaskCall } from '../../../../lib/wire/calls/tasks.js';
 import { unpackCall } from '../../../../lib/wire/compact-calls.js';
 import { NUMBERED_KINDS } from '../../../../lib/wire/compact-record.js';
 import { Encoding, HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { Packer, Unpacker } from '../../../../lib/wire/packing.js';
-import {
-  MAX_READ_WAIT,
-  STEP_KINDS,
-  type TaskAnswer,
-  type TaskCall,
-  type TaskRecord,
-} from '../../../../lib/wire/task.js';
+import { MAX_READ_WAIT, STEP_KINDS, type TaskAnswer, type TaskRecord } from '../../../../lib/wire/task.js';
 import {
   addCompactCall,
   compactAnswerFrame,

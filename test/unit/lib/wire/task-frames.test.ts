@@ -1,15 +1,9 @@
 import assert from 'node:assert/strict';
+import type { TaskCall } from '../../../../lib/wire/calls/tasks.js';
 import { callFrom } from '../../../../lib/wire/client-call.js';
 import { Fields } from '../../../../lib/wire/fields.js';
 import { Encoding, HEADER_SIZE, writeU32 } from '../../../../lib/wire/frame.js';
-import type {
-  Body,
-  ListCall,
-  TaskAnswer,
-  TaskCall,
-  TaskPage,
-  TaskRecord,
-} from '../../../../lib/wire/task.js';
+import type { Body, ListCall, TaskAnswer, TaskPage, TaskRecord } from '../../../../lib/wire/task.js';
 import {
   readTaskAnswer,
   readTaskCall,

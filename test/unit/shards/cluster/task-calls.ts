@@ -1,6 +1,8 @@
 /** Calls about the tasks of one capability, in a simulated cluster. */
+
+import type { StepCall, TaskCall } from '../../../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
-import { type StepCall, type TaskAnswer, type TaskCall, topicOfTarget } from '../../../../lib/wire/task.js';
+import { type TaskAnswer, topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { carryOut, Store } from '../../../../shards/archive/store.js';
 import type { ConsumeSpec } from '../../../../shards/control/consume-spec.js';

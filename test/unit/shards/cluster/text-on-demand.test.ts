@@ -1,8 +1,9 @@
 /** Live text that its home stores in place of the worker, and that waits for a slow link. */
 import assert from 'node:assert/strict';
+import type { ReadCall } from '../../../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { labelOf, takePieces, unpackPieces } from '../../../../lib/wire/pieces.js';
-import type { Body, ReadCall, TaskAnswer } from '../../../../lib/wire/task.js';
+import type { Body, TaskAnswer } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { GOODBYE } from '../../../../shards/control/leaving.js';
 import type { Shard } from '../../../../shards/shard.js';

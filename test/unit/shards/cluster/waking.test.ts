@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { StepCall } from '../../../../lib/wire/task.js';
+import type { StepCall } from '../../../../lib/wire/calls/tasks.js';
 import type { Node } from '../cluster.js';
 import { type Agent, answered, begin, cluster, eachWithCluster, open } from './mailbox-cluster.js';
 import { OwnTime } from './own-time.js';

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
-import type { TaskAnswer, TaskCall, TaskRecord } from '../../../../lib/wire/task.js';
+import type { TaskCall } from '../../../../lib/wire/calls/tasks.js';
+import type { TaskAnswer, TaskRecord } from '../../../../lib/wire/task.js';
 import { ClientCalls } from '../../../../shards/connections/client-calls.js';
 import type { ConnectionContext } from '../../../../shards/connections/context.js';
 import type { Reply } from '../../../../shards/control/task-query.js';
