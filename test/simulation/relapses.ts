@@ -48,6 +48,24 @@ export const RELAPSES: Record<string, Relapse> = {
         this.#turn.announced.add(topic.id);
 `,
   },
+  /** A named budget relies on what the task has settled, and so counts a repeated report again. */
+  'budget-counts-twice': {
+    finding: 'budget-miscounts',
+    scenario: 'budgets',
+    seed: 11,
+    file: 'shards/budgets/rules.js',
+    right: 'longer(known?.models ?? {}, settled)',
+    wrong: 'settled',
+  },
+  /** A named budget grants a call without regard to the running calls of other tasks. */
+  'reservations-ignored': {
+    finding: 'budget-exceeded',
+    scenario: 'budgets',
+    seed: 2,
+    file: 'shards/budgets/rules.js',
+    right: 'others + reservedBy(next, 0)',
+    wrong: 'reservedBy(next, 0)',
+  },
   /** After a power cut, a new job gets the offset of a lost one that a worker still runs. */
   'reused-offset': {
     finding: 'work-lost',
