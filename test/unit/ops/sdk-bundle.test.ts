@@ -26,3 +26,16 @@ describe('the bundle of the SDK', function () {
     assert.equal(new Set(sources).size, sources.length);
   });
 });
+
+describe('the bundle of the command line', () => {
+  it('has no chunk that fails to load, although few commands need it', function () {
+    this.timeout(30_000);
+    const folder = join(ROOT, 'dist/programs/cli');
+    const chunks = readdirSync(folder).filter((file) => /^chunk-.*\.js$/.test(file));
+    assert.ok(chunks.length > 10);
+    loadedBy(
+      ROOT,
+      `for (const chunk of ${JSON.stringify(chunks)}) await import(${JSON.stringify(`${folder}/`)} + chunk)`,
+    );
+  });
+});
