@@ -20,6 +20,7 @@ _OVERHEAD = 512
 # These stay open for long, and the broker limits their number.
 _COSTS = {"request": _WINDOW // 1024, "fetch": _WINDOW // 16, "read": _WINDOW // 8192}
 _MOST_REF = 0xFFFFFFFF
+_REFUSALS_OF_PARTS = ("LIMIT_REACHED", "PAYLOAD_GONE", "POOL_FULL", "RATE_LIMITED")
 
 
 @dataclass
@@ -88,11 +89,11 @@ class Calls:
             call.answer.add_done_callback(lambda _: window.waiting.pop(ref, None))
 
     def answered(self, event: Event, error: FlowbusError | None) -> bool:
-        """Returns whether a call has the ref of `event`."""
+        """Returns whether `event` belongs to a call."""
         call = self._sent.get(event.get("ref", 0))
         stays_open = event["op"] == "piece" or "more" in event
         if call is None:
-            return stays_open or event.get("ref") in self._unfollowed
+            return stays_open or event.get("ref") in self._unfollowed or self._refuses_part(event)
         is_last = not stays_open and (event["op"] != "part" or event["last"])
         call.was_heard = stays_open
         if error is not None:
@@ -108,6 +109,11 @@ class Calls:
             call.is_following = True
             call.answer.add_done_callback(lambda _: self._unfollow(event["ref"]))
         return True
+
+    def _refuses_part(self, event: Event) -> bool:
+        """The parts that go ahead of a call have no ref. If one is refused, that call fails too."""
+        is_refusal = event["op"] == "error" and "ref" not in event and event["code"] in _REFUSALS_OF_PARTS
+        return is_refusal and any(call.ahead for call in self._sent.values())
 
     def _unfollow(self, ref: int) -> None:
         if ref in self._sent and self._write is not None:

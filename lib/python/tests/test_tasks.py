@@ -490,6 +490,16 @@ async def test_asks_and_steps_wait_out_a_rate_limit(start_broker, tmp_path):
         assert sorted(runs) == list(range(80))
 
 
+async def test_large_tasks_wait_out_a_rate_of_bytes_without_warnings(start_broker, tmp_path, caplog):
+    rights = tmp_path / "rights.yaml"
+    rights.write_text('limits:\n  agents:\n    "*": { bytes: 1MiB/s }\n')
+    broker = start_broker("--rights-file", str(rights))
+    async with flowbus.connect(broker.url) as bus:
+        for size in (1_000_000, 1_000_000, 100_000):
+            await bus.task(capability("review"), bytes(size), wait_for_worker=True)
+    assert caplog.messages == []
+
+
 async def test_a_task_is_refused_at_once_at_the_limit_of_mailboxes(start_broker, tmp_path):
     rights = tmp_path / "rights.yaml"
     rights.write_text('limits:\n  agents:\n    "*": { mailboxes: 1 }\n')
