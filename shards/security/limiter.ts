@@ -219,6 +219,10 @@ export class Limiter {
       if (bucket.unit === unit) this.#pay(bucket, tokens);
   }
 
+  hasRateOfBytes(rights: Rights): boolean {
+    return this.#accountsOf(rights).some(({ limits }) => limits.bytes !== undefined);
+  }
+
   /** The session has lost its connection. It counts for as long as it can be resumed. */
   left(session: Session): void {
     if (session.ended) this.#forget(session);

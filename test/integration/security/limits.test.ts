@@ -20,6 +20,7 @@ const LIMITS = {
     'rate-*': { messages: '200/s' },
     'fast-*': { messages: '20000/s' },
     'heavy-*': { bytes: '100KiB/s' },
+    'context-*': { bytes: '1MiB/s' },
     'http-*': { messages: '0.01/s' },
     'posted-*': { bytes: '100B/s' },
     'changed-*': { messages: '1/s' },
@@ -220,6 +221,19 @@ describe('limits of agents and types', () => {
       assert.equal((await call(node, token, 'POST /v1/publish/web', 'x'.repeat(9000))).status, 202);
       assert.equal((await call(node, token, 'POST /v1/publish/web', 'x')).status, 429);
       assert.equal(await refusals('bytes'), 1);
+    });
+
+    it('slows large tasks down, and keeps their order', async () => {
+      const order: number[] = [];
+      await (await joinWith(node, 'reviewer')).work('review', ({ payload }) => void order.push(payload[0]));
+      const asker = await joinWith(node, 'context-1');
+      await Promise.all(
+        range(15).map((n) =>
+          asker.task({ capability: 'review' }, Buffer.alloc(n % 3 === 2 ? 1 : 250_000, n)),
+        ),
+      );
+      await until('all tasks', () => order.length === 15);
+      assert.deepEqual(order, range(15));
     });
 
     it('applies a changed file to standing connections and their waiting messages (long)', async () => {
