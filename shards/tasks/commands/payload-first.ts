@@ -1,8 +1,10 @@
 /** A large payload must be in the mailbox before the message that stands for it. */
+
+import type { AskCall } from '../../../lib/wire/calls/tasks.js';
 import { LANE_NORMAL } from '../../../lib/wire/frame.js';
 import { MAX_CARRIED } from '../../../lib/wire/payload-calls.js';
 import type { InParts } from '../../../lib/wire/stand-in.js';
-import type { AskCall, TaskAnswer } from '../../../lib/wire/task.js';
+import type { TaskAnswer } from '../../../lib/wire/task.js';
 import { type Reply, replyWith, type TaskQuery } from '../../control/task-query.js';
 import type { Home } from '../../mailboxes/home.js';
 import type { Keeping } from '../../payloads/keeper.js';
