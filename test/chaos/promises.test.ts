@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import type { Agent, TaskHandler } from '../../lib/client/index.js';
 import { closeAgents, join } from '../integration/broker/node.js';
+import { Run } from '../integration/cli/run.js';
+import { lastRelease } from '../package/last-release.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { Broker } from './broker.js';
@@ -44,8 +46,9 @@ describe('A promise', function () {
   this.timeout(180_000);
   afterEach(closeAgents);
 
-  it('survives a crash', async () => {
-    const broker = await Broker.start({ dataDir: tempDir('promises'), shards: 1 });
+  it('survives a crash and a backup', async () => {
+    const dir = tempDir('promises');
+    const broker = await Broker.start({ dataDir: `${dir}/live`, shards: 1 });
     try {
       const agent = quiet(await join(broker.url, { reconnect }));
       await agent.work('order', handler, DURABLE);
@@ -53,6 +56,10 @@ describe('A promise', function () {
         await erase(broker.url);
         await broker.kill();
         await broker.begin();
+        const backup = new Run(['backup', `${dir}/backup`, `--data-dir=${dir}/live`]);
+        assert.equal(await backup.exit(), 0, backup.err);
+        await broker.kill();
+        await broker.begin({ dataDir: `${dir}/backup` });
       });
       await agent.close();
     } finally {
@@ -83,5 +90,36 @@ describe('A promise', function () {
     } finally {
       await cluster.stop();
     }
+  });
+
+  describe('beside a node of the last release', () => {
+    const old = lastRelease();
+
+    it('is refused, while notes go on', async () => {
+      const cluster = new ProxiedCluster(['a', 'b']);
+      await cluster.start(['--shards=1'], old.program);
+      try {
+        const [older, newer] = cluster.members;
+        await newer.kill();
+        newer.program = undefined;
+        await newer.start();
+        await cluster.untilWhole(0);
+        for (const { url } of [older, newer]) {
+          const agent = quiet(await join(url));
+          const waits: TaskHandler = async (task) => [
+            await task.promise('paid').catch(({ code }) => code),
+            (await task.notes.next({ timeout: 600_000 })).text(),
+          ];
+          await agent.work('order', waits, DURABLE);
+          await assert.rejects(agent.resolve(ORDER, 'paid', 1), { code: 'BROKER_TOO_OLD' });
+          const task = await agent.task(ORDER, '');
+          await task.send('note');
+          assert.deepEqual((await task.result()).data, ['BROKER_TOO_OLD', 'note']);
+          await agent.close();
+        }
+      } finally {
+        await cluster.stop();
+      }
+    });
   });
 });
