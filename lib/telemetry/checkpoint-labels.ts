@@ -1,6 +1,6 @@
 /** Says what a checkpoint is, in the command line and the dashboard. Browsers load this file. */
 import { AWAITED, ON_CANCEL, RESOLVED, REUSED, TIMED_OUT, TOOL_STEP } from '../wire/checkpoint-names.js';
-import { labelIn, promiseEventOf } from '../wire/promise-waits.js';
+import { shortNameIn, promiseEventOf } from '../wire/promise-waits.js';
 import type { Checkpoint, ChildLink, Step } from '../wire/task.js';
 import { showDuration } from './format.js';
 
@@ -47,7 +47,7 @@ export function isWake({
 /** The name of a checkpoint, without the digests by which a replay finds it. */
 export function labelOf(checkpoint: Checkpoint): string {
   const event = promiseEventOf(checkpoint.name);
-  if (event !== null) return `the promise ${labelIn(checkpoint.name)} ${PROMISE_EVENTS[event.prefix]}`;
+  if (event !== null) return `the promise ${shortNameIn(checkpoint.name)} ${PROMISE_EVENTS[event.prefix]}`;
   if (!isReuse(checkpoint)) return checkpoint.name.replace(TOOL_STEP, '$1');
   const calls = checkpoint.name.slice(REUSED.length);
   return calls.includes(',')

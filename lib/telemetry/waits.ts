@@ -1,5 +1,5 @@
 /** Says what a task waits for, in the command line and the dashboard. Browsers load this file. */
-import { labelIn } from '../wire/promise-waits.js';
+import { shortNameIn } from '../wire/promise-waits.js';
 import type { Suspension, TaskRecord, Wait, Waiting, WaitKind } from '../wire/task.js';
 import { counted, showDuration } from './format.js';
 
@@ -71,7 +71,7 @@ export function showWaits(waits: readonly Wait[]): string {
   const subtasks = waits.filter((wait) => wait.for === 'subtask').length;
   const others = waits.flatMap(({ for: kind, name }) => {
     if (kind === 'subtask') return [];
-    if (kind === 'promise' && name !== undefined) return `the promise ${labelIn(name)}`;
+    if (kind === 'promise' && name !== undefined) return `the promise ${shortNameIn(name)}`;
     return kind === 'time' ? `the end of the sleep ${name}` : WORDS[kind];
   });
   return `waits for ${[...others, ...(subtasks > 0 ? [counted(subtasks, 'subtask')] : [])].join(' or ')}`;

@@ -2,7 +2,7 @@
 import { AWAITED, RESOLVED, TIMED_OUT } from './checkpoint-names.js';
 
 /** Bytes. */
-const MAX_LABEL = 88;
+const MAX_SHORT_NAME = 88;
 
 /** The value of a checkpoint `AWAITED`. It is never encrypted, because the home reads it. */
 export interface Awaited {
@@ -20,12 +20,12 @@ export function promiseEventOf(checkpoint: string): { prefix: (typeof PREFIXES)[
 }
 
 /** Stands for the name of a promise in the names of checkpoints, which are shorter. */
-export function labelOfPromise(name: string): string {
-  const { read } = new TextEncoder().encodeInto(name, new Uint8Array(MAX_LABEL));
-  return read === name.length ? name : `${name.slice(0, read)}…`;
+export function shortNameOf(promise: string): string {
+  const { read } = new TextEncoder().encodeInto(promise, new Uint8Array(MAX_SHORT_NAME));
+  return read === promise.length ? promise : `${promise.slice(0, read)}…`;
 }
 
-/** The label in the name of a promise's checkpoint. An `id` is the label, a space, and what tells the wait from others. */
-export function labelIn(checkpoint: string): string {
+/** A checkpoint's name has a prefix, the promise's short name, and a word that tells the wait from others. */
+export function shortNameIn(checkpoint: string): string {
   return checkpoint.replace(/^\S* | \S*$/g, '');
 }

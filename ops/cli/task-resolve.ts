@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { contextOfValue } from '../../lib/client/encryption/encryption.js';
 import { FlowbusError } from '../../lib/errors.js';
 import type { Resolution } from '../../lib/wire/promise.js';
-import { labelOfPromise } from '../../lib/wire/promise-waits.js';
+import { shortNameOf } from '../../lib/wire/promise-waits.js';
 import { encrypted, encryptionOf } from './encryption.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -38,7 +38,7 @@ export async function resolvePromise(
   const to = agent === undefined ? `capability:${capability}` : `agent:${agent}`;
   const client = new HttpClient(options);
   const plain = await payloadOf(argument, options, output);
-  const context = (from: string): string => contextOfValue(from, labelOfPromise(name), to);
+  const context = (from: string): string => contextOfValue(from, shortNameOf(name), to);
   const payload = await encrypted(await encryptionOf(options), client, plain, context);
   // The request may go to a second broker of --url. The id makes that a repeat.
   const given = { ...options, capability, id: randomUUID() };

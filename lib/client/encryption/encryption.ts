@@ -4,7 +4,7 @@ import { REPLY_PREFIX } from '../../topics/topic.js';
 import { RESOLVED } from '../../wire/checkpoint-names.js';
 import { ENCRYPTION_MARK, ENCRYPTION_OVERHEAD } from '../../wire/encrypted.js';
 import { Encoding } from '../../wire/frame.js';
-import { labelIn } from '../../wire/promise-waits.js';
+import { shortNameIn } from '../../wire/promise-waits.js';
 import type { Body } from '../../wire/task.js';
 import { equals, toHex, utf8 } from '../../wire/text.js';
 
@@ -46,13 +46,13 @@ export function contextOfMessage(from: string, topic: string): string {
 
 export function contextOfStep(from: string, kind: string, address: string): string {
   if (!kind.startsWith(VALUE_KIND)) return `${from} ${kind} ${address}`;
-  const label = labelIn(kind.slice(kind.indexOf(' ') + 1));
-  return contextOfValue(from, label, address.slice(address.indexOf('@') + 1));
+  const shortName = shortNameIn(kind.slice(kind.indexOf(' ') + 1));
+  return contextOfValue(from, shortName, address.slice(address.indexOf('@') + 1));
 }
 
 /** The value of a promise is encrypted once for all tasks of the mailbox `to`. */
-export function contextOfValue(from: string, label: string, to: string): string {
-  return `${from} promise ${label} ${to}`;
+export function contextOfValue(from: string, shortName: string, to: string): string {
+  return `${from} promise ${shortName} ${to}`;
 }
 
 /** The keys are in private fields, so that `console.log(agent)` cannot show them. */

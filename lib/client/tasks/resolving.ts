@@ -2,7 +2,7 @@
 import { namesOf } from '../../wire/calls/kinds.js';
 import { Fields } from '../../wire/fields.js';
 import { promiseNameFrom, RESOLVE_OPTIONS, type Resolution, resolveCallFrom } from '../../wire/promise.js';
-import { labelOfPromise } from '../../wire/promise-waits.js';
+import { shortNameOf } from '../../wire/promise-waits.js';
 import { checkCallOptions } from '../checks.js';
 import type { Payload } from '../payload.js';
 import type { CapabilityTarget } from '../requests/directory.js';
@@ -31,7 +31,7 @@ export async function resolve(
   checkCallOptions(options, namesOf(RESOLVE_OPTIONS));
   const to = mailboxOf(target);
   const fields = new Fields({ ...options, to, name, token: asker.newName() }, 'BAD_OPTION', 'resolve');
-  const body = asker.bodies.ofValue(to, labelOfPromise(promiseNameFrom(fields)), value);
+  const body = asker.bodies.ofValue(to, shortNameOf(promiseNameFrom(fields)), value);
   const call = resolveCallFrom(fields, body);
   await startOf(to);
   return line.service(call, { patience: ASK_PATIENCE });

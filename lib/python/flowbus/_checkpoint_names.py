@@ -38,7 +38,7 @@ CHECKED = "@checked "
 PROMPT = "@prompt "
 """Holds the request of a model call. The name goes on like that of the answer."""
 AWAITED = "@promise "
-"""Begins a wait for a promise. The name goes on with the wait's id: a label, a digest and a count."""
+"""Begins a wait for a promise. The name goes on with the wait's id: a short name, a digest and a count."""
 RESOLVED = "@resolved "
 TIMED_OUT = "@timed-out "
 """One of these two ends that wait. The name goes on with the same id."""
@@ -48,15 +48,15 @@ ON_CANCEL = "@on-cancel"
 """The broker stores a clean-up under this name."""
 TOOL_STEP = re.compile(r"((?P<tool>.+) (?P<scope>[0-9a-f]{4})[0-9a-f]{16}-\d+)(?: [0-9a-f]{8})?")
 """A step of `task.tool()`: the tool, digests of its scope and input, a count, and a digest of its id."""
-_MOST_LABEL = 88
+_MOST_SHORT_NAME = 88
 
 
-def label_of_promise(name: str) -> str:
+def short_name_of(name: str) -> str:
     """Stands for the name of a promise in the names of checkpoints, which are shorter."""
-    label = name.encode(errors="replace")[:_MOST_LABEL].decode(errors="ignore")
-    return name if len(label) == len(name) else f"{label}…"
+    start = name.encode(errors="replace")[:_MOST_SHORT_NAME].decode(errors="ignore")
+    return name if len(start) == len(name) else f"{start}…"
 
 
-def label_in(checkpoint: str) -> str:
-    """The label in the name of a promise's checkpoint."""
+def short_name_in(checkpoint: str) -> str:
+    """The short name of the promise that a checkpoint belongs to."""
     return checkpoint.partition(" ")[2].rpartition(" ")[0]

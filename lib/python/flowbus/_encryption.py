@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from ._checkpoint_names import RESOLVED, label_in
+from ._checkpoint_names import RESOLVED, short_name_in
 from ._content import Content, Encoding
 from ._errors import FlowbusError
 
@@ -138,13 +138,13 @@ def full_kind(step: dict[str, Any]) -> str:
 
 def step_context(sender: str, kind: str, address: str) -> str:
     if kind.startswith(f"checkpoint {RESOLVED}"):
-        return value_context(sender, label_in(kind.partition(" ")[2]), address.partition("@")[2])
+        return value_context(sender, short_name_in(kind.partition(" ")[2]), address.partition("@")[2])
     return f"{sender} {kind} {address}"
 
 
-def value_context(sender: str, label: str, mailbox: str) -> str:
+def value_context(sender: str, short_name: str, mailbox: str) -> str:
     """The value of a promise is encrypted once for all tasks of its mailbox."""
-    return f"{sender} promise {label} {mailbox}"
+    return f"{sender} promise {short_name} {mailbox}"
 
 
 def _parse(key: object) -> bytes:

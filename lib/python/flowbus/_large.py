@@ -6,7 +6,7 @@ import asyncio
 import base64
 import secrets
 
-from ._checkpoint_names import label_of_promise
+from ._checkpoint_names import short_name_of
 from ._content import Content, decode, dumps, fields_of
 from ._encryption import full_kind, step_context, topic_context, value_context
 from ._errors import FlowbusError
@@ -61,7 +61,7 @@ def _context(sender: str, op: Event) -> str:
     to = op.get("to", op)
     if op["op"] == "resolve":
         mailbox = f"agent:{to}" if isinstance(to, str) else f"capability:{to['capability']}"
-        return value_context(sender, label_of_promise(op["name"]), mailbox)
+        return value_context(sender, short_name_of(op["name"]), mailbox)
     return topic_context(sender, f"_agent.{to}" if isinstance(to, str) else f"_capability.{to['capability']}")
 
 

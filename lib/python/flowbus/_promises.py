@@ -9,7 +9,7 @@ from typing import Any
 
 from ._actions import digest_of
 from ._attempt import Attempt
-from ._checkpoint_names import AWAITED, TIMED_OUT, label_of_promise
+from ._checkpoint_names import AWAITED, TIMED_OUT, short_name_of
 from ._durable import Durable
 from ._errors import FlowbusError
 from ._idleness import Wait
@@ -29,7 +29,7 @@ class Promises:
     async def wait(self, name: str, timeout: float | None, is_plain: bool) -> Any:
         attempt, durable = self._attempt, self._durable
         durable.check_caller("task.promise()")
-        stem = f"{label_of_promise(name)} {digest_of(f'{durable.step_name} {name}')}"
+        stem = f"{short_name_of(name)} {digest_of(f'{durable.step_name} {name}')}"
         while True:
             id = f"{stem}-{durable.count(stem)}"
             wait = await self._begin(id, name, timeout)

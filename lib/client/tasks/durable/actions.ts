@@ -1,6 +1,6 @@
 /** What a replay must come to again. Each action has a key: the name of its step, or one of the keys below. */
 import { AWAITED, MODEL, NOW, TOOL_STEP } from '../../../wire/checkpoint-names.js';
-import { labelIn } from '../../../wire/promise-waits.js';
+import { shortNameIn } from '../../../wire/promise-waits.js';
 import type { Step } from '../../../wire/task.js';
 import { digestOf } from '../digest.js';
 
@@ -33,7 +33,7 @@ export function actionOfStep(key: string, n: number, at: number): Action {
 }
 
 export function nameOfStep(name: string): string {
-  if (name.startsWith(AWAITED)) return `the wait for the promise ${labelIn(name)}`;
+  if (name.startsWith(AWAITED)) return `the wait for the promise ${shortNameIn(name)}`;
   return TOOL_STEP.test(name) ? `the tool ${name.replace(TOOL_STEP, '$1')}` : `the step ${name}`;
 }
 

@@ -1,7 +1,7 @@
 /** The waits of a durable handler for promises. The home ends each with a checkpoint, which every replay gets again. */
 import { FlowbusError } from '../../../errors.js';
 import { AWAITED, TIMED_OUT } from '../../../wire/checkpoint-names.js';
-import { type Awaited, labelOfPromise } from '../../../wire/promise-waits.js';
+import { type Awaited, shortNameOf } from '../../../wire/promise-waits.js';
 import { MAX_READ_WAIT, type Step } from '../../../wire/task.js';
 import { unlessAborted } from '../../aborting.js';
 import { digestOf } from '../digest.js';
@@ -30,7 +30,7 @@ export class Promises {
   /** `open` reads the checkpoint that holds the value. Rejects with TIMEOUT. */
   async wait<T>(name: string, timeout: number | undefined, open: (value: Step) => Promise<T>): Promise<T> {
     const { scopes, replay, idleness } = this.#run;
-    const stem = `${labelOfPromise(name)} ${digestOf(`${scopes.names.at(-1) ?? ''} ${name}`)}`;
+    const stem = `${shortNameOf(name)} ${digestOf(`${scopes.names.at(-1) ?? ''} ${name}`)}`;
     for (;;) {
       const id = `${stem}-${scopes.count(stem)}`;
       const isNew = !replay.checkpoints.has(AWAITED + id);
