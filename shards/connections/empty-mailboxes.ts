@@ -1,4 +1,4 @@
-/** Creates the mailbox of a capability or an agent before its first consumer comes. */
+/** For calls to a mailbox that no consumer has created yet: creates it, or finds out whether it is only out of reach. */
 import type { Rights } from '../../lib/security/rights.js';
 import { splitTarget, topicOfTarget } from '../../lib/wire/task.js';
 import type { ConsumeSpec } from '../control/consume-spec.js';
@@ -15,6 +15,12 @@ interface Maker {
 }
 
 const makers = new WeakMap<ConnectionContext, Maker>();
+
+/** For a mailbox that this shard does not know. It may be on a node that is away, or have appeared meanwhile. */
+export async function mayExist({ table, cluster }: ConnectionContext, name: string): Promise<boolean> {
+  if (!table.isComplete || (cluster.exists && (await cluster.mayHaveMailbox(undefined)))) return true;
+  return table.named(name) !== undefined;
+}
 
 /** The mailbox counts towards the limit of `asker`. Rejects like `Consuming.consume`. */
 export function createMailbox(

@@ -8,7 +8,7 @@ import { toBase64 } from '../../lib/wire/text.js';
 import { expectAnswer } from '../admin/answers.js';
 import { neverServed, unavailable } from '../mailboxes/errors.js';
 import type { ConnectionContext } from './context.js';
-import { createMailbox } from './empty-mailboxes.js';
+import { createMailbox, mayExist } from './empty-mailboxes.js';
 import { checkNodes } from './older-nodes.js';
 import type { ScheduleClient } from './schedule-calls.js';
 import { adminOf, pay } from './task-calls.js';
@@ -18,7 +18,7 @@ export async function resolvePromise(
   client: ScheduleClient,
   { to, name, body, tenant, ttl, token = randomUUID(), waitForWorker }: ResolveCall,
 ): Promise<Resolution> {
-  const { table, cluster, queries, maxPayload } = context;
+  const { table, queries, maxPayload } = context;
   const target = splitTarget(to);
   const refusal = client.rights.resolveRefusal(target.kind === 'agent' ? topicOfTarget(to) : target.name);
   if (refusal !== null && adminOf(client, to) !== 'change') throw new FlowbusError('FORBIDDEN', refusal);
@@ -31,12 +31,10 @@ export async function resolvePromise(
   pay(context, client, { body });
   if (waitForWorker) await createMailbox(context, to, client.session ?? client.rights);
   const home = table.named(to);
-  if (home === undefined) {
-    const mayExist = !table.isComplete || (cluster.exists && (await cluster.mayHaveMailbox(undefined)));
-    throw mayExist || table.named(to)
+  if (home === undefined)
+    throw (await mayExist(context, to))
       ? unavailable(`The mailbox ${to} may be on a node that is away.`)
       : neverServed(to);
-  }
   const value = { encoding: body.encoding, data: toBase64(body.data, 0, body.data.length) };
   const query = { mailbox: to, name, tenant, owner: client.name, token, ttl, waitForWorker, body: value };
   return expectAnswer(await queries.home(home, { op: 'resolve', ...query }), 'resolve').resolution;

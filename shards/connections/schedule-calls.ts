@@ -18,7 +18,7 @@ import { expectAnswer } from '../admin/answers.js';
 import type { Declaration, Template } from '../control/queries/schedules.js';
 import { neverServed, unavailable } from '../mailboxes/errors.js';
 import type { ConnectionContext } from './context.js';
-import { createMailbox } from './empty-mailboxes.js';
+import { createMailbox, mayExist } from './empty-mailboxes.js';
 import { checkNodesFor } from './older-nodes.js';
 import {
   adminOf,
@@ -85,10 +85,10 @@ async function declarationOf(
 }
 
 async function withoutMailbox(
-  { table, cluster }: ConnectionContext,
+  context: ConnectionContext,
   { action, to }: ScheduleCall,
 ): Promise<ScheduleAnswer> {
-  if (!table.isComplete || (cluster.exists && (await cluster.mayHaveMailbox(undefined))) || table.named(to))
+  if (await mayExist(context, to))
     throw unavailable(`The mailbox ${to} may be on a node that is away.`);
   if (action === 'remove') return { schedule: null };
   throw action === 'set' ? neverServed(to) : new FlowbusError('UNKNOWN_SCHEDULE');

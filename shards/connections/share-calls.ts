@@ -19,6 +19,7 @@ import { type OpenShare, SHARE_AGENT, type ShareMaker } from '../control/queries
 import type { Query } from '../control/query.js';
 import { isInvolved } from '../tasks/access.js';
 import type { ConnectionContext } from './context.js';
+import { mayExist } from './empty-mailboxes.js';
 import type { ScheduleClient } from './schedule-calls.js';
 import { adminOf, callTaskOnce, isOfNamesake, pay, storedIdentityRefusal } from './task-calls.js';
 
@@ -89,15 +90,15 @@ export function parseLink(link: string): { hash: string; mailbox: string } {
 }
 
 export async function queryLinks(
-  { table, cluster, queries }: ConnectionContext,
+  context: ConnectionContext,
   mailbox: string,
   request: Query<'share'>['request'],
 ): Promise<OpenShare | null> {
+  const { table, queries } = context;
   const home = table.named(mailbox);
   if (home !== undefined)
     return expectAnswer(await queries.home(home, { op: 'share', mailbox, request }), 'share').link;
-  const mayExist = !table.isComplete || (cluster.exists && (await cluster.mayHaveMailbox(undefined)));
-  throw new FlowbusError(mayExist || table.named(mailbox) ? 'MAILBOX_UNAVAILABLE' : 'UNKNOWN_LINK');
+  throw new FlowbusError((await mayExist(context, mailbox)) ? 'MAILBOX_UNAVAILABLE' : 'UNKNOWN_LINK');
 }
 
 /** An ordinary read resolves an id, and proves a parent's claim to its subtask. */

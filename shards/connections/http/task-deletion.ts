@@ -23,7 +23,9 @@ import { deletionCallOf, readCallOf } from './task-query.js';
 
 /** After this time (ms) a request begins no further page, and answers with a cursor. */
 const WORK_TIME = 1000;
-const WHOLE_TENANT = ['tenant', 'capability', 'agent', 'history', 'cursor', 'dryRun'];
+/** The parameters of a deletion that covers all tasks of a tenant, and of one that covers all in one mailbox. */
+const WHOLE_TENANT = ['tenant', 'history', 'cursor', 'dryRun'];
+const TENANT_IN_MAILBOX = [...WHOLE_TENANT, 'capability', 'agent'];
 
 type Served = Promise<DeletionPage | DeletionPreview>;
 
@@ -76,13 +78,13 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
   return { ...total, missing: [...missing] };
 }
 
-/** The values of a tenant's promises go with its tasks, unless a filter picks only some of those. Returns who is missing. */
+/** The values of a tenant's promises go with its tasks, unless a filter picks only some of those. Returns the silent nodes and shards. */
 async function deleteValues(
   { query, admin }: RouteCall,
   { queries, cluster }: ConnectionContext,
   { filter: { tenant, to } }: ListCall,
 ): Promise<readonly string[]> {
-  const isWhole = query.keys().every((name) => WHOLE_TENANT.includes(name));
+  const isWhole = query.keys().every((name) => TENANT_IN_MAILBOX.includes(name));
   // A cluster takes no values until its last node of 0.4.0 has gone.
   if (tenant === undefined || !isWhole || cluster.olderNode !== null) return [];
   const answer = await queries.all({ op: 'promise-delete', tenant, to, scope: admin.scope('change') });
@@ -93,7 +95,7 @@ async function deleteValues(
 function coversBudgets({ query, admin }: RouteCall): boolean {
   return (
     admin.scope('change') === undefined &&
-    query.keys().every((name) => ['tenant', 'history', 'cursor', 'dryRun'].includes(name))
+    query.keys().every((name) => WHOLE_TENANT.includes(name))
   );
 }
 
