@@ -45,7 +45,7 @@ export function showReason({ reason, until, name, stopped }: Waiting, now: numbe
     breaker: `the circuit breaker of ${name} is open after repeated failures${left(', next try in')}`,
     pause: `delivery is paused${left(' for')}`,
     quota: `the quota ${name} is ${left('paused for') || 'spent'}`,
-    budget: `a model call waits for the budget ${name}, whose rest is reserved or out of reach`,
+    budget: `a model call waits for the budget ${name}, which is fully reserved or out of reach`,
     room:
       name === undefined ? 'a step or a subtask waits for room, until other tasks end' : showShortage(name),
     tenant: `${name === undefined ? 'its asker' : `the tenant ${name}`} runs as many tasks as tenantConcurrency allows`,

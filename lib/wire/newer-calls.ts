@@ -4,7 +4,7 @@ import { newerIn } from './calls/kinds.js';
 import { SUBMISSION, TABLES } from './calls/tasks.js';
 import { AWAITED, NOTES_CLOSED } from './checkpoint-names.js';
 
-/** The first protocol number that has them all. */
+/** The first protocol number that has all these fields and calls. */
 export const NEWER_CALLS_PROTOCOL = 2;
 
 interface AnyCall {
@@ -14,7 +14,7 @@ interface AnyCall {
   readonly turns?: boolean | undefined;
 }
 
-/** What an older release cannot do for this call, as the rows that are `newer` say it. */
+/** Completes the sentence "Node a cannot", if the call needs more than 0.4.0 has. */
 export function newerPartOf(call: AnyCall): string | undefined {
   if (call.call === 'budget') return 'share a budget';
   if (call.call === 'schedule') return newerIn(SUBMISSION, call);
@@ -31,7 +31,7 @@ export function tooOldTo(who: string, what: string): FlowbusError {
   return new FlowbusError('BROKER_TOO_OLD', `${who} cannot ${what}. Upgrade it to 0.5.0 first.`);
 }
 
-/** The refusal of a call that `who`, whose protocol is below that number, cannot carry out. Null if it can. */
+/** The refusal of a call that `who`, whose protocol is below `NEWER_CALLS_PROTOCOL`, cannot carry out. Null if it can. */
 export function refusalOfOlder(who: string, call: AnyCall): FlowbusError | null {
   // These two need only a newer door, whatever the other nodes run.
   const what = call.inspect ? 'check replays' : call.turns ? 'list turns' : newerPartOf(call);

@@ -9,8 +9,8 @@ import type { Output } from './output.js';
 import { queryOf } from './task-steps.js';
 
 const EXAMPLES = `
-A task creates its budget, and sets the limit: see --budget-name of "flowbus task run". RESERVED are the
-estimates of the calls that run now.
+A task creates its budget, and sets the limit: see --budget-name of "flowbus task run". The column RESERVED
+sums the estimates of the running calls.
 
 Examples:
   flowbus budget show acme/2027-01 --owner desk

@@ -17,6 +17,7 @@ export const RM_EXAMPLES = `
 It needs an admin right, and reaches the whole history. Deleted tasks cannot be restored, and their ids can run
 again. Open tasks and their subtasks stay. Deleting a task does not delete its subtasks.
 With --tenant and no other filter but the target, it also deletes the values of that tenant's promises.
+With --tenant alone, an admin of all topics deletes the tenant's named budgets too.
 
 Examples:
   flowbus task rm review-17

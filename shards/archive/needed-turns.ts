@@ -1,6 +1,6 @@
 /**
- * A replay reads the earlier turns of its conversation again. So a turn outlasts `archiveAge` while a task is open that
- * came between the turn and its expiry. Each sweep of the archive has one of these.
+ * A replay reads the earlier turns of its conversation again. So an expired turn stays while its conversation has an open
+ * task that was submitted between the turn and its expiry. Each sweep of the archive has one `NeededTurns`.
  */
 import { MAX_TASK_PAGE, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
 import type { Query } from '../control/query.js';

@@ -1,9 +1,9 @@
 /**
  * The rules of a named budget, as functions from its state to the next one.
  *
- * A task reports its running total, and the budget adds what it has not counted yet. Either side remembers how much that
- * is: first the budget, in the task's `Share`, and then the task, as `settled`. The share stays until a report shows that
- * the task has stored its part. So each call counts once, whichever side crashes.
+ * A task reports its running total, and the budget adds the part that it has not counted yet. The budget stores the
+ * counted total in the task's `Share`. The task then stores it too, as `settled`. The share stays until a report shows
+ * that the task has done so. So each call counts once, whichever side crashes.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import { counted, exactly } from '../../lib/telemetry/format.js';
@@ -14,9 +14,9 @@ import { merged, totalOf } from '../tasks/tallies.js';
 
 /** A call without an estimate reserves the mean of the budget's calls, and before the first one this many tokens. */
 const FIRST_GUESS = 2000;
-/** No call may follow a guess, and the task may then wait for a subtask that needs those tokens. */
+/** A guess ends after this time (ms). Its call may never come, while the task waits for a subtask that needs the tokens. */
 const GUESS_AGE = 2 * 60_000;
-/** A share outlasts the reports that are still on their way, or else any outage of its task's home. */
+/** A confirmed share outlasts the reports that are still on their way. Another outlasts any outage of its task's home. */
 const CONFIRMED_AGE = 5 * 60_000;
 const UNCONFIRMED_AGE = 30 * 86_400_000;
 
@@ -70,7 +70,7 @@ export function withLimit(before: Totals | undefined, { owner, name, tenant, tok
   return { ...before, tenant: before.tenant ?? tenant, tokens };
 }
 
-/** A budget never grants more than it has left, so a rest remains. It takes no new task once no call so far would fit. */
+/** A budget seldom reaches zero. So it refuses new tasks once it has less left than the smallest estimate so far. */
 export function refusalOfTask(totals: Totals): FlowbusError | undefined {
   return leftOf(totals) < (totals.least ?? 1) ? spent(totals, '') : undefined;
 }
@@ -78,8 +78,8 @@ export function refusalOfTask(totals: Totals): FlowbusError | undefined {
 /** `others` are the tokens that other tasks have reserved. */
 export function judge(before: Totals, known: Share | undefined, report: Report, others: number): Verdict {
   const { task, run, wish, settled } = report;
-  const old = longer(known?.models ?? {}, settled);
-  const models = longer(old, report.models);
+  const old = laterOf(known?.models ?? {}, settled);
+  const models = laterOf(old, report.models);
   const totals = { ...before, models: merged(before.models, merged(models, old, -1), 1) };
   const held = run !== undefined && known?.run === run ? known : { begun: 0, ended: 0, guess: 0 };
   const sums = typeof wish === 'object' ? wish : held;
@@ -87,7 +87,7 @@ export function judge(before: Totals, known: Share | undefined, report: Report, 
   const share: Share = {
     task,
     models,
-    isConfirmed: longer(settled, models) === settled,
+    isConfirmed: laterOf(settled, models) === settled,
     run,
     begun: Math.max(held.begun, sums.begun),
     ended: Math.max(held.ended, sums.ended),
@@ -113,7 +113,7 @@ export function judge(before: Totals, known: Share | undefined, report: Report, 
 }
 
 /** Of two running totals of one task, the later one. The first if they are equal. */
-function longer(a: ByModel, b: ByModel): ByModel {
+function laterOf(a: ByModel, b: ByModel): ByModel {
   return totalOf(b).calls > totalOf(a).calls ? b : a;
 }
 

@@ -1,6 +1,6 @@
 /**
  * Limits how many tasks of one asker and tenant run at a time. A job takes one of its tenant's *places* with its lease.
- * While all places are taken, the tenant's queues leave the turns of their lanes, so no delivery has to skip them.
+ * While all places are taken, the tenant's queues take no turns in their lanes, so no delivery has to skip them.
  *
  * The limits have no record of their own. Each job brings its value, and a restart or a takeover restores the leases.
  *
@@ -43,7 +43,7 @@ export class TenantLimits {
     if (!party.isRetry) limit.set(party.concurrency!, entry.offset);
   }
 
-  /** Any message has left the mailbox. */
+  /** Call this for each message that leaves the mailbox. */
   remove(entry: Job): void {
     const limit = limitOf(entry);
     if (limit !== null && --limit.jobs === 0) this.#byName.delete(limit.name);

@@ -24,7 +24,7 @@ export function accountAbove({ head, record }: Task): string | null {
   return head.lineage?.account ?? record.parent;
 }
 
-/** Whether the task or one above it has a limit of its own. A named budget is none. */
+/** Whether the task or one above it has a limit of its own. A named budget does not count. */
 export function isUnderLimit({ record: { budget }, head }: Task): boolean {
   return (
     budget !== undefined &&

@@ -22,7 +22,7 @@ import { totalOf } from './tallies.js';
 import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
 
-/** A call that must wait asks again after these pauses (ms). After `LONGEST_WAIT`, its worker has to repeat it. */
+/** The home asks the budget again after these pauses (ms). After `LONGEST_WAIT`, the worker has to repeat its read. */
 const FIRST_PAUSE = 20;
 const LONGEST_PAUSE = 500;
 const LONGEST_WAIT = 5000;
@@ -40,7 +40,7 @@ export class NamedBudgets {
     Promise.reject(unavailable('The shard is starting.'));
   readonly #finished: FinishedTasks;
   readonly #indexes: ReadonlyMap<Home, TaskIndex>;
-  /** The tasks whose budget needs one more report when this attempt is over. '' stands for none that runs. */
+  /** Keyed by a task: the attempt after whose end the budget needs one more report. With '', the report is due at once. */
   readonly #unclosed = new WeakMap<Task, string>();
   readonly #reports = new Map<Task, Promise<void>>();
 
@@ -49,7 +49,7 @@ export class NamedBudgets {
     this.#indexes = indexes;
   }
 
-  /** Resolves when the budget has granted the wish. Rejects with BUDGET_SPENT, or asks for a repeat. */
+  /** Resolves when the budget has granted the wish. Rejects with BUDGET_SPENT, or with MAILBOX_UNAVAILABLE for a repeat. */
   async reserve(index: TaskIndex, task: Task, run: string, wish: NonNullable<Report['wish']>): Promise<void> {
     const name = task.record.budget!.name!;
     const wants = wish === 'guess' || wish.tokens > 0;

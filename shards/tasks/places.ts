@@ -13,10 +13,10 @@ import { hasEnded, isAsking, isAttemptOf } from './life.js';
 import { isHeld } from './settling.js';
 import type { Task } from './task.js';
 
-/** A read may have been silent for `MAX_READ_WAIT` already, and its caller gives up 5 s later. */
+/** How long (ms) an answer is held back at most. The read may have waited `MAX_READ_WAIT`, and its caller gives up 5 s later. */
 const MAX_HOLD = 3000;
 
-/** By parent: the subtask whose end was held back for so long that the worker reads it again. */
+/** Keyed by a parent: the subtask whose end was held back for `MAX_HOLD`, so that the worker must read it again. */
 const rereads = new WeakMap<Task, string>();
 
 /** The limit that holds for the task's tenant now. A later submission may have changed it. */
@@ -42,7 +42,7 @@ function callbacksOf(task: Task): Set<() => void> | undefined {
   return job === null ? undefined : limitOf(job)?.callbacksOf(job);
 }
 
-/** Such a read is no new wait, which would cost the parent its position in the line. */
+/** Whether the worker repeats a read that was held back. That begins no new wait, so the parent keeps its position in line. */
 export function isReread(parent: Task, child: string): boolean {
   return rereads.get(parent) === child && rereads.delete(parent);
 }

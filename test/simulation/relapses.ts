@@ -54,7 +54,7 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'budgets',
     seed: 11,
     file: 'shards/budgets/rules.js',
-    right: 'longer(known?.models ?? {}, settled)',
+    right: 'laterOf(known?.models ?? {}, settled)',
     wrong: 'settled',
   },
   /** A named budget grants a call without regard to the running calls of other tasks. */

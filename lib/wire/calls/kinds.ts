@@ -20,7 +20,7 @@ export interface Row<T> {
   readonly isNullable?: true;
   readonly isInternal?: true;
   readonly fallback?: T;
-  /** See the functions `on` and `newer`. */
+  /** The functions `on` and `newer` explain these two. */
   readonly on?: readonly string[];
   readonly newer?: string;
 }
@@ -54,7 +54,7 @@ export const trueOrAbsent: Optional<true> = {
   holds: (value) => typeof value === 'boolean',
   url: 'flag',
 };
-/** The type lets the maker of a call pass false. */
+/** Like `trueOrAbsent`, but its type also allows false. */
 export const flag: Optional<boolean> = trueOrAbsent;
 
 export function count(least = 0, greatest = Number.MAX_SAFE_INTEGER): Optional<number> {
@@ -65,7 +65,7 @@ export function count(least = 0, greatest = Number.MAX_SAFE_INTEGER): Optional<n
   };
 }
 
-/** `read` has the rules of the text. `nameFrom` in task-parser.ts has the usual ones. */
+/** `read` checks the text. For most names that is `nameFrom` in task-parser.ts. */
 export function text(read: (f: Fields, name: string) => string): Optional<string> {
   return { read, holds: isText, url: 'text' };
 }
@@ -237,7 +237,7 @@ export function parametersOf(rows: Rows, owner?: string): string[] {
   });
 }
 
-/** The `newer` of the first such field that `values` has. */
+/** Finds the first field of `values` whose row is `newer`, and returns that row's text. */
 export function newerIn(rows: Rows, values: object): string | undefined {
   for (const [name, row] of Object.entries(rows)) {
     const value = (values as Record<string, unknown>)[name];

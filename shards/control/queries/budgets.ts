@@ -20,7 +20,7 @@ import { models } from './tasks.js';
 
 /** This mailbox holds all named budgets of the cluster. No agent can have its name. */
 export const BUDGETS_MAILBOX: string = mailboxName('agent', '_budgets', '');
-/** A reservation ends this long (ms) after its task's latest change at most. The task's home may be lost. */
+/** A reservation ends at the latest this long (ms) after its task's last report, because the task's home may be lost. */
 export const RESERVATION_AGE = 30 * 60_000;
 
 const key = { owner: text, name: text };

@@ -51,7 +51,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
     setLimitFirst({ asker: caller.name, tenant: call.tenant }, call.budget, query, reply, parts);
     return;
   }
-  const link = call.after === undefined ? undefined : linkOf(index, caller, call);
+  const turnBefore = call.after === undefined ? undefined : turnBeforeOf(index, caller, call);
   if (waitsForPayload(index, null, query, reply, parts)) return;
   const head = {
     task: firstRecordOf(address, caller, call, budgetOf(call.budget, parent?.lineage), index.now),
@@ -60,7 +60,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
     hasDurableParent: parent?.isDurable,
     lineage: parent?.lineage,
   };
-  if (link !== undefined) Object.assign(head.task, link);
+  if (turnBefore !== undefined) Object.assign(head.task, turnBefore);
   const { tenantConcurrency } = call;
   if (tenantConcurrency !== undefined) Object.assign(head.task, { tenantConcurrency });
   if (call.replace !== undefined) {
@@ -73,7 +73,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
 };
 
 /** The fields of the record that name the turn before. Throws UNKNOWN_TASK. */
-function linkOf(
+function turnBeforeOf(
   index: TaskIndex,
   { name }: Caller,
   call: AskCall,
@@ -85,7 +85,7 @@ function linkOf(
     return { after, afterCreatedAt: turn.createdAt };
   throw new FlowbusError(
     'UNKNOWN_TASK',
-    `The option after names no turn of the conversation ${conversation}. Pass the id of a task with the same asker, target and tenant, which ${after} is not.`,
+    `The conversation ${conversation} has no turn ${after}. In the option after, pass the id of a task with the same asker, target and tenant.`,
   );
 }
 

@@ -88,7 +88,7 @@ export class Values {
     return [...this.#shelves].flatMap(([home, { groups }]) => (groups.has(group) ? home : []));
   }
 
-  /** Stores the value unless the promise has one. Resolves with the state of the one that stands, once that is safe. */
+  /** Stores the value unless the promise has one. Resolves with the state of the first value, once that is safe. */
   async add(home: Home, given: ValueState, body: Body): Promise<ValueState> {
     const value = this.#open(home, given);
     if (value.writing !== null) return this.#afterWrite(value).then(() => this.add(home, given, body));
@@ -99,7 +99,7 @@ export class Values {
       checkRoom(home, value.group, size);
       // A clock that was set back must not put the value before a deletion.
       const state = { ...given, at: Math.max(given.at, deletedAt(value.group) + 1) };
-      // Tasks that wait may be what fills the mailbox, and only their values let them end.
+      // Even a full mailbox takes an awaited value, because the tasks that fill it may need their values to end.
       await this.#write(value, state, body, this.#listener.isOwed(home, state) ? null : state.owner, size);
       return state;
     } finally {
@@ -185,11 +185,11 @@ export class Values {
   ): Promise<void> {
     const { home, group } = value;
     const written = this.#writer.write(value, { promise: state }, body, payer, (entry) => {
-      count(group, -size);
+      addBytes(group, -size);
       if (entry !== null && this.#shelves.get(home) === group.shelf) this.entered(home, entry);
       value.writing = null;
     });
-    count(group, size);
+    addBytes(group, size);
     value.writing = written.catch(() => undefined);
     await written;
   }
@@ -209,7 +209,7 @@ export class Values {
   }
 
   #replace(value: Value, stored: StoredValue | null): void {
-    count(value.group, (stored?.size ?? 0) - (value.stored?.size ?? 0));
+    addBytes(value.group, (stored?.size ?? 0) - (value.stored?.size ?? 0));
     if (value.stored !== null) value.home.remove(value.stored.entry);
     value.stored = stored;
     this.#expiries.delete(value);
@@ -230,7 +230,7 @@ export class Values {
   }
 }
 
-function count(group: Group, bytes: number): void {
+function addBytes(group: Group, bytes: number): void {
   group.bytes += bytes;
   group.shelf.bytes += bytes;
 }
@@ -245,7 +245,7 @@ function outranks(state: ValueState, known: ValueState | undefined): boolean {
   return state.at < known.at ? state.expiresAt > known.at : known.expiresAt <= state.at;
 }
 
-/** A tenant may have only as much as it leaves free, so it cannot take the room of the others. */
+/** A tenant's values may take only as many bytes as they leave free, so other tenants always find room. */
 function checkRoom({ mailbox, room }: Home, group: Group, size: number): void {
   const capacity = Math.min(mailbox.policy.maxBytes, mailbox.bytes + room) * MAX_MAILBOX_FRACTION;
   if (group.bytes + size > capacity - group.shelf.bytes) throw new FlowbusError('TOO_MANY_PROMISES');

@@ -20,7 +20,7 @@ export interface PromiseWait extends Awaited {
 
 const NONE: ReadonlySet<PromiseWait> = new Set();
 
-/** Names the values of a tenant, or those for all tenants. It is a digest, because it outlasts the tenant's deletion. */
+/** Names the values of a tenant, or those for all tenants. It is a digest, because a tombstone keeps it after the tenant's erasure. */
 export function groupOf(tenant: string | undefined): string {
   return tenant === undefined ? '' : hash('sha256', tenant, 'base64url').slice(0, 22);
 }

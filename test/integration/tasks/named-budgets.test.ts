@@ -54,7 +54,7 @@ describe('A named budget', () => {
   afterEach(closeAgents);
   after(() => broker.stop());
 
-  it('holds a burst on two capabilities, refuses new tasks, and goes on when a retry raises it', async () => {
+  it('limits a burst on two capabilities, and refuses new tasks until a retry raises it', async () => {
     const { promise, resolve } = Promise.withResolvers<void>();
     model.pause = () => promise;
     assert.equal(await desk.budget(name), null);
@@ -124,7 +124,7 @@ describe('A named budget', () => {
     await second.result();
   });
 
-  it("is its owner's and its tenant's, refunds no deleted task, and is erased with the tenant", async () => {
+  it("belongs to one owner and tenant, refunds no deleted task, and is erased with the tenant", async () => {
     await work();
     const task = await submit(1e6, { tenant: 'acme' });
     await task.result();

@@ -327,7 +327,7 @@ describe('A task that waits', function () {
       });
     });
 
-  it('for a note is woken by the note, or by an admin', async () => {
+  it('is woken from its wait for a note by the note, or by an admin', async () => {
     await work((task) => task.notes.next({ timeout: DAY }).then((note) => note.text(), codeOf));
     const tasks = await Promise.all([submit(), submit()]);
     for (const task of tasks) await untilSuspended(task, 'note');
@@ -336,7 +336,7 @@ describe('A task that waits', function () {
     assert.deepEqual(await Promise.all(tasks.map(resultOf)), ['here', 'TIMEOUT']);
   });
 
-  it('for a quota stops waiting at its signal', async () => {
+  it('ends its wait for a quota when its signal aborts', async () => {
     const quota = { name: 'one', concurrency: 1 };
     await work((task) =>
       agent.withQuota(quota, () =>

@@ -69,7 +69,7 @@ describe('replace', function () {
     );
   });
 
-  it('has cancelled the earlier task when it resolves, and leaves other keys, tenants and askers alone', async () => {
+  it('cancels the earlier task before task() resolves, and leaves other keys, tenants and askers alone', async () => {
     const others = [
       await submit('key', { key: 'other' }),
       await submit('tenant', { tenant: 'acme' }),

@@ -12,7 +12,7 @@ interface Line {
 export class NamedReservations {
   readonly #line: Line;
   /** `begun` must be known before the next call asks. */
-  readonly #turn = new Semaphore(1);
+  readonly #lock = new Semaphore(1);
   #begun = 0;
   #ended = 0;
 
@@ -20,7 +20,7 @@ export class NamedReservations {
     this.#line = line;
   }
 
-  /** Asks for nothing more. */
+  /** The sums so far, without a new estimate. */
   get current(): Reservation {
     return { tokens: 0, begun: this.#begun, ended: this.#ended };
   }
@@ -32,7 +32,7 @@ export class NamedReservations {
       this.#line.tell(this.current);
     };
     let hasAsked = false;
-    const asked = this.#turn.run(async () => {
+    const asked = this.#lock.run(async () => {
       signal.throwIfAborted();
       hasAsked = true;
       await this.#line.ask({ ...this.current, tokens }, signal).finally(() => (this.#begun += tokens));

@@ -53,7 +53,7 @@ describe('The rules of a named budget', () => {
     assert.equal(usedOf(totals), 300);
   });
 
-  it('grants an estimate only beside all others, and a repeated one once', () => {
+  it('grants an estimate only if it fits beside all reservations, and counts a repeat once', () => {
     assert.ok(!report(ask(400), 600).mustWait);
     assert.ok(!report(ask(400), 700).mustWait);
     const { mustWait, refusal } = report(ask(1, 400), 600);
@@ -70,7 +70,7 @@ describe('The rules of a named budget', () => {
     assert.equal(reserved(), 0);
   });
 
-  it('refuses a call that cannot fit, and new tasks only when no call so far would', () => {
+  it('refuses a call that cannot fit, and new tasks only when the smallest estimate no longer fits', () => {
     assert.match(report(ask(1001)).refusal!.message, /has 1,000 left, and the call may need 1,001/);
     assert.equal(refusalOfTask(totals), undefined);
     report(ask(300));

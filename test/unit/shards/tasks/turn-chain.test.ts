@@ -14,7 +14,7 @@ const idsOf = (...records: TaskRecord[]): string =>
 describe('The chain of turns', () => {
   const [a, b, c] = [turn('a', 1), turn('b', 2), turn('c', 3)];
 
-  it('skips the turns that an edit has replaced, and finds them again through a later link', () => {
+  it('skips the turns that an edit has replaced, and finds them again through a later `after`', () => {
     const edit = turn('edit', 4, linkTo(a));
     assert.equal(idsOf(a, b, c, edit, turn('next', 5)), 'next edit a');
     assert.equal(idsOf(a, b, c, edit, turn('back', 5, linkTo(c))), 'back c b a');
