@@ -1,6 +1,6 @@
 /** Says what a checkpoint is, in the command line and the dashboard. Browsers load this file. */
 import { AWAITED, ON_CANCEL, RESOLVED, REUSED, TIMED_OUT, TOOL_STEP } from '../wire/checkpoint-names.js';
-import { shortNameIn, promiseEventOf } from '../wire/promise-waits.js';
+import { promiseEventOf, shortNameIn } from '../wire/promise-waits.js';
 import type { Checkpoint, ChildLink, Step } from '../wire/task.js';
 import { showDuration } from './format.js';
 

@@ -88,8 +88,7 @@ async function withoutMailbox(
   context: ConnectionContext,
   { action, to }: ScheduleCall,
 ): Promise<ScheduleAnswer> {
-  if (await mayExist(context, to))
-    throw unavailable(`The mailbox ${to} may be on a node that is away.`);
+  if (await mayExist(context, to)) throw unavailable(`The mailbox ${to} may be on a node that is away.`);
   if (action === 'remove') return { schedule: null };
   throw action === 'set' ? neverServed(to) : new FlowbusError('UNKNOWN_SCHEDULE');
 }

@@ -93,10 +93,7 @@ async function deleteValues(
 
 /** A tenant's budgets span capabilities, so they go only with all its tasks. Any other deletion refunds nothing. */
 function coversBudgets({ query, admin }: RouteCall): boolean {
-  return (
-    admin.scope('change') === undefined &&
-    query.keys().every((name) => WHOLE_TENANT.includes(name))
-  );
+  return admin.scope('change') === undefined && query.keys().every((name) => WHOLE_TENANT.includes(name));
 }
 
 /** The router asks these paths only for a token, because their other methods serve every client. */

@@ -124,7 +124,7 @@ describe('A named budget', () => {
     await second.result();
   });
 
-  it("belongs to one owner and tenant, refunds no deleted task, and is erased with the tenant", async () => {
+  it('belongs to one owner and tenant, refunds no deleted task, and is erased with the tenant', async () => {
     await work();
     const task = await submit(1e6, { tenant: 'acme' });
     await task.result();
