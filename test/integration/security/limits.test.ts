@@ -223,6 +223,15 @@ describe('limits of agents and types', () => {
       assert.equal(await refusals('bytes'), 1);
     });
 
+    it('takes a payload whose parts pass the rate only one by one', async () => {
+      await (await joinWith(node, 'measurer')).work('measure', ({ payload }) => payload.length);
+      const task = await (await joinWith(node, 'heavy-2')).task(
+        { capability: 'measure' },
+        Buffer.alloc(260_000),
+      );
+      assert.equal((await task.result()).data, 260_000);
+    });
+
     it('slows large tasks down, and keeps their order', async () => {
       const order: number[] = [];
       await (await joinWith(node, 'reviewer')).work('review', ({ payload }) => void order.push(payload[0]));
