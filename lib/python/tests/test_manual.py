@@ -42,7 +42,9 @@ async def test_the_planner_gets_its_first_task_done(url, run_python):
     assert worker.errors == planner.errors == []
 
 
-@pytest.mark.parametrize("title", ["Tasks", "Types", "Schedules", "Messages", "Without async", "Errors"])
+@pytest.mark.parametrize(
+    "title", ["Tasks", "Types", "Schedules", "Many tenants", "Messages", "Without async", "Errors"]
+)
 async def test_a_snippet_prints_what_it_says(title, url, run_python):
     code = snippet(title)
     script = run_python(code if title == "Without async" else in_a_bus(code), url)
