@@ -55,7 +55,9 @@ export async function backUp(
   readFormat(dataDir);
   if (slotsIn(dataDir).length === 0)
     throw new FlowbusError('BACKUP_FAILED', `${dataDir} has no journals: name the --data-dir of a node`);
-  const isErased = !isErasing(dataDir) || (await untilErased(dataDir));
+  progress.awaitsErasure = isErasing(dataDir);
+  const isErased = !progress.awaitsErasure || (await untilErased(dataDir));
+  progress.awaitsErasure = false;
   if (moment) await moment.begin();
   const begunAt = new Date().toISOString();
   const { shards, files } = cutJournals(dataDir);

@@ -15,6 +15,8 @@ const PIECE_BYTES = 1024 * 1024;
 export interface Progress {
   done: number;
   total: number;
+  /** A backup copies nothing until the node has erased what it had of deleted tasks. */
+  awaitsErasure?: boolean;
 }
 
 export class Draft {

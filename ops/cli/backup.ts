@@ -35,12 +35,14 @@ async function withProgress<T>(
   json: boolean,
   copy: (progress: Progress) => Promise<T>,
 ): Promise<T> {
-  const progress = { done: 0, total: 0 };
+  const progress: Progress = { done: 0, total: 0 };
   const hasBar = output.isTerminal && !json;
   const show = (): void => {
     const { done } = progress;
     const total = Math.max(progress.total, done, 1);
-    const text = `copied ${showBytes(done)} of ${showBytes(total)}`;
+    const text = progress.awaitsErasure
+      ? 'waiting up to a minute for the node to erase deleted tasks'
+      : `copied ${showBytes(done)} of ${showBytes(total)}`;
     const bar = '#'.repeat(Math.floor((BAR_WIDTH * done) / total)).padEnd(BAR_WIDTH, '.');
     if (hasBar) output.write(`\r[${bar}] ${text}\x1b[K`);
     else note(output, json, 'progress', { done, total }, text);

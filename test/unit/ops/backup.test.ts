@@ -10,6 +10,7 @@ import { restore } from '../../../ops/backup/restore.js';
 import { Output } from '../../../ops/cli/output.js';
 import { runCli } from '../../../ops/cli/program.js';
 import { diskOf, segmentPath } from '../../../shards/journal/directory.js';
+import { Erasure } from '../../../shards/journal/erasure.js';
 import { DataDirLock } from '../../../shards/journal/lock.js';
 import { tempDir } from '../../support/temp-dir.js';
 
@@ -131,6 +132,23 @@ describe('a backup', () => {
     );
     assert.match(shown, /\[\.+\] copied.*backed up.*BACKUP_LACKS_ARCHIVE/s);
     await restored(target);
+  });
+
+  it('says that it waits while the node erases deleted tasks', async () => {
+    const lock = new DataDirLock(dataDir);
+    const erasure = new Erasure(join(dataDir, 'archive'));
+    erasure.request();
+    let shown = '';
+    const write = (text: string) => {
+      shown += text;
+      if (erasure.begin()) erasure.end();
+    };
+    const terminal = { isTTY: true, write };
+    const exit = await runCli(['backup', target, '--data-dir', dataDir], new Output(terminal, terminal, {}));
+    lock.release();
+    assert.equal(exit, 0);
+    assert.match(shown, /waiting .* to erase deleted tasks.*backed up/s);
+    assert.doesNotMatch(shown, /may hold the payloads/);
   });
 
   it('is refused by a node and by a restore until it has finished', async () => {
