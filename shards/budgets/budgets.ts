@@ -108,6 +108,7 @@ export class Budgets implements KeptHooks {
       await new Promise((resolve) => setImmediate(resolve));
     }
     await this.#inTurn(MARKER, (counter) => this.#write(counter, MARKER));
+    if (counters.length > 0) await this.#tasks.archive.deletions.eraseJournals();
     return { budget: null };
   }
 

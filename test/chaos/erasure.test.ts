@@ -1,6 +1,7 @@
 /** What remains of a deleted task in the files of a node, and in its backups. */
 import assert from 'node:assert/strict';
 import { join as joinPath } from 'node:path';
+import type { Agent } from '../../lib/client/index.js';
 import { backUp } from '../../ops/backup/backup.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
@@ -61,6 +62,38 @@ describe('A deleted task', () => {
       'open-input',
     );
   });
+});
+
+describe('A deleted tenant without a finished task', () => {
+  const to = { capability: 'a' };
+  const leaves: Record<string, (agent: Agent) => Promise<unknown>> = {
+    'value of a promise': (agent) =>
+      agent.resolve(to, 'paid', 'private', { tenant: 'acme', waitForWorker: true }),
+    // The budget is stored before the submission is refused.
+    budget: (agent) => {
+      const budget = { name: 'private', tokens: 1 };
+      const options = { tenant: 'acme', budget, conversation: 'c', after: 'none', waitForWorker: true };
+      return assert.rejects(agent.task(to, '', options), { code: 'UNKNOWN_TASK' });
+    },
+  };
+
+  for (const [what, leave] of Object.entries(leaves))
+    it(`leaves no ${what} in the files of the node`, async () => {
+      const dataDir = tempDir('erasure');
+      const node = await startBroker({ shards: 1, dataDir });
+      try {
+        await leave(await join(node.url, { agentId: 'shop' }));
+        assert.notDeepEqual(filesWith('private', dataDir), []);
+        const removal = await fetch(`${node.url.replace('ws', 'http')}/v1/tasks?tenant=acme`, {
+          method: 'DELETE',
+        });
+        assert.equal(removal.status, 200);
+        await until('the erasure', () => filesWith('private', dataDir).length === 0);
+      } finally {
+        await closeAgents();
+        await node.stop();
+      }
+    });
 });
 
 describe('The tasks of a removed mailbox', () => {

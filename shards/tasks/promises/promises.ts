@@ -25,6 +25,8 @@ export interface PromiseHost {
   servedIndex(mailbox: string): TaskIndex;
   /** The task needs a call of `deliver`. */
   onDue(task: Task): void;
+  /** See `Deletions.eraseJournals`. */
+  eraseJournals(): Promise<void>;
 }
 
 export class Promises implements PromiseHooks, ValueListener {
@@ -53,13 +55,16 @@ export class Promises implements PromiseHooks, ValueListener {
   async deleteValues({ tenant, to, scope }: Query<'promise-delete'>): Promise<number> {
     const [group, isInside] = [groupOf(tenant), insideOf(scope)];
     let count = 0;
-    for (const found of this.values.homesWith(group)) {
+    const homes = this.values.homesWith(group);
+    for (const found of homes) {
       const { name, placement } = found.notice;
       if ((to ?? name) !== name || !isInside(topicOfTarget(name))) continue;
       if (placement) await confirmHome(found);
       const { home, now } = this.#host.servedIndex(name);
       count += await this.values.deleteGroup(home, group, now);
     }
+    // A repeat after a failure finds no values, but must still erase them.
+    if (homes.length > 0) await this.#host.eraseJournals();
     return count;
   }
 
