@@ -2339,6 +2339,7 @@ components:
             group: { type: string, description: 'A digest of the owner, tenant and key. Tasks with the same one replace each other.' }
             order: { type: integer, format: int64, description: Its `replaceOrder`. }
             since: { $ref: '#/components/schemas/Time', description: 'When the first task that it has replaced was submitted, or else its own time.' }
+            outdated: { type: boolean, description: 'It came after a task with a higher `order`, and was cancelled for that.' }
         replacedBy: { type: string, description: The address of the task that has replaced and so cancelled it. }
         budget: { $ref: '#/components/schemas/Budget' }
         usage: { $ref: '#/components/schemas/TaskUsage' }

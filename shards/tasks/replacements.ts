@@ -85,7 +85,7 @@ export class Replacements {
     if (!group.hasAskedArchive) raise(group, this.#parts.highestInArchive(name));
     group.hasAskedArchive = true;
     if (group.highest === null || group.highest.order <= order) return false;
-    if (isReplaceable(task)) this.#cancel(task, group.highest.address);
+    if (isReplaceable(task)) this.#cancel(task, group.highest.address, true);
     return true;
   }
 
@@ -102,8 +102,8 @@ export class Replacements {
     }
   }
 
-  #cancel(task: Task, replacedBy: string): void {
-    this.#parts.onReplaced(task, { kind: 'cancelled', from: BUS_NAME, replacedBy });
+  #cancel(task: Task, replacedBy: string, isOutdated = false): void {
+    this.#parts.onReplaced(task, { kind: 'cancelled', from: BUS_NAME, replacedBy, isOutdated });
   }
 }
 

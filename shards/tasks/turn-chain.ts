@@ -19,8 +19,10 @@ export function newestBy(createdAt: number): Place {
 }
 
 /** The place of the turn before this one. */
-export function placeBefore({ to, asker, createdAt, after, afterCreatedAt }: TaskRecord): Place | null {
-  if (after === undefined) return newestBy(createdAt);
+export function placeBefore(turn: TaskRecord): Place | null {
+  const { to, asker, createdAt, after, afterCreatedAt, replace, replacedBy } = turn;
+  // The link of an edit that came too late would skip the edit that has won. A retry clears `replacedBy`.
+  if (after === undefined || (replace?.outdated && replacedBy !== undefined)) return newestBy(createdAt);
   return after === null ? null : { createdAt: afterCreatedAt!, address: addressOf(to, asker, after) };
 }
 

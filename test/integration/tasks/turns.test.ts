@@ -84,6 +84,16 @@ describe('The turns of a conversation', function () {
     assert.equal(await seenBy(say('next')), 'm0 m1');
   });
 
+  it('keep the edit with the highest `order`, although an older edit comes later', async () => {
+    for (const id of ['a', 'b']) await seenBy(say(id));
+    await seenBy(say('second', { after: 'a', replace: { order: 2 } }));
+    const late = await say('first', { after: 'a', replace: { order: 1 } });
+    await assert.rejects(late.result(), { code: 'TASK_CANCELLED' });
+    assert.equal(await seenBy(say('next')), 'a second');
+    await late.retry();
+    assert.equal(await seenBy(late), 'a');
+  });
+
   it('refuse an `after` that names no turn of the same asker, tenant and conversation', async () => {
     await seenBy(say('a', { tenant: 'acme' }));
     const stranger = await joinWith(node, 'stranger');
