@@ -4,7 +4,7 @@ const agent = await connect(process.env.FLOWBUS_URL ?? 'ws://127.0.0.1:8081', { 
 const model = async (earlier) => `That was message ${earlier.length + 1}.`; // call your LLM here
 
 async function chat(task) {
-  const earlier = await task.turns(); // [{ input, result }], oldest first
+  const earlier = await task.turns(); // [{ id, input, result }], oldest first
   if (!task.text().startsWith('Refund')) return task.step('reply', () => model(earlier));
   const answer = await task.ask(`Approve "${task.text()}"?`); // can wait for days
   return answer === 'yes' ? task.step('pay', () => 'Refunded.') : 'Declined.';

@@ -44,6 +44,13 @@ interface Sent {
   readonly isEchoed: boolean;
 }
 
+interface UploadOptions {
+  /** It may exceed its owner's share. */
+  readonly isUrgent?: boolean | undefined;
+  /** It ends with the call of its task, so its memory is worth reusing. */
+  readonly isBrief?: boolean;
+}
+
 interface Payload {
   readonly secret: string;
   readonly owner: string;
@@ -76,8 +83,13 @@ export class PayloadPool {
     return this.#room.take(owner, bytes);
   }
 
-  /** Begins an upload in parts, and returns its address. A brief one ends with its call. Throws POOL_FULL. */
-  open(owner: string, info: PayloadInfo, isWanted: () => boolean, isUrgent = false, isBrief = false): string {
+  /** Begins an upload in parts, and returns its address. Throws POOL_FULL. */
+  open(
+    owner: string,
+    info: PayloadInfo,
+    isWanted: () => boolean,
+    { isUrgent, isBrief }: UploadOptions = {},
+  ): string {
     const giveRoom = this.#room.take(owner, info.length, isUrgent);
     const missing = new Set<number>();
     for (let at = 0; at < info.length; at += this.#partSize) missing.add(at);

@@ -101,8 +101,8 @@ describe('the first steps of a new user', function () {
         [...conditions, '--input-type=module', '-e', "console.log(import.meta.resolve('flowbus'))"],
         { cwd: project.dir, encoding: 'utf8' },
       ).trim();
-    assert.match(resolved(), /\/dist\/lib\/client\/index\.js$/);
-    assert.match(resolved('--conditions=browser'), /\/dist\/lib\/client\/browser\.js$/);
+    assert.match(resolved(), /\/dist\/sdk\/index\.js$/);
+    assert.match(resolved('--conditions=browser'), /\/dist\/sdk\/browser\.js$/);
   });
 });
 

@@ -20,8 +20,8 @@ import { type AddingCall, type CommandParts, type Query, waitingParentOf } from 
  * after all, the later tasks wait in a line. For each asker and lane, this resolves when the line's last has had its turn.
  */
 const lines = new WeakMap<Home, Map<string, Promise<void>>>();
-/** The submission that has its turn now. */
-let first: TaskQuery | null = null;
+/** The calls that have had their turn, and so wait in no line again. */
+const served = new WeakSet<TaskQuery>();
 
 /**
  * Returns true if the command must wait for its payload. It then ends, and starts again afterwards. `task` is null for
@@ -38,7 +38,8 @@ export function waitsForPayload(
   const { call } = query;
   const named = partsOfBody(call.body);
   const payload = named === null || home.payloads?.has(named) ? null : named;
-  const before = call.call === 'ask' && query !== first ? lines.get(home)?.get(lineOf(query)) : undefined;
+  const waiting = call.call === 'ask' ? lines.get(home) : undefined;
+  const before = waiting && !served.has(query) ? waiting.get(lineOf(query)) : undefined;
   if (payload === null && before === undefined) return false;
   let kept: Promise<void> | undefined;
   if (payload !== null) {
@@ -55,10 +56,10 @@ export function waitsForPayload(
       kept = Promise.reject(error);
     }
   }
+  // The line goes on when the command has run, not when it has its answer.
   const restart = (): { answer: Promise<TaskAnswer> } => {
-    first = query;
+    served.add(query);
     const answer = answerOf(parts.restart, query).finally(() => payload && home.payloads?.discard(payload));
-    first = null;
     return { answer };
   };
   const restarted = Promise.all([kept, before]).then(restart, task && ((error) => begun.refuse(task, error)));
