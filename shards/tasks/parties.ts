@@ -3,7 +3,7 @@
 import type { CountedMap } from '../../lib/queues/counted-map.js';
 import type { Backlog } from '../../lib/telemetry/jobs.js';
 import type { Mailbox } from '../mailbox-queue/mailbox.js';
-import type { Party } from '../mailbox-queue/mailbox-entry.js';
+import type { Party } from '../mailbox-queue/party.js';
 import type { Head } from '../marks/mark.js';
 import type { Steps } from '../queues/chores.js';
 import type { Task } from './task.js';

@@ -37,7 +37,7 @@ const WITHOUT_CIRCLES = [
   'shards/tasks',
 ];
 /** The most files outside test/ that may lie in circles of imports. Types count too. */
-const MAX_IN_CIRCLES = 66;
+const MAX_IN_CIRCLES = 60;
 
 const IMPORT =
   /(?:^|\n)\s*(?:import|export)\b[^'"`;]*?from\s*['"]([^'"]+)['"]|import\(\s*['"]([^'"]+)['"]|(?:^|\n)\s*import\s*['"]([^'"]+)['"]/g;

@@ -6,7 +6,8 @@ import { DEFAULT_SHARES, type Shares } from '../../../../lib/mailbox.js';
 import { Breaker } from '../../../../lib/queues/breaker.js';
 import { Consumer } from '../../../../shards/mailbox-queue/consumer.js';
 import { Mailbox, type MailboxPolicy } from '../../../../shards/mailbox-queue/mailbox.js';
-import { MailboxEntry, type Party } from '../../../../shards/mailbox-queue/mailbox-entry.js';
+import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
+import type { Party } from '../../../../shards/mailbox-queue/party.js';
 import { atOnce, type Steps } from '../../../../shards/queues/chores.js';
 import { TICK, TimingWheel } from '../../../../shards/queues/timing-wheel.js';
 
