@@ -28,7 +28,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'answer-without-place': {
     finding: 'tenant-over-limit',
     scenario: 'tenants',
-    seed: 2,
+    seed: 11,
     file: 'shards/tasks/places.js',
     right: 'endsWait(answer) && !hasPlace(task)',
     wrong: 'false',
