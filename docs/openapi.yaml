@@ -172,6 +172,7 @@ paths:
         either filters or `all`. An empty filter is refused, and `state` may name only `done`, `failed` and
         `cancelled`. One request works for about a second, so repeat it with its `cursor` until that is null.
         With `tenant` and no other filter but the target, it also deletes the values of that tenant's promises.
+        With `tenant` alone, an admin of all topics deletes the tenant's named budgets too.
       parameters:
         - $ref: '#/components/parameters/filterState'
         - $ref: '#/components/parameters/filterCapability'
@@ -2344,7 +2345,7 @@ components:
         budget: { $ref: '#/components/schemas/Budget' }
         usage: { $ref: '#/components/schemas/TaskUsage' }
         suspended: { $ref: '#/components/schemas/Suspension' }
-        unreadNotes: { type: integer, description: How many of its last notes the handler has returned without. }
+        unreadNotes: { type: integer, description: How many notes were unread when the handler returned. }
         waiting: { $ref: '#/components/schemas/Waiting' }
         superseded:
           type: boolean

@@ -44,7 +44,7 @@ export class Budgets implements KeptHooks {
 
   async answer({ op, request }: QueryTo<'budgets'>): Promise<Answer<'budget'>> {
     if (request.action === 'erase') return { op, ...(await this.#erase(request.tenant)) };
-    const outcome = await this.#inTurn(request, async (counter) => {
+    const outcome = await this.#withLock(request, async (counter) => {
       if (request.action === 'limit') await this.#setLimit(counter, request);
       const mustWait = request.action === 'report' ? await this.#takeReport(counter, request) : undefined;
       return { budget: shown(counter, this.#now), mustWait };
@@ -56,7 +56,7 @@ export class Budgets implements KeptHooks {
     return this.#tasks.exchange.wall.now();
   }
 
-  async #inTurn<T>(key: Key, work: (counter: Counter) => Promise<T>): Promise<T> {
+  async #withLock<T>(key: Key, work: (counter: Counter) => Promise<T>): Promise<T> {
     const counter = this.#open(this.#tasks.servedIndex(BUDGETS_MAILBOX).home, key);
     if (counter.lock.count >= MAX_WAITING)
       throw unavailable(`Too many calls wait for the budget ${key.name}.`);
@@ -103,11 +103,11 @@ export class Budgets implements KeptHooks {
   async #erase(tenant: string): Promise<BudgetOutcome> {
     const counters = [...(this.#byTenant.get(tenant)?.values() ?? [])].flatMap((ofOwner) => [...ofOwner]);
     for (const key of counters.map(({ totals }) => totals!)) {
-      await this.#inTurn(key, async (counter) => this.#drop(counter));
+      await this.#withLock(key, async (counter) => this.#drop(counter));
       // A tenant may have many, and the shard has other work.
       await new Promise((resolve) => setImmediate(resolve));
     }
-    await this.#inTurn(MARKER, (counter) => this.#write(counter, MARKER));
+    await this.#withLock(MARKER, (counter) => this.#write(counter, MARKER));
     if (counters.length > 0) await this.#tasks.archive.deletions.eraseJournals();
     return { budget: null };
   }

@@ -17,11 +17,11 @@ const GROUP_DIGITS = 20;
 
 interface Group {
   readonly name: string;
-  /** Its tasks in memory. */
+  /** The number of its tasks in memory. */
   size: number;
   /** Those that may not have begun, oldest first. */
   readonly waiting: Set<Task>;
-  /** Among its tasks in memory, or those that were there. */
+  /** The highest `order` among its tasks in memory, and those that were there. */
   highest: Highest | null;
   hasAskedArchive: boolean;
 }
@@ -121,7 +121,7 @@ function raise(group: Group, other: Highest | null): void {
   if (other !== null && other.order > (group.highest?.order ?? -1)) group.highest = other;
 }
 
-/** Whoever retries a task wants it to run. */
+/** A retried task is not replaced, because somebody wants it to run. */
 function isReplaceable({ record, head, reported }: Task): boolean {
   const isCancelled = reported?.some(({ kind }) => kind === 'cancelled');
   return record.startedAt === null && !hasEnded(record) && !head.round && !isCancelled;

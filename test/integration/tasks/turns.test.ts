@@ -76,7 +76,7 @@ describe('The turns of a conversation', function () {
     assert.equal(await shown(), 'new e');
   });
 
-  it('follow the link of a cancelled edit, also across more tasks than a page has', async () => {
+  it('follow the `after` of a cancelled edit, also across more tasks than a page has', async () => {
     const ids = Array.from({ length: 130 }, (_, n) => `m${n}`);
     await Promise.all(ids.map((id) => seenBy(say(id))));
     assert.equal(await shown({ limit: 1000 }), ids.join(' '));
