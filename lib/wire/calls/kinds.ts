@@ -210,9 +210,11 @@ export function checkOf(rows: Rows): (value: unknown) => boolean {
     holds,
     mayLack: !isRequired || on !== undefined,
   }));
+  // Each call of a task from another node passes this loop, and an iterator would allocate.
   return (value) => {
     if (!isObject(value)) return false;
-    for (const { name, holds, mayLack } of checks) {
+    for (let i = 0; i < checks.length; i++) {
+      const { name, holds, mayLack } = checks[i];
       const field = value[name];
       if (field === undefined ? !mayLack : !holds(field)) return false;
     }
