@@ -49,6 +49,7 @@ const COMMANDS = [
   'mailbox',
   'dlq',
   'quota',
+  'budget',
   'recovery',
   'backup',
   'restore',

@@ -25,7 +25,12 @@ class Bench {
   constructor() {
     const call = (_query: unknown, reply: Reply) =>
       this.#homes.push(() => reply.answer({ task: {} as TaskRecord, steps: [], after: 0 }));
-    const context = { maxPayload: 65_536, exchange: { turn: { open() {} } }, taskRouter: { call } };
+    const context = {
+      maxPayload: 65_536,
+      cluster: { olderNode: null },
+      exchange: { turn: { open() {} } },
+      taskRouter: { call },
+    };
     this.calls = new ClientCalls(
       context as unknown as ConnectionContext,
       this.session as unknown as Session,
