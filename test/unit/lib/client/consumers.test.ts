@@ -735,16 +735,18 @@ describe('an agent that consumes from a mailbox', () => {
     });
 
   it('takes nothing from its own mailbox without a listener', async () => {
+    // A slow machine may renew a lease in between.
+    const verdicts = () => runs().filter(([, , count]) => count !== AT_WORK);
     await connect({ agentId: 'me', mailbox: { prefetch: 5 } });
     broker.last.mailbox('_agent.me', 'nobody is there', 1);
-    await until('it to go back', () => runs().length === 1);
-    assert.deepEqual(runs(), [[9, 1, NOT_BEGUN]]);
+    await until('it to go back', () => verdicts().length === 1);
+    assert.deepEqual(verdicts(), [[9, 1, NOT_BEGUN]]);
     const got: string[] = [];
     agent.once('message', (message) => got.push(message.text()));
     broker.last.mailbox('_agent.me', 'one', 1);
     broker.last.mailbox('_agent.me', 'two', 2);
-    await until('both answers', () => runs().length === 3);
-    assert.deepEqual(runs().slice(1), [
+    await until('both answers', () => verdicts().length === 3);
+    assert.deepEqual(verdicts().slice(1), [
       [9, 1, 1],
       [9, 2, NOT_BEGUN],
     ]);
