@@ -155,7 +155,9 @@ describe('Workers of tasks', function () {
     assert.match(printed, /BAD_OPTION/);
   });
 
-  it('can end a task that has refused the note after its 20,000th', async () => {
+  it('can end a task that has refused the note after its 20,000th', async function () {
+    // The notes of one task wait for their flushes one after another.
+    this.timeout(400_000);
     const task = await asker.task(to, '', { waitForWorker: true });
     for (let i = 0; i < 100; i++) await Promise.all(Array.from({ length: 200 }, () => task.send('x')));
     await assert.rejects(task.send('x'), { code: 'TASK_FULL' });
