@@ -245,7 +245,7 @@ describe('the dashboard of a cluster with tokens', function () {
     await act(tab, 'Route around', { Why: 'It gives wrong answers.' });
     await tab.sees(/active.*It gives wrong answers/, tab.dialog);
     await tab.picture('agent-dialog');
-    await tab.button('Undo', tab.dialog).click();
+    await tab.press(tab.button('Undo', tab.dialog));
     await untilCount(tab.button('Undo'), 0);
     await act(tab, 'Reset connection');
     await back;
@@ -271,7 +271,7 @@ describe('the dashboard of a cluster with tokens', function () {
     assert.equal(got.length, 0);
     await tab.go('Mailboxes');
     await tab.sees(/^paused$/, tab.rows('Mailboxes', 'group:rest:rest.*'));
-    await tab.button('Undo').click();
+    await tab.press(tab.button('Undo'));
     await until('the job', () => got.length === 1);
   });
 
@@ -308,7 +308,7 @@ describe('the dashboard of a cluster with tokens', function () {
       await act(tab, 'Scale', { Capability: 'relay', Workers: '2' });
       // The broker refuses to restart a worker until a report has named it. The second start follows such a report.
       await started(2);
-      await tab.button('Undo').click();
+      await tab.press(tab.button('Undo'));
       await untilCount(tab.button('Undo'), 0);
       await tab.go('Agents');
       await tab.rows('Agents', run.out.split(' | ')[0]).getByRole('button').click();
@@ -650,8 +650,8 @@ describe('the dashboard of a cluster with tokens', function () {
     await act(tab, 'Scale', { Shards: '1', Why: long }, 'Shards');
     await check(`agent ${markup('id')}`, long);
     await tab.picture('phone-record');
-    await tab.button('Undo', entry(tab, long)).click();
-    await tab.button('Dismiss', entry(tab, markup('id'))).click();
+    await tab.press(tab.button('Undo', entry(tab, long)));
+    await tab.press(tab.button('Dismiss', entry(tab, markup('id'))));
     await tab.sees(/^dismissed$/, entry(tab, markup('id')));
     await tab.go('Agents');
     const card = tab.page.getByRole('article', { name: markup('id') });

@@ -103,7 +103,7 @@ export class Tab {
     await this.sees(/^(live|following)$/, this.page.locator('header'));
   }
 
-  /** Presses Tab until `target` has the focus, and then Enter. */
+  /** Presses Tab until `target` has the focus, and then Enter. Unlike a click, that also works if `target` has just moved. */
   async press(target: Locator): Promise<void> {
     await target.waitFor();
     for (let presses = 0; !(await target.evaluate((element) => element.matches(':focus'))); presses++) {
