@@ -106,6 +106,11 @@ class Durable:
         return [each for each in entered_tries.get() if each.owner is self]
 
     @property
+    def is_left_behind(self) -> bool:
+        """The caller is a branch that a finished step has left behind, so no replay will make its calls."""
+        return any(each.has_ended for each in self.tries[-1:])
+
+    @property
     def expiry(self) -> FlowbusError | None:
         """The error of a step around the caller whose `timeout` is over."""
         return next((each.expiry for each in self.tries if each.expiry), None)
@@ -145,7 +150,7 @@ class Durable:
         self.races.note_start(key, is_new=is_new)
         for scope in self.around:
             scope.actions.append(key)
-        if any(each.has_ended for each in self.tries[-1:]):  # No replay has a branch that a step has left.
+        if self.is_left_behind:
             self.bookkeeping.store_soon(USED, {"step": None, "answers": [], "actions": [key]})
 
     def before_next_try(self, reset: Callable[[], object]) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import time
 from typing import TYPE_CHECKING
 
 from ._actions import Action
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 # A task has fewer late actions than this. So the places of those between two checkpoints are fractions.
 _MOST_STARTS = 2**16
+# Silence for this long (s) makes an action late at once. After a stall, a timer overtakes the ticks.
+_STALL = 0.1
 
 
 class LateActions:
@@ -72,12 +75,14 @@ class Races:
         self._barriers: list[tuple[float, Action]] = []
         self._passing: asyncio.Task[None] | None = None
         self._ticks_left = 0
+        self._active_at = 0.0
+        """When the handler got its last result, or began the last action that followed from it."""
 
     def note_result(self) -> None:
         """The handler gets a result, on which it may act."""
         if self._ticks_left == 0:
             self._tick()
-        self._ticks_left = 2
+        self._ticks_left, self._active_at = 2, time.monotonic()
 
     def _tick(self) -> None:
         """A clock alone would also count the time for which the handler computes."""
@@ -96,14 +101,19 @@ class Races:
     def note_start(self, key: str, *, is_new: bool) -> None:
         """The handler begins an action, or calls a model."""
         durable = self._durable
+        if durable.is_left_behind:
+            return
         has_cancelled, self.has_cancelled = self.has_cancelled, False
         is_alone = not durable.has_other_work(own_count=0)
-        if is_new and (has_cancelled or not (is_alone or self._ticks_left or durable.around)):
+        is_prompt = self._ticks_left > 0 and time.monotonic() - self._active_at < _STALL
+        if is_new and (has_cancelled or not (is_alone or is_prompt or durable.around)):
             durable.history.late.add(key, durable.order.furthest)
             for scope in durable.around:  # A replay that skips the step must not wait for this.
                 scope.actions.append(key)
         elif is_alone:
             self.note_result()
+        elif is_prompt and not durable.around:
+            self._active_at = time.monotonic()
 
     def restore(self, late: list[tuple[float, Action]]) -> None:
         """Takes the late actions of earlier runs. A call, a failed step or `now` counts as one too."""

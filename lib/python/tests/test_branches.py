@@ -5,6 +5,7 @@ import contextvars
 import datetime
 import re
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import httpx
@@ -138,6 +139,22 @@ async def test_a_timer_of_the_handler_wins_its_race_again(twice, model, loser):
     await twice(work)
     assert (winners, did.count("second")) == (["timer"] * 2, 1)
     assert did.count("first") + len(model.control()["arrivals"]) == 1
+
+
+async def test_a_timer_wins_again_although_the_loop_has_stalled_until_it_was_due(twice):
+    did, winners = [], []
+
+    async def work(task):
+        first = asyncio.ensure_future(task.step("first", until, lambda: did))
+        asyncio.get_running_loop().call_later(0.001, time.sleep, 0.25)
+        done, _ = await asyncio.wait([first], timeout=0.2)
+        winners.append("step" if done else "timer")
+        await task.step(f"after the {winners[-1]}", did.append, winners[-1])
+        await first
+        await task.notes(wait=3600)
+
+    await twice(work)
+    assert (winners, did) == (["timer"] * 2, ["timer"])
 
 
 async def test_a_replay_stops_before_the_loser_if_the_timer_is_gone(twice):
@@ -336,17 +353,17 @@ async def test_a_branch_of_a_failed_try_runs_no_tool_beside_the_next_try(twice):
     assert did == ["pay"]
 
 
-@pytest.mark.parametrize("case", ["earlier try", "branch", "after a timer"])
+@pytest.mark.parametrize("case", ["earlier try", "branch", "branch beside a step", "after a timer"])
 async def test_what_a_finished_step_has_left_behind_stops_no_replay(twice, model, case):
     did, branches = [], []
 
     async def work(task):
         async def book():
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(0.2)
             await task.tool("book", 17, did.append, "book")
 
         async def order():
-            if case == "branch":
+            if case.startswith("branch"):
                 branches.append(asyncio.ensure_future(book()))
             elif case == "after a timer":
                 await asyncio.wait([slow := asyncio.ensure_future(task.sleep("slow", 60))], timeout=0.2)
@@ -359,7 +376,7 @@ async def test_what_a_finished_step_has_left_behind_stops_no_replay(twice, model
                 raise Declined
 
         await task.step("order", order, retry=2, backoff=0)
-        await until(lambda: did)
+        await (task.step("wait", until, lambda: did) if "beside" in case else until(lambda: did))
         await task.tool("mail", 17, did.append, "mail")
         await task.notes(wait=3600)
         await task.tool("close", 17, did.append, "close")

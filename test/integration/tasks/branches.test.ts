@@ -109,17 +109,18 @@ describe('Each run of a durable handler', function () {
     it('begins no further try of a step inside it, and withdraws its question', async () => {
       const task = await start(
         async (task) => {
-          const charge = () =>
-            task.step('charge', () => fail(`${did.push('try')}`)(), { retry: { base: 1000 } });
+          const retry = { base: 20, cap: 20, maxAttempts: 100 };
+          const charge = (signal: AbortSignal) =>
+            task.step('charge', () => assert.fail(`${signal.aborted && did.push('late try')}`), { retry });
           await task
-            .step('book', () => Promise.all([charge(), task.ask('The clerk?')]), { timeout: 400 })
-            .catch(() => {});
+            .step('book', (signal) => Promise.all([charge(signal), task.ask('The clerk?')]), { timeout: 200 })
+            .catch(() => pause(2 * retry.cap));
           return task.ask('The boss?');
         },
         { onQuestion: (question) => (question.text() === 'The boss?' ? 'yes' : undefined) },
       );
       assert.equal((await task.result()).text(), 'yes');
-      assert.ok(did.length <= 1, `${did}`);
+      assert.deepEqual(did, []);
     });
 
     it('refuses a timeout that is no time', async () => {
@@ -134,6 +135,19 @@ describe('Each run of a durable handler', function () {
         const slow = task.step('first carrier', () => until('the fallback', () => did.length > 0));
         const winner = await Promise.race([slow.then(() => 'first'), pause(200, 'second')]);
         await act(task, `confirm ${winner}`);
+        return winner;
+      });
+      assert.deepEqual([runs, did], [['second', 'second'], ['confirm second']]);
+    });
+
+    it('lets the timer win again, although the process has stalled until it was due', async () => {
+      const runs = await inTwoRuns(async (task) => {
+        const slow = task.step('first carrier', () => until('the fallback', () => did.length > 0));
+        const race = Promise.race([slow.then(() => 'first'), pause(100, 'second')]);
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 120);
+        const winner = await race;
+        await act(task, `confirm ${winner}`);
+        await slow;
         return winner;
       });
       assert.deepEqual([runs, did], [['second', 'second'], ['confirm second']]);
@@ -319,6 +333,15 @@ describe('Each run of a durable handler', function () {
         });
         assert.deepEqual(did, ['book', 'mail', 'close']);
       });
+
+    it('does not wait for one that such a branch begins while another step runs', async () => {
+      await inTwoRuns(async (task) => {
+        await task.step('order', () => void pause(100).then(() => tool(task, 'book')));
+        await task.step('wait', () => until('the booking', () => did.length > 0));
+        await tool(task, 'mail');
+      });
+      assert.deepEqual(did, ['book', 'mail']);
+    });
   });
 
   describe('finds', () => {

@@ -9,6 +9,8 @@ import type { LateAction } from './late-actions.js';
 
 /** A handler that is silent for two of these (ms) has waited for something else. A clock would also count its computing. */
 const TICK = 5;
+/** After a stall this long (ms), one tick is enough, because the handler's own timer would fire before the second. */
+const STALL = 40;
 
 interface Barrier extends LateAction {
   passing?: Promise<void>;
@@ -20,6 +22,7 @@ export class Races {
   /** The earliest comes last. */
   readonly #barriers: Barrier[] = [];
   #ticksLeft = 0;
+  #resultAt = 0;
 
   constructor(attempt: Host, guard: ReplayGuard) {
     this.#attempt = attempt;
@@ -35,10 +38,12 @@ export class Races {
   noteResult(): void {
     if (this.isLate) setTimeout(() => this.#tick(), TICK);
     this.#ticksLeft = 2;
+    this.#resultAt = performance.now();
   }
 
   #tick(): void {
-    if (--this.#ticksLeft > 0) setTimeout(() => this.#tick(), TICK);
+    if (performance.now() - this.#resultAt > STALL) this.#ticksLeft = 0;
+    else if (--this.#ticksLeft > 0) setTimeout(() => this.#tick(), TICK);
   }
 
   /** Takes the late actions of earlier runs. Here a call, a failed step or a look at the clock counts as an action too. */

@@ -128,9 +128,11 @@ export class Run {
 
   /** The handler asks for an action or an answer that no earlier run has stored. `ownCount` is that call's work so far. */
   noteStart(key: string, ownCount = 0): void {
-    const { races } = this;
+    const { races, scopes } = this;
     if (!this.#hasOtherWork(ownCount)) races.noteResult();
-    else if (races.isLate && this.scopes.around.length === 0) this.replay.late.add(key, this.order.highest);
+    // A replay skips finished steps, and so would wait in vain for what they or their branches have begun.
+    else if (races.isLate && scopes.around.length === 0 && !scopes.isLeftBehind)
+      this.replay.late.add(key, this.order.highest);
   }
 
   /** A new step has come before a late action. Resolves when it may run. */
