@@ -28,6 +28,7 @@ describe('A named budget on one node', function () {
   async function spend(agent: Agent): Promise<void> {
     await agent.work('reply', (task) => new PaidModel().call(task));
     await (await agent.task({ capability: 'reply' }, '', { tenant: 'acme', budget })).result();
+    await until('the usage', async () => (await agent.budget(budget.name))!.used === CALL_TOKENS);
   }
 
   it('can be read by its owner and by admins of all topics, and erased only by those admins', async () => {
@@ -129,6 +130,7 @@ describe('A named budget on three nodes', function () {
         ...Array(40 - CALLS).fill('budget'),
         ...Array(CALLS).fill('done'),
       ]);
+      await until('the last usage', async () => (await counts()) >= CALLS, PATIENT);
       assert.deepEqual([model.paid, await counts()], [CALLS, CALLS]);
     });
 });

@@ -258,16 +258,21 @@ describe('Usage and budgets', () => {
 
   it('counts a call that a cancel has cut off', async () => {
     await untilArchived();
-    const [begun, begin] = gate();
+    const stages = new Map<string, 'begun' | 'reported'>();
     await agent.work('cut', async (task) => {
-      begin();
+      stages.set(task.id, 'begun');
       await once(task.signal, 'abort');
       await task.addUsage(CALL);
+      stages.set(task.id, 'reported');
     });
-    const task = await agent.task({ capability: 'cut' }, 'x');
-    await begun;
-    await task.cancel();
-    await until('its usage', async () => (await task.refresh()).usage?.calls === 1);
+    // The usage counts only if it comes before the archive takes the task, so a stalled machine needs another try.
+    await until('a counted call', async () => {
+      const task = await agent.task({ capability: 'cut' }, 'x');
+      await until('the handler', () => stages.has(task.id));
+      await task.cancel();
+      await until('the report', () => stages.get(task.id) === 'reported');
+      return (await task.refresh()).usage?.calls === 1;
+    });
   });
 
   it('refuses a budget that would limit nothing', async () => {

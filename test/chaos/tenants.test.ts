@@ -157,8 +157,8 @@ describe('Tenants on three nodes', function () {
       ...Array(BURST - model.paid).fill('budget'),
       ...Array(model.paid).fill('done'),
     ]);
-    const { used } = (await web.budget(BUDGET.name))!;
-    assert.equal(used, model.paid * (MAX_TOKENS + ERROR));
+    const used = model.paid * (MAX_TOKENS + ERROR);
+    await until(`${used} used tokens`, async () => (await web.budget(BUDGET.name))!.used === used);
     assert.ok(used > BUDGET.tokens && used - BUDGET.tokens <= model.paid * ERROR, `${used} tokens`);
   });
 });

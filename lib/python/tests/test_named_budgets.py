@@ -4,7 +4,7 @@ import asyncio
 
 import httpx
 import pytest
-from support import until
+from support import until, until_sync
 
 import flowbus
 import flowbus.sync
@@ -27,6 +27,11 @@ async def test_a_burst_of_parallel_calls_stays_within_the_budget(url, name):
         await asyncio.gather(*(client.post("http://127.0.0.1/messages", json=REQUEST) for _ in range(2)))
 
     async with flowbus.connect(url, owner=name) as bus:
+
+        async def has_used(tokens):
+            # A task's result waits only briefly for the counter.
+            return (await bus.budget(name)).used == tokens
+
         bus.work(name, concurrency=10)(work)
         budget = Budget(name=name, tokens=5500)
         tasks = [await bus.task(capability(name), "", budget=budget) for _ in range(10)]
@@ -34,6 +39,7 @@ async def test_a_burst_of_parallel_calls_stays_within_the_budget(url, name):
         assert (await bus.budget(name)).reserved > 5000
         submitted.set()
         await asyncio.gather(*(task.result() for task in tasks), return_exceptions=True)
+        await until(lambda: has_used(5000))
         counter = await bus.budget(name)
         assert (len(paid), counter.used, counter.models) == (5, 5000, {"m": ModelUsage(5, 0, 5000, 0)})
         with pytest.raises(FlowbusError, match="has 500 left"):
@@ -42,7 +48,7 @@ async def test_a_burst_of_parallel_calls_stays_within_the_budget(url, name):
         assert failed.record.budget == Budget(name=name)
         await failed.retry(budget=Budget(tokens=10_000))
         await failed.result()
-        assert (await bus.budget(name)).used == 7000
+        await until(lambda: has_used(7000))
 
 
 def test_the_blocking_bus_counts_calls_outside_its_client(url, name):
@@ -54,7 +60,7 @@ def test_the_blocking_bus_counts_calls_outside_its_client(url, name):
         bus.work(name)(work)
         assert bus.budget(name) is None
         bus.task(capability(name), "", budget=Budget(name=name, tokens=7)).result()
-        assert bus.budget(name).used == 7
+        until_sync(lambda: bus.budget(name).used == 7)
         with pytest.raises(FlowbusError, match="named budget's tokens"):
             bus.task(capability(name), "", budget=Budget(name=name))
 
