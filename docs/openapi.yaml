@@ -1832,8 +1832,8 @@ components:
       name: budgetName
       in: query
       description: >-
-        All tasks of the caller with this name share `budgetTokens`, and the latest submitted limit holds. It has up to
-        256 bytes. A retry cannot change it.
+        All tasks of the caller with this name share `budgetTokens`. A submission with a new limit changes it for all.
+        The name has up to 256 bytes. A retry cannot change it.
       schema: { type: string }
     budgetTokens:
       name: budgetTokens
@@ -2422,7 +2422,7 @@ components:
         name: { type: string, description: The name that its tasks give it. }
         owner: { type: string, description: The asker of its tasks. }
         tenant: { type: string, description: The first tenant whose task has named it. }
-        tokens: { type: integer, format: int64, description: The latest submitted limit. }
+        tokens: { type: integer, format: int64, description: 'The limit, as a submission or a retry has last changed it.' }
         used: { type: integer, format: int64, description: The input and output tokens of all calls that have ended. }
         reserved: { type: integer, format: int64, description: The estimates of the calls that run now. }
         models:
@@ -2589,6 +2589,8 @@ components:
       properties:
         deleted: { type: integer, description: The number of tasks that this request deleted. }
         kept: { type: integer, description: The number of matching tasks that remain because they or their parents are open or stopped. }
+        budgets: { type: integer, description: "On the last page of a deletion that covers a tenant's named budgets, their number." }
+        values: { type: integer, description: The same for the values of its promises. }
         cursor: { $ref: '#/components/schemas/Cursor' }
         missing: { $ref: '#/components/schemas/Missing' }
     DeletionPreview:
@@ -2596,6 +2598,10 @@ components:
       required: [matched, missing]
       properties:
         matched: { type: integer, description: 'The number of finished tasks that match, including subtasks of open parents.' }
+        alsoDeletes:
+          type: array
+          description: What the deletion of a tenant covers besides tasks. Absent if nothing.
+          items: { type: string, enum: [budgets, values] }
         missing: { $ref: '#/components/schemas/Missing' }
     Link:
       type: object

@@ -9,7 +9,7 @@ export interface NamedBudget {
   readonly owner: string;
   /** The first tenant whose task has named it. */
   readonly tenant?: string | undefined;
-  /** The latest submitted limit. */
+  /** The limit, as a submission or a retry has last changed it. */
   readonly tokens: number;
   /** The input and output tokens of all calls that have ended. */
   readonly used: number;

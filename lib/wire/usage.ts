@@ -37,7 +37,7 @@ export interface TaskUsage extends ModelUsage {
 
 /** Limits for a task and all tasks below it. An omitted one does not apply. */
 export interface Budget {
-  /** All tasks of one owner with this name share `tokens`, and the latest submitted limit holds. Up to 256 bytes. */
+  /** All tasks of one owner with this name share `tokens`. A submission with a new limit changes it for all. Up to 256 bytes. */
   readonly name?: string | undefined;
   /** Once this many are used, no further model call begins. */
   readonly tokens?: number | undefined;

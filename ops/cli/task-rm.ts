@@ -16,14 +16,22 @@ export interface RemoveOptions extends ClientOptions {
 export const RM_EXAMPLES = `
 It needs an admin right, and reaches the whole history. Deleted tasks cannot be restored, and their ids can run
 again. Open tasks and their subtasks stay. Deleting a task does not delete its subtasks.
-With --tenant and no other filter but the target, it also deletes the values of that tenant's promises.
-With --tenant alone, an admin of all topics deletes the tenant's named budgets too.
+
+--tenant alone erases the tenant: it also deletes the values of its promises and, for an admin of all topics, its
+named budgets. With a target, the budgets stay. With any other filter, such as --until, the values stay too.
 
 Examples:
   flowbus task rm review-17
   flowbus task rm --label user=u-17 --dry-run
   flowbus task rm --capability review --until 7d
+  flowbus task rm --tenant acme
 ${EXIT_HELP}`;
+
+/** The singular and the plural of what goes with a tenant's tasks. */
+const OTHERS: Record<'budgets' | 'values', readonly [string, string]> = {
+  budgets: ['named budget', 'named budgets'],
+  values: ['value of a promise', 'values of promises'],
+};
 
 export async function removeTasks(
   name: string | undefined,
@@ -44,30 +52,36 @@ export async function removeTasks(
     return missing.size > 0 ? Exit.failed : Exit.ok;
   };
   if (dryRun) {
-    const { matched, missing } = await client.ask<DeletionPreview>('DELETE', path, query);
+    const { matched, alsoDeletes, missing } = await client.ask<DeletionPreview>('DELETE', path, query);
+    const others = alsoDeletes?.map((kind) => OTHERS[kind][1]).join(' and ');
+    const rest = others ? `. It would also delete the tenant's ${others}` : '';
     return report(
-      { event: 'matched', matched },
-      `${counted(matched)} matched, none deleted`,
+      { event: 'matched', matched, alsoDeletes },
+      `${counted(matched, 'task')} matched, none deleted${rest}`,
       new Set(missing),
     );
   }
-  const { deleted, kept, missing } = await deleteAll(client, path, query);
-  const rest = kept > 0 ? `, ${kept} kept because they or their parents are open or stopped` : '';
-  return report({ event: 'deleted', deleted, kept }, `${counted(deleted)} deleted${rest}`, missing);
+  const { missing, ...total } = await deleteAll(client, path, query);
+  const others = (['budgets', 'values'] as const).flatMap((kind) =>
+    total[kind] === undefined ? [] : counted(total[kind], ...OTHERS[kind]),
+  );
+  const erased = new Intl.ListFormat('en-GB').format([counted(total.deleted, 'task'), ...others]);
+  const rest = total.kept > 0 ? `, ${total.kept} kept because they or their parents are open or stopped` : '';
+  return report({ event: 'deleted', ...total }, `${erased} deleted${rest}`, missing);
 }
 
 async function deleteAll(client: HttpClient, path: string, query: URLSearchParams) {
   const total = { deleted: 0, kept: 0, missing: new Set<string>() };
   for (;;) {
-    const { deleted, kept, missing, cursor } = await client.ask<DeletionPage>('DELETE', path, query);
-    total.deleted += deleted;
-    total.kept += kept;
-    for (const name of missing) total.missing.add(name);
-    if (cursor === null) return total;
-    query.set('cursor', cursor);
+    const page = await client.ask<DeletionPage>('DELETE', path, query);
+    total.deleted += page.deleted;
+    total.kept += page.kept;
+    for (const name of page.missing) total.missing.add(name);
+    if (page.cursor === null) return { ...total, budgets: page.budgets, values: page.values };
+    query.set('cursor', page.cursor);
   }
 }
 
-function counted(tasks: number): string {
-  return `${tasks} ${tasks === 1 ? 'task' : 'tasks'}`;
+function counted(count: number, noun: string, plural = `${noun}s`): string {
+  return `${count} ${count === 1 ? noun : plural}`;
 }

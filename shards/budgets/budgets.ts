@@ -71,7 +71,7 @@ export class Budgets implements KeptHooks {
     }
   }
 
-  /** Throws BUDGET_SPENT after it has stored the limit. */
+  /** Throws BUDGET_SPENT after it has stored the limit, because a lowered one must hold for the running tasks too. */
   async #setLimit(counter: Counter, limit: Limit): Promise<void> {
     const before = counter.totals;
     const totals = withLimit(before, limit);
@@ -81,7 +81,7 @@ export class Budgets implements KeptHooks {
         'LIMIT_REACHED',
         `An owner may have ${MAX_BUDGETS} named budgets for each tenant. Give the task a tenant, or use fewer names.`,
       );
-    if (totals.tokens !== before?.tokens || totals.tenant !== before.tenant)
+    if ((['tokens', 'submitted', 'tenant'] as const).some((name) => totals[name] !== before?.[name]))
       await this.#write(counter, totals, undefined, isNew ? limit.owner : null);
     const refusal = refusalOfTask(totals);
     if (refusal) throw refusal;
@@ -109,7 +109,7 @@ export class Budgets implements KeptHooks {
     }
     await this.#withLock(MARKER, (counter) => this.#write(counter, MARKER));
     if (counters.length > 0) await this.#tasks.archive.deletions.eraseJournals();
-    return { budget: null };
+    return { budget: null, erased: counters.length };
   }
 
   /** Resolves when the change is safe. Without a `payer`, even a full mailbox takes it. */

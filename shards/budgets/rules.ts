@@ -20,7 +20,9 @@ const GUESS_AGE = 2 * 60_000;
 const CONFIRMED_AGE = 5 * 60_000;
 const UNCONFIRMED_AGE = 30 * 86_400_000;
 
-export interface Totals extends Limit {
+export interface Totals extends Omit<Limit, 'isRetry'> {
+  /** The limit of the latest submission. A retry changes only `tokens`. */
+  readonly submitted?: number | undefined;
   readonly models: ByModel;
   /** The smallest estimate that it has granted. */
   readonly least?: number | undefined;
@@ -63,11 +65,16 @@ export function lifeOf(share: Share): number {
   return reservedBy(share, 0) > 0 ? RESERVATION_AGE : CONFIRMED_AGE;
 }
 
-/** Throws BAD_OPTION if the budget belongs to another tenant. */
-export function withLimit(before: Totals | undefined, { owner, name, tenant, tokens }: Limit): Totals {
-  if (before === undefined) return { owner, name, tenant, tokens, models: {} };
-  if (before.tenant !== undefined && tenant !== undefined) checkTenant('budget', name, before, { tenant });
-  return { ...before, tenant: before.tenant ?? tenant, tokens };
+/**
+ * A submission that repeats the limit of the one before it changes nothing, so that it cannot undo the raise of a retry.
+ * Throws BAD_OPTION if the budget belongs to another tenant.
+ */
+export function withLimit(before: Totals | undefined, limit: Limit): Totals {
+  const { owner, name, tenant, tokens, isRetry } = limit;
+  if (before?.tenant !== undefined && tenant !== undefined) checkTenant('budget', name, before, { tenant });
+  const totals = { owner, name, tokens, models: {}, ...before, tenant: before?.tenant ?? tenant };
+  if (isRetry) return { ...totals, tokens };
+  return tokens === before?.submitted ? totals : { ...totals, tokens, submitted: tokens };
 }
 
 /** A budget seldom reaches zero. So it refuses new tasks once it has less left than the smallest estimate so far. */

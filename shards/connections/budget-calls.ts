@@ -35,8 +35,10 @@ export async function askBudgets(context: ConnectionContext, request: BudgetRequ
   );
 }
 
-export async function eraseBudgets(context: ConnectionContext, tenant: string): Promise<void> {
-  if (context.queries.knows(BUDGETS_MAILBOX)) await askBudgets(context, { action: 'erase', tenant });
+/** Resolves with their number. */
+export async function eraseBudgets(context: ConnectionContext, tenant: string): Promise<number> {
+  if (!context.queries.knows(BUDGETS_MAILBOX)) return 0;
+  return (await askBudgets(context, { action: 'erase', tenant })).erased ?? 0;
 }
 
 export async function readBudget(

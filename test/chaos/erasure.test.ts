@@ -69,11 +69,10 @@ describe('A deleted tenant without a finished task', () => {
   const leaves: Record<string, (agent: Agent) => Promise<unknown>> = {
     'value of a promise': (agent) =>
       agent.resolve(to, 'paid', 'private', { tenant: 'acme', waitForWorker: true }),
-    // The budget is stored before the submission is refused.
+    // A limit is stored even if it leaves no tokens for its own task.
     budget: (agent) => {
-      const budget = { name: 'private', tokens: 1 };
-      const options = { tenant: 'acme', budget, conversation: 'c', after: 'none', waitForWorker: true };
-      return assert.rejects(agent.task(to, '', options), { code: 'UNKNOWN_TASK' });
+      const options = { tenant: 'acme', budget: { name: 'private', tokens: 0 }, waitForWorker: true };
+      return assert.rejects(agent.task(to, '', options), { code: 'BUDGET_SPENT' });
     },
   };
 

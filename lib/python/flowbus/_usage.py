@@ -19,7 +19,7 @@ class Budget:
     """Limits for a task and all tasks below it. An omitted one does not apply."""
 
     name: str | None = None
-    """All tasks of one owner with this name share `tokens`. The latest submitted limit holds."""
+    """All tasks of one owner with this name share `tokens`. A submission with a new limit changes it for all."""
     tokens: int | None = None
     """Once this many are used, no further model call begins."""
     tasks: int | None = None
@@ -71,7 +71,7 @@ class NamedBudget:
     name: str
     owner: str
     tokens: int
-    """The latest submitted limit."""
+    """The limit, as a submission or a retry has last changed it."""
     used: int
     """The input and output tokens of all calls that have ended."""
     reserved: int

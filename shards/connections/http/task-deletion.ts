@@ -52,9 +52,11 @@ export async function deleteTask(call: RouteCall, { context }: HttpApi): Served 
 export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served {
   const caller = admit(call, context);
   const list = deletionCallOf(call);
+  const others = othersOf(call, list);
   if (isConfirmed(call.query, 'dryRun')) {
     const { counts, missing } = await caller.listToChange({ ...list, cursor: null, limit: 1 });
-    return { matched: list.filter.states!.reduce((sum, state) => sum + counts[state], 0), missing };
+    const matched = list.filter.states!.reduce((sum, state) => sum + counts[state], 0);
+    return { matched, alsoDeletes: others.length > 0 ? others : undefined, missing };
   }
   const end = performance.now() + WORK_TIME;
   const total = { deleted: 0, kept: 0, cursor: list.cursor };
@@ -71,29 +73,38 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
     for (const name of page.missing) missing.add(name);
     total.cursor = page.cursor;
   } while (total.cursor !== null && performance.now() < end && !call.res.destroyed);
-  const { tenant } = list.filter;
-  if (total.cursor === null && tenant !== undefined && coversBudgets(call))
-    await eraseBudgets(context, tenant);
-  if (total.cursor === null) for (const name of await deleteValues(call, context, list)) missing.add(name);
-  return { ...total, missing: [...missing] };
+  if (total.cursor !== null) return { ...total, missing: [...missing] };
+  const budgets = others.includes('budgets') ? await eraseBudgets(context, list.filter.tenant!) : undefined;
+  const values = others.includes('values') ? await deleteValues(call, context, list) : undefined;
+  for (const name of values?.missing ?? []) missing.add(name);
+  return { ...total, budgets, values: values?.count, missing: [...missing] };
 }
 
-/** The values of a tenant's promises go with its tasks, unless a filter picks only some of those. Returns the silent nodes and shards. */
+/**
+ * What goes with a tenant's tasks, unless a filter picks only some of those. Its budgets span capabilities, so they go
+ * only with all its tasks. Any other deletion refunds nothing.
+ */
+function othersOf({ query, admin }: RouteCall, { filter }: ListCall): ('budgets' | 'values')[] {
+  const hasOnly = (names: readonly string[]): boolean => query.keys().every((name) => names.includes(name));
+  if (filter.tenant === undefined || !hasOnly(TENANT_IN_MAILBOX)) return [];
+  return admin.scope('change') === undefined && hasOnly(WHOLE_TENANT) ? ['budgets', 'values'] : ['values'];
+}
+
+/** `missing` has the silent nodes and shards. */
 async function deleteValues(
-  { query, admin }: RouteCall,
+  { admin }: RouteCall,
   { queries, cluster }: ConnectionContext,
   { filter: { tenant, to } }: ListCall,
-): Promise<readonly string[]> {
-  const isWhole = query.keys().every((name) => TENANT_IN_MAILBOX.includes(name));
+): Promise<{ count: number; missing: readonly string[] }> {
   // A cluster takes no values until its last node of 0.4.0 has gone.
-  if (tenant === undefined || !isWhole || cluster.olderNode !== null) return [];
-  const answer = await queries.all({ op: 'promise-delete', tenant, to, scope: admin.scope('change') });
-  return expectAnswer(answer, 'promise-delete').missing;
-}
-
-/** A tenant's budgets span capabilities, so they go only with all its tasks. Any other deletion refunds nothing. */
-function coversBudgets({ query, admin }: RouteCall): boolean {
-  return admin.scope('change') === undefined && query.keys().every((name) => WHOLE_TENANT.includes(name));
+  if (cluster.olderNode !== null) return { count: 0, missing: [] };
+  const answer = await queries.all({
+    op: 'promise-delete',
+    tenant: tenant!,
+    to,
+    scope: admin.scope('change'),
+  });
+  return expectAnswer(answer, 'promise-delete');
 }
 
 /** The router asks these paths only for a token, because their other methods serve every client. */

@@ -40,7 +40,7 @@ const report = object({
 });
 export type Report = Checked<typeof report>;
 
-const limit = object({ ...key, tenant: orNothing(text), tokens: count });
+const limit = object({ ...key, tenant: orNothing(text), tokens: count, isRetry: orNothing(flag) });
 export type Limit = Checked<typeof limit>;
 
 export const request = object({
@@ -67,5 +67,7 @@ export const answer = object({
   ),
   /** The wish of a report does not fit beside the running calls. */
   mustWait: orNothing(flag),
+  /** The number of budgets that `erase` has deleted. */
+  erased: orNothing(count),
 });
 export type BudgetOutcome = Checked<typeof answer>;

@@ -15,7 +15,7 @@ import { budgetOf, failureFromParent, largerOf, raisesNamed } from '../budgets.j
 import { PAST_DEADLINE } from '../failures.js';
 import { answerOf } from '../forward.js';
 import { firstRecordOf, isOpenQuestion, type Refusal, refusalOf, type TaskEvent } from '../life.js';
-import { inputOf } from '../messages.js';
+import { inputOf, sizeOfBody } from '../messages.js';
 import { checkNotPlain } from '../plain-input.js';
 import { reserveWorker } from '../reservations.js';
 import { untilSafe, whenSafe } from '../safe-wait.js';
@@ -47,11 +47,12 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   if (index.home.isUnserved && !call.waitForWorker) throw neverServed(call.to);
   // Accepted tasks need their subtasks and clean-ups to end.
   if (parent === undefined) index.checkArchive();
+  const turnBefore = call.after === undefined ? undefined : turnBeforeOf(index, caller, call);
   if (parent === undefined && call.budget?.name !== undefined && call.budget.tokens !== undefined) {
+    checkRoom(index, query);
     setLimitFirst({ asker: caller.name, tenant: call.tenant }, call.budget, query, reply, parts);
     return;
   }
-  const turnBefore = call.after === undefined ? undefined : turnBeforeOf(index, caller, call);
   if (waitsForPayload(index, null, query, reply, parts)) return;
   const head = {
     task: firstRecordOf(address, caller, call, budgetOf(call.budget, parent?.lineage), index.now),
@@ -249,6 +250,13 @@ function checkRunningAgain(
   cleanUps.checkRetry(index, task, isFresh === true);
 }
 
+/** A submission for which the mailbox or its asker has no room must not change the limit of its budget. */
+function checkRoom(index: TaskIndex, { caller, call }: Query<AskCall>): void {
+  const size = sizeOfBody(call.body);
+  index.spaceForJob(null, size);
+  index.home.storedLimit?.reserveParts(caller.name, size)();
+}
+
 function checkNotDeleting(index: TaskIndex, { record: { address, id } }: Task): void {
   if (index.transitOf(address) === 'deleting') throw unavailable(`An admin is deleting the task ${id}.`);
 }
@@ -262,7 +270,8 @@ function setLimitFirst(
   { accounts, restart }: CommandParts,
 ): void {
   const call = { ...query.call, budget: { name, tasks } };
-  const stored = accounts.named.ask({ action: 'limit', owner: asker, name: name!, tenant, tokens: tokens! });
+  const limit = { owner: asker, name: name!, tenant, tokens: tokens!, isRetry: call.call === 'step' };
+  const stored = accounts.named.ask({ action: 'limit', ...limit });
   replyWith(
     stored.then(() => answerOf(restart, { ...query, call })),
     reply,

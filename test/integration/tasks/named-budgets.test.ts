@@ -5,7 +5,7 @@ import { Broker } from '../../chaos/broker.js';
 import { CALL_TOKENS, PaidModel } from '../../support/paid-model.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
-import { closeAgents, join } from '../broker/node.js';
+import { closeAgents, join, startBroker } from '../broker/node.js';
 import { Command } from '../cli/run.js';
 
 /** Room for five calls, but not for the estimate of a sixth. */
@@ -24,7 +24,12 @@ describe('A named budget', () => {
       .on('disconnect', () => {});
   const submit = (tokens: number, options: TaskOptions = {}, capability = name): Promise<Task> =>
     desk.task({ capability }, '', { budget: { name, tokens }, ...options });
-  const used = async (): Promise<number | undefined> => (await desk.budget(name))?.used;
+  /** A task's result waits only briefly for the counter. */
+  const settled = (tokens: number): Promise<void> =>
+    until(`${tokens} used tokens and no reservation`, async () => {
+      const { used, reserved } = (await desk.budget(name))!;
+      return used === tokens && reserved === 0;
+    });
   const causeOf = (task: Task): Promise<unknown> =>
     task.result().then(
       () => 'done',
@@ -67,7 +72,7 @@ describe('A named budget', () => {
     resolve();
     const causes = await Promise.all(tasks.map(causeOf));
     assert.deepEqual(causes.toSorted(), [...Array(35).fill('budget'), ...Array(5).fill('done')]);
-    await until('no reservation', async () => (await desk.budget(name))!.reserved === 0);
+    await settled(5000);
     const models = { m: { calls: 5, input: 0, output: 5000, estimated: 0 } };
     assert.deepEqual(await desk.budget(name), {
       name,
@@ -83,7 +88,37 @@ describe('A named budget', () => {
     const failed = tasks[causes.indexOf('budget')];
     await failed.retry({ budget: { tokens: 2 * FIVE_CALLS } });
     await failed.result();
-    assert.deepEqual([model.paid, await used(), failed.budget], [6, 6000, { name }]);
+    await settled(6000);
+    assert.deepEqual([model.paid, failed.budget], [6, { name }]);
+  });
+
+  it('keeps the raise of a retry through a kill, until the submitted limit changes', async () => {
+    await work();
+    const failed = await submit(1);
+    assert.equal(await causeOf(failed), 'budget');
+    await failed.retry({ budget: { tokens: FIVE_CALLS } });
+    await failed.result();
+    await broker.kill();
+    await broker.begin();
+    assert.equal(await causeOf(await submit(1)), 'done');
+    await assert.rejects(submit(2), { code: 'BUDGET_SPENT' });
+    assert.equal((await desk.budget(name))!.tokens, 2);
+  });
+
+  it('keeps its limit if a submission names no turn, or finds its mailbox full', async () => {
+    const node = await startBroker({ shards: 1, dataDir: tempDir('full-budget'), mailboxMessages: 3 });
+    try {
+      desk = await join(node.url, { agentId: 'desk' });
+      const options = { conversation: 'c', waitForWorker: true };
+      await submit(1e6, options);
+      await assert.rejects(submit(1, { ...options, after: 'none' }), { code: 'UNKNOWN_TASK' });
+      for (const _ of [2, 3]) await submit(1e6, options);
+      await assert.rejects(submit(1, options), { code: 'MAILBOX_FULL' });
+      assert.equal((await desk.budget(name))!.tokens, 1e6);
+    } finally {
+      await closeAgents();
+      await node.stop();
+    }
   });
 
   it('counts subtasks, replays and calls outside fetch once, also through a kill', async () => {
@@ -99,12 +134,13 @@ describe('A named budget', () => {
     });
     const task = await submit(1e6);
     await until('the question', async () => (await task.refresh()).state === 'asking');
-    assert.equal(await used(), 2014);
+    await settled(2014);
     await broker.kill();
     await broker.begin();
     await task.answer('yes');
     await task.result();
-    assert.deepEqual([model.paid, await used()], [2, 2014]);
+    await settled(2014);
+    assert.equal(model.paid, 2);
   });
 
   it('shows why a call waits, and frees the reservation of a worker that is gone', async () => {
@@ -119,7 +155,10 @@ describe('A named budget', () => {
       const response = await fetch(`${broker.url.replace('ws', 'http')}/v1/tasks/${second.address}`);
       return ((await response.json()) as { task: Task }).task.waiting?.reason === 'budget';
     });
-    assert.match(await flowbus(`task show ${second.address}`), /waits for the budget plan-.*shares plan-/s);
+    // A read leaves the reason out if the task's shard takes half a second to give it.
+    await until('the reason on the command line', async () =>
+      /waits for the budget plan-.*shares plan-/s.test(await flowbus(`task show ${second.address}`)),
+    );
     await doomed.close();
     await second.result();
   });
@@ -130,9 +169,20 @@ describe('A named budget', () => {
     await task.result();
     await assert.rejects(submit(1e9, { tenant: 'rival' }), { code: 'BAD_OPTION', message: /another tenant/ });
     assert.equal(await (await connect('other')).budget(name), null);
+    await settled(CALL_TOKENS);
     await flowbus(`task rm ${task.address}`);
     assert.match(await flowbus(`budget show ${name} --owner desk`), /desk +acme +1,000,000 +1,000 +0/);
-    await flowbus('task rm --tenant acme');
+    for (const promise of ['a', 'b'])
+      await desk.resolve({ capability: name }, promise, '', { tenant: 'acme' });
+    assert.equal(await flowbus('task rm --tenant acme --state done'), '0 tasks deleted\n');
+    assert.match(
+      await flowbus('task rm --tenant acme --dry-run'),
+      /would also delete the tenant's named budgets and values of promises/,
+    );
+    assert.equal(
+      await flowbus('task rm --tenant acme'),
+      '0 tasks, 1 named budget and 2 values of promises deleted\n',
+    );
     assert.equal(await desk.budget(name), null);
     assert.doesNotMatch(await flowbus('mailbox ls'), /budgets/);
   });
@@ -140,7 +190,8 @@ describe('A named budget', () => {
   it('is named from the command line', async () => {
     await work();
     await flowbus(`task run ${name} x --budget-name ${name} --budget-tokens 2000`);
-    assert.equal(JSON.parse(await flowbus(`budget show ${name} --json`)).used, CALL_TOKENS);
+    const shown = async () => JSON.parse(await flowbus(`budget show ${name} --json`));
+    await until('the usage', async () => (await shown()).used === CALL_TOKENS);
   });
 
   it('refuses a bad name, a name without tokens or owner, and a name for a subtask or a retry', async () => {

@@ -93,6 +93,16 @@ describe('The rules of a named budget', () => {
     assert.equal(report({ models: calls(10), wish: 'guess' }).refusal?.code, 'BUDGET_SPENT');
   });
 
+  it('keeps the limit of a retry until a submission brings another limit than the one before it', () => {
+    const limits = [{ tokens: 8000, isRetry: true }, { tokens: 1000 }, { tokens: 500 }, { tokens: 1000 }].map(
+      (limit) => {
+        totals = withLimit(totals, { ...KEY, ...limit });
+        return totals.tokens;
+      },
+    );
+    assert.deepEqual(limits, [8000, 8000, 500, 1000]);
+  });
+
   it('belongs to the first tenant that names it', () => {
     const ofAcme = withLimit(totals, { ...KEY, tokens: 5, tenant: 'acme' });
     assert.equal(withLimit(ofAcme, { ...KEY, tokens: 6 }).tenant, 'acme');
