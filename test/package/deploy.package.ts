@@ -134,7 +134,7 @@ describe('flowbus deploy', function () {
   });
 
   it('starts three nodes with TLS and tokens by the commands of the guide', async () => {
-    const guide = readFileSync(join(ROOT, 'docs/guides/cluster.md'), 'utf8');
+    const guide = readFileSync(join(ROOT, 'docs/guides/deploy.md'), 'utf8');
     const [init, apply, check] = /```sh\n(.*?)\n```/s.exec(guide)![1].split('\n');
     await desk(init);
     editCluster('settings:', 'settings:\n  shards: 1\n  stopDelay: 3s');
