@@ -2,7 +2,7 @@
 import { FlowbusError } from '../errors.js';
 import { newerIn } from './calls/kinds.js';
 import { SUBMISSION, TABLES } from './calls/tasks.js';
-import { AWAITED, NOTES_CLOSED } from './checkpoint-names.js';
+import { AWAITED } from './checkpoint-names.js';
 
 /** The first protocol number that has all these fields and calls. */
 export const NEWER_CALLS_PROTOCOL = 2;
@@ -21,7 +21,6 @@ export function newerPartOf(call: AnyCall): string | undefined {
   if (call.call === 'schedules' && 'tenant' in call && call.tenant) return 'list schedules by tenant';
   const checkpoint = call.checkpoint?.name;
   if (call.call === 'resolve' || checkpoint?.startsWith(AWAITED)) return 'keep promises';
-  if (checkpoint === NOTES_CLOSED) return 'close notes';
   return Object.hasOwn(TABLES, call.call)
     ? newerIn(TABLES[call.call as keyof typeof TABLES], call)
     : undefined;

@@ -162,7 +162,7 @@ describe('Workers of tasks', function () {
     for (let i = 0; i < 100; i++) await Promise.all(Array.from({ length: 200 }, () => task.send('x')));
     await assert.rejects(task.send('x'), { code: 'TASK_FULL' });
     await asker.work(capability, () => 'heard');
-    assert.equal((await task.result()).text(), 'heard');
+    assert.equal((await task.result({ allowUnread: true })).text(), 'heard');
   });
 
   it('find the child of a worker that was killed', async () => {

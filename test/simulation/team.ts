@@ -283,7 +283,7 @@ class Program {
 
   async #result(name: string, task: Task): Promise<void> {
     try {
-      this.#model.onResult(name, this.#unloaded((await task.result()).json()));
+      this.#model.onResult(name, this.#unloaded((await task.result({ allowUnread: true })).json()));
     } catch (error) {
       if (!ENDS.has((error as FlowbusError).code)) throw error;
     }

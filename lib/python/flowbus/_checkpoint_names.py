@@ -42,8 +42,6 @@ AWAITED = "@promise "
 RESOLVED = "@resolved "
 TIMED_OUT = "@timed-out "
 """One of these two ends that wait. The name goes on with the same id."""
-NOTES_CLOSED = "@notes closed"
-"""The task takes no more notes. A handler that is not durable may store this too."""
 ON_CANCEL = "@on-cancel"
 """The broker stores a clean-up under this name."""
 TOOL_STEP = re.compile(r"((?P<tool>.+) (?P<scope>[0-9a-f]{4})[0-9a-f]{16}-\d+)(?: [0-9a-f]{8})?")

@@ -28,7 +28,6 @@ from ._checkpoint_names import (
     FORGET,
     LATE,
     MODEL,
-    NOTES_CLOSED,
     NOW,
     ON_CANCEL,
     PROMPT,
@@ -185,7 +184,7 @@ class History:
         elif name.startswith(REUSED):
             self.answers.reuses.update(await self._value_of(event))
         else:
-            return name in (RULES, DIVERGED, NOTES_CLOSED) or self.note_promise_end(event) is not None
+            return name in (RULES, DIVERGED) or self.note_promise_end(event) is not None
         return True
 
     def note_promise_end(self, event: Event) -> str | None:

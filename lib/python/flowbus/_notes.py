@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 
 from ._attempt import Attempt
-from ._checkpoint_names import NOTES_CLOSED
 from ._handles import Step
 from ._idleness import Wait
 from ._line import Event
@@ -21,13 +20,11 @@ class Notes:
         self._takes = 0
         attempt.last_note = 0
 
-    async def take(self, wait: float, *, closes: bool = False) -> list[Step]:
+    async def take(self, wait: float) -> list[Step]:
         """In a durable handler this is a step, so a later run gets the same notes from the same call."""
         attempt, durable = self._attempt, self._attempt.durable
         steps = [scope for scope in durable.around if scope.step] if durable else []
         if durable is None or steps:
-            if closes:
-                await self._close()
             reading = self._read_until(time.time() + wait)
             await (durable.idleness.wait(Wait("note"), reading) if durable and wait else attempt.act(reading))
             after, last = self._range()
@@ -47,7 +44,7 @@ class Notes:
             if is_new:
                 await attempt.work(durable.order.turn(NEW))
                 durable.history.passed(Wait("note", n=self._range()[0]))
-            after, last = await durable.step(name, lambda: self._find(closes))
+            after, last = await durable.step(name, self._find)
             if is_new:
                 durable.history.is_behind = False
             if self._after < last:
@@ -67,13 +64,7 @@ class Notes:
         after, last = self._range()
         return last > after
 
-    async def _close(self) -> None:
-        checkpoint = {"name": NOTES_CLOSED, "ms": 0, "midText": True}
-        await self._attempt.store({"kind": "checkpoint", "checkpoint": checkpoint})
-
-    async def _find(self, closes: bool) -> list[int]:
-        if closes:
-            await self._close()
+    async def _find(self) -> list[int]:
         await self._attempt.act(self._read_until(0))
         return self._range()
 

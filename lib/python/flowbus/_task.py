@@ -188,11 +188,6 @@ class Task(Content[Data]):
         return [] if self.address is None else await self._notes.take(seconds)
 
     @on_line
-    async def close_notes(self) -> list[Step]:
-        """Like `notes`, for the last ones. From now on, the asker's `send` raises TASK_ENDED."""
-        return [] if self.address is None else await self._notes.take(0, closes=True)
-
-    @on_line
     async def turns(self, *, limit: int = 20, all: bool = False) -> list[Turn]:
         """The earlier done tasks with this one's asker, target, tenant and `conversation`, oldest first.
 
@@ -453,7 +448,6 @@ class BlockingTask(Blocking[Task[Data]]):
     share = blocking(Task.share)
     unshare = blocking(Task.unshare)
     notes = blocking(Task.notes)
-    close_notes = blocking(Task.close_notes)
     turns = blocking(Task.turns)
     sleep = blocking(Task.sleep)
     now = blocking(Task.now)

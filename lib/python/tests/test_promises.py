@@ -1,4 +1,4 @@
-"""Promises and the last notes, in both forms, against a real broker."""
+"""Promises and unread notes, in both forms, against a real broker."""
 
 import asyncio
 import secrets
@@ -54,27 +54,6 @@ def test_a_timeout_is_final_until_a_manual_retry(url, name):
         assert timeouts == [False, True]
         task.retry()
         assert task.result().data == "late"
-
-
-@pytest.mark.parametrize("options", [DURABLE, {}])
-async def test_a_task_reads_all_notes_that_were_accepted_before_it_closed_them(url, name, options):
-    async with flowbus.connect(url) as bus:
-
-        @bus.work(name, **options)
-        async def work(task):
-            notes = [*await task.notes(wait=3600), *await task.close_notes()]
-            await task.ask("Done?")
-            return len(notes)
-
-        task, accepted = await bus.task(capability(name), 1), 0
-        with pytest.raises(FlowbusError, match="takes no more notes"):
-            while True:
-                await task.send("more")
-                accepted += 1
-        async for step in task:
-            if step.kind == "question":
-                await task.answer("yes")
-        assert (await task.result()).data == accepted
 
 
 async def test_the_asker_learns_how_many_notes_came_too_late(url, name):

@@ -46,6 +46,15 @@ describe('A task that waits', function () {
     return worker;
   }
 
+  /** Submits a task, sends it these notes, and answers its question. */
+  async function answered(...notes: string[]): Promise<Task> {
+    const task = await submit('', { conversation: 'chat' });
+    for (const note of notes) await task.send(note);
+    await until('the question', async () => (await task.refresh()).question !== null);
+    await task.answer('yes');
+    return task;
+  }
+
   async function command(...words: string[]): Promise<string> {
     const run = new Run(['task', ...words, '--url', node.url, '--token', root]);
     assert.equal(await run.exit(), 0, run.err);
@@ -295,37 +304,40 @@ describe('A task that waits', function () {
         assert.deepEqual(await resultOf(submit()), ['BAD_OPTION', 'BAD_OPTION']);
       });
 
-      it('shows the asker how many notes came too late', async () => {
+      it('tells the asker of the notes that its handler has not read, and keeps its result', async () => {
         await work(async (task) => [await next(task, DAY), await task.ask('Done?')], options);
-        const unreadOf = async (...notes: string[]): Promise<number | undefined> => {
-          const task = await submit();
-          for (const note of notes) await task.send(note);
-          await until('the question', async () => (await task.refresh()).question !== null);
-          await task.answer('yes');
-          await task.result();
-          return task.unreadNotes;
-        };
-        assert.deepEqual(await Promise.all([unreadOf('read'), unreadOf('read', 'late', 'later')]), [
-          undefined,
-          2,
-        ]);
+        const [read, late] = await Promise.all([answered('read'), answered('read', 'late', 'later')]);
+        assert.deepEqual(await resultOf(read), ['read', 'yes']);
+        await assert.rejects(late.result(), { code: 'NOTES_UNREAD', message: /the last 2 of its notes/ });
+        assert.deepEqual((await late.result({ allowUnread: true })).data, ['read', 'yes']);
+        const { body } = await call(node, root, `GET /v1/tasks/${late.address}`);
+        assert.partialDeepStrictEqual(body, { task: { unreadNotes: 2 }, result: { data: ['read', 'yes'] } });
       });
 
-      it('reads every note that was accepted before it closed its notes', async () => {
-        await work(async (task) => {
-          const notes = [await task.notes.next(), ...(await task.notes.close())];
-          await task.ask('Done?');
-          return notes.length;
-        }, options);
+      it('reads, refuses or reports each note that races with its end', async () => {
+        await work(async (task) => [await task.notes.next(), ...(await task.notes.take())].length, options);
         const task = await submit();
         let accepted = 0;
         while ((await outcomeOf(task.send('more'))) === 'ok') accepted++;
-        await until('the question', async () => (await task.refresh()).question !== null);
-        await assert.rejects(task.send('late'), { code: 'TASK_ENDED' });
-        await task.answer('yes');
-        assert.equal(await resultOf(task), accepted);
+        const read = (await task.result({ allowUnread: true })).json<number>();
+        assert.equal(read + (task.unreadNotes ?? 0), accepted);
+        assert.equal(await outcomeOf(task.result()), read === accepted ? 'ok' : 'NOTES_UNREAD');
       });
     });
+
+  it('counts the notes of a step that its replay skips, and is a turn despite unread notes', async () => {
+    await work(async (task) => {
+      await task.step('read', async () => (await task.notes.next()).text());
+      await task.ask('Done?');
+      return (await task.turns()).length;
+    });
+    const task = await submit('', { conversation: 'chat' });
+    for (const note of ['read', 'late']) await task.send(note);
+    await untilSuspended(task, 'answer');
+    await task.answer('yes');
+    await assert.rejects(task.result(), /the last 1 of its notes/);
+    assert.equal(await resultOf(answered('read')), 1);
+  });
 
   it('is woken from its wait for a note by the note, or by an admin', async () => {
     await work((task) => task.notes.next({ timeout: DAY }).then((note) => note.text(), codeOf));
