@@ -4,10 +4,10 @@
  */
 import { Semaphore } from '../../lib/queues/semaphore.js';
 import type { ScheduleRun, Timing } from '../../lib/wire/schedule.js';
+import { addressOf } from '../control/task-address.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import type { Home } from '../mailboxes/home.js';
 import type { HeapItem } from '../queues/deadline-heap.js';
-import { addressOf } from '../tasks/address.js';
 
 export type StoredRun = Omit<ScheduleRun, 'task'> & { readonly id?: string };
 

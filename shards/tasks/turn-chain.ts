@@ -4,7 +4,7 @@
  */
 import type { TaskRecord } from '../../lib/wire/task.js';
 import { compare, type Place } from '../archive/search.js';
-import { addressOf } from './address.js';
+import { addressOf } from '../control/task-address.js';
 
 export interface Chain {
   /** Newest first. */

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { TASK_STATES, type TaskFilter, type TaskPage, type TaskRecord } from '../../../../lib/wire/task.js';
 import { compare } from '../../../../shards/archive/search.js';
+import { addressOf } from '../../../../shards/control/task-address.js';
 import { atOnce } from '../../../../shards/queues/chores.js';
-import { addressOf } from '../../../../shards/tasks/address.js';
 import { pageOfShard } from '../../../../shards/tasks/lists.js';
 import { noCounts, TaskLists } from '../../../../shards/tasks/task-lists.js';
 
