@@ -360,7 +360,9 @@ paths:
       operationId: sendNote
       tags: [tasks]
       summary: Send a note to a task's worker
-      description: The body is the note. The task must be open.
+      description: >-
+        The body is the note. The task must be open. The note is only stored: if the handler returns without reading the
+        last notes, the task's `unreadNotes` counts them.
       parameters:
         - $ref: '#/components/parameters/changeId'
         - $ref: '#/components/parameters/signature'
