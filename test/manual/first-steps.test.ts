@@ -74,6 +74,14 @@ describe('the first steps of a new user', function () {
     await walk(commandsOf('Recover a job that failed'), recovered);
   });
 
+  it("the README's first task needs only the command line", async () => {
+    const [intro] = read('README.md').split('\n## ');
+    const [work, run] = [...intro.matchAll(/^npx flowbus .*?(?= +#|$)/gm)].map(([line]) => line);
+    const worker = project.type(work);
+    await worker.until('readiness', () => worker.err.includes('working on upper'));
+    await walk([run], [/^HELLO\n$/]);
+  });
+
   function saveExample(heading: string): void {
     const [, section] = read('README.md').split(`\n## ${heading}\n`);
     const [, code] = /^```js\n([\s\S]*?)^```$/m.exec(section) ?? assert.fail('no example');
@@ -89,8 +97,8 @@ describe('the first steps of a new user', function () {
     assert.equal(run.out, 'sensor.kitchen { celsius: 21 }\n');
   });
 
-  it("the README's task runs there too", async () => {
-    saveExample('A task');
+  it("the README's durable task runs there too", async () => {
+    saveExample('A durable task');
     await walk(['node app.mjs'], [/^Published: A short post on otters\.\n$/]);
   });
 
