@@ -28,13 +28,21 @@ export class UserProject {
   private readonly bin = join(this.dir, 'node_modules', '.bin');
   private readonly runs: Run[] = [];
 
-  constructor() {
+  constructor(tree = ROOT) {
     mkdirSync(this.bin, { recursive: true });
-    symlinkSync(ROOT, join(this.dir, 'node_modules', 'flowbus'));
+    this.install(tree);
     const { bin } = JSON.parse(read('package.json')) as { bin: Record<string, string> };
-    for (const [name, path] of Object.entries(bin)) symlinkSync(join(ROOT, path), join(this.bin, name));
+    for (const [name, path] of Object.entries(bin))
+      symlinkSync(join('../flowbus', path), join(this.bin, name));
     // The real npx would find the same programs, and take a second each time.
     writeFileSync(join(this.bin, 'npx'), '#!/bin/sh\nexec "$@"\n', { mode: 0o755 });
+  }
+
+  /** Makes the checkout in `tree` the project's flowbus. Running programs keep the one that they have loaded. */
+  install(tree: string): void {
+    const link = join(this.dir, 'node_modules', 'flowbus');
+    rmSync(link, { force: true });
+    symlinkSync(tree, link);
   }
 
   async startBroker(flags: string, variables: NodeJS.ProcessEnv = {}): Promise<void> {
