@@ -179,6 +179,11 @@ export class EntryLanes {
     return aside === null || (ready !== null && ready.offset < aside.offset) ? ready : aside;
   }
 
+  /** The ready messages with this key in the lanes that have tasks, except for one that holds the key. */
+  *offsetsOfKey(key: string): Generator<number> {
+    for (const lane of this.#lanes) if (lane instanceof FairLane) yield* lane.offsetsOfKey(key);
+  }
+
   isFirstOfKey(entry: MailboxEntry): boolean {
     return this.#lanes[entry.lane]!.isFirstOfKey(entry);
   }

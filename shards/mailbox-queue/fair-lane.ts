@@ -106,6 +106,10 @@ export class FairLane {
     if (next !== null) this.prepend(next);
   }
 
+  offsetsOfKey(key: string): Iterable<number> {
+    return this.#keys.offsetsOf(key);
+  }
+
   isFirstOfKey(entry: MailboxEntry): boolean {
     return this.#keys.isFirst(entry);
   }

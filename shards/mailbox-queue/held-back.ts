@@ -2,6 +2,7 @@
 
 import type { TimingWheel } from '../queues/timing-wheel.js';
 import { EntryList } from './entry-list.js';
+import { KeyOrder } from './key-order.js';
 import { EntryState, MailboxEntry } from './mailbox-entry.js';
 
 /** Messages that wait for a timer: delayed and suspended ones, and failed ones that rest before a retry. */
@@ -10,6 +11,8 @@ export class Pauses {
   delayed = 0;
   /** How many are not due yet: the delayed and the suspended ones, and those that a consumer has put off. */
   notDue = 0;
+  /** The delayed tasks with a key. Null until the first. */
+  delayedKeys: KeyOrder | null = null;
   readonly #notDueList = new EntryList();
   readonly #restingList = new EntryList();
   readonly #wheel: TimingWheel<MailboxEntry>;
@@ -34,7 +37,13 @@ export class Pauses {
     due: number,
   ): void {
     entry.state = state;
-    if (state === EntryState.delayed) this.delayed++;
+    if (state === EntryState.delayed) {
+      this.delayed++;
+      if (entry.key !== '' && entry.party !== null) {
+        this.delayedKeys ??= new KeyOrder();
+        this.delayedKeys.add(entry.key, entry.offset);
+      }
+    }
     const list = this.#listOf(entry);
     if (list === this.#notDueList) this.notDue++;
     list.append(entry);
@@ -42,7 +51,10 @@ export class Pauses {
   }
 
   end(entry: MailboxEntry): void {
-    if (entry.state === EntryState.delayed) this.delayed--;
+    if (entry.state === EntryState.delayed) {
+      this.delayed--;
+      this.delayedKeys?.remove(entry);
+    }
     const list = this.#listOf(entry);
     if (list === this.#notDueList) this.notDue--;
     list.remove(entry);
@@ -93,6 +105,14 @@ export class OrderingKeys {
 
   holderOf(key: string): MailboxEntry | undefined {
     return this.#parked?.get(key)?.holder;
+  }
+
+  /** The holder of the key, and the messages that are parked behind it. */
+  *offsetsOf(key: string): Generator<number> {
+    const parked = this.#parked?.get(key);
+    if (parked === undefined) return;
+    yield parked.holder.offset;
+    for (let entry = parked.head; entry !== null; entry = entry.next) yield entry.offset;
   }
 
   get holders(): MailboxEntry[] {

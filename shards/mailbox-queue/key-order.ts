@@ -1,7 +1,8 @@
-/** The order in which the messages of each key entered a lane. It goes by offsets, because packed messages have no object. */
+/** The order in which the messages of each key entered a lane, or began their delay. It goes by offsets, because packed messages have no object. */
 import type { MailboxEntry } from './mailbox-entry.js';
 
 interface Place {
+  readonly offset: number;
   previous: Place | null;
   next: Place | null;
   /** The message, if its turn came before that of `previous`. It is then in no queue. */
@@ -14,10 +15,15 @@ export class KeyOrder {
 
   add(key: string, offset: number): void {
     if (key === '') return;
-    const place: Place = { previous: this.#lastByKey.get(key) ?? null, next: null, deferred: null };
+    const place: Place = { offset, previous: this.#lastByKey.get(key) ?? null, next: null, deferred: null };
     if (place.previous !== null) place.previous.next = place;
     this.#lastByKey.set(key, place);
     this.#byOffset.set(offset, place);
+  }
+
+  *offsetsOf(key: string): Generator<number> {
+    for (let place = this.#lastByKey.get(key) ?? null; place !== null; place = place.previous)
+      yield place.offset;
   }
 
   isFirst(entry: MailboxEntry): boolean {

@@ -17,6 +17,8 @@ const GROUP_DIGITS = 20;
 
 interface Group {
   readonly name: string;
+  /** Empty until one of its tasks has a job. */
+  key: string;
   /** The number of its tasks in memory. */
   size: number;
   /** Those that may not have begun, oldest first. */
@@ -27,29 +29,48 @@ interface Group {
 }
 
 export interface ReplacementParts {
+  /** The tasks whose jobs have this key, oldest first. */
+  tasksOf(key: string): Task[];
   highestInArchive(group: string): Highest | null;
   /** The task must take this event before any other. */
   onReplaced(task: Task, cancel: TaskEvent): void;
 }
 
-/** The groups of one mailbox. It has none until its first task with `replace`, so that other mailboxes pay nothing. */
+/** The groups of one mailbox. Only the keys that a task with `replace` has had get groups, so that other tasks pay nothing. */
 export class Replacements {
   readonly #byName = new Map<string, Group>();
   readonly #byTask = new Map<Task, Group>();
+  /** The number of groups of each key. While a key has one, all its tasks are in groups. */
+  readonly #keys = new Map<string, number>();
   readonly #parts: ReplacementParts;
 
-  constructor(tasks: Iterable<Task>, parts: ReplacementParts) {
+  constructor(parts: ReplacementParts) {
     this.#parts = parts;
-    for (const task of tasks) if (task.safe !== null) this.add(task);
   }
 
   /** Call this with the first safe message of each task. */
   add(task: Task): void {
+    const key = task.home.mailbox.peek(task.job)?.key ?? '';
+    if (task.record.replace === undefined && !this.#keys.has(key)) return;
+    this.#collect(key);
+    this.#join(task, key);
+  }
+
+  /** Puts the tasks of a key that has no group yet into groups. */
+  #collect(key: string): void {
+    if (key === '' || this.#keys.has(key)) return;
+    for (const task of this.#parts.tasksOf(key)) if (task.safe !== null) this.#join(task, key);
+  }
+
+  /** `key` is empty for a task without a job. */
+  #join(task: Task, key: string): void {
     const { address, replace } = task.record;
-    const key = replace === undefined && isReplaceable(task) ? task.home.mailbox.peek(task.job)?.key : '';
-    const name = key ? groupOf(task.head, key) : replace?.group;
-    if (name === undefined) return;
-    const group = this.#byName.getOrInsertComputed(name, newGroup);
+    const group = this.#byName.getOrInsertComputed(replace?.group ?? groupOf(task.head, key), newGroup);
+    if (group.key === '' && key !== '') {
+      group.key = key;
+      this.#keys.set(key, (this.#keys.get(key) ?? 0) + 1);
+    }
+    if (this.#byTask.has(task)) return;
     this.#byTask.set(task, group);
     group.size++;
     group.waiting.add(task);
@@ -62,13 +83,18 @@ export class Replacements {
     if (group === undefined) return;
     this.#byTask.delete(task);
     group.waiting.delete(task);
-    if (--group.size === 0) this.#byName.delete(group.name);
+    if (--group.size > 0) return;
+    this.#byName.delete(group.name);
+    const others = (this.#keys.get(group.key) ?? 1) - 1;
+    if (others > 0) this.#keys.set(group.key, others);
+    else this.#keys.delete(group.key);
   }
 
   /** What a new task with `replace` is about to do. `earlier` are the tasks that it may cancel. */
   plan(head: Head, call: AskCall): { replace: Replacing; delay: number | undefined; earlier: Task[] } {
     const { order, within = Number.POSITIVE_INFINITY } = call.replace!;
     const group = groupOf(head, call.key!);
+    this.#collect(call.key!);
     const earlier = [...(this.#byName.get(group)?.waiting ?? [])].filter(isReplaceable);
     const now = head.task.createdAt;
     const first = earlier[0]?.record;
@@ -108,7 +134,7 @@ export class Replacements {
 }
 
 function newGroup(name: string): Group {
-  return { name, size: 0, waiting: new Set(), highest: null, hasAskedArchive: false };
+  return { name, key: '', size: 0, waiting: new Set(), highest: null, hasAskedArchive: false };
 }
 
 /** A digest, because a key often names a user, and records are shown to more people than payloads are. */
