@@ -46,7 +46,11 @@ export class TenantLimits {
   /** Call this for each message that leaves the mailbox. */
   remove(entry: Job): void {
     const limit = limitOf(entry);
-    if (limit !== null && --limit.jobs === 0) this.#byName.delete(limit.name);
+    if (limit !== null) this.release(limit);
+  }
+
+  release(limit: TenantLimit): void {
+    if (--limit.jobs === 0) this.#byName.delete(limit.name);
   }
 }
 
@@ -60,7 +64,7 @@ export class TenantLimit implements Party {
   readonly tenant: string | undefined;
   readonly name: string;
   concurrency: number;
-  /** Its jobs in any state. */
+  /** Its jobs in any state, and the places that outlast theirs. */
   jobs = 0;
   isFull = false;
   /** When it last got a free place. The age of its jobs counts from then. */
@@ -72,7 +76,7 @@ export class TenantLimit implements Party {
   #queued = 0;
   /** Its share of `TenantLimits.excess`. */
   #excess = 0;
-  /** The leased jobs whose handlers wait for a subtask or an answer. Null until the first, like `#line`. */
+  /** The leased jobs whose handlers only wait. Null until the first, like `#line`. */
   #idle: Set<Job> | null = null;
   /** The leased jobs that need a place again, oldest first, each with its callbacks. They go before all new jobs. */
   #line: Map<Job, Set<() => void>> | null = null;
@@ -109,6 +113,21 @@ export class TenantLimit implements Party {
   endLease(entry: Job): void {
     this.#vacate(entry);
     this.#update();
+  }
+
+  /** Keeps the place of a leased job beyond its lease, until the result is called. Null if the job has no place. */
+  keepPlace(entry: Job): (() => void) | null {
+    if (this.#idle?.has(entry) || this.#line?.has(entry)) return null;
+    let isKept = true;
+    this.jobs++;
+    this.beginLease();
+    return () => {
+      if (!isKept) return;
+      isKept = false;
+      this.#running--;
+      this.#update();
+      this.#limits.release(this);
+    };
   }
 
   /** The handler of a leased job begins or ends a wait. */

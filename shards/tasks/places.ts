@@ -1,7 +1,10 @@
 /**
- * A task with `tenantConcurrency` gives up its place while its handler waits for a subtask or an answer. Otherwise a parent
- * would block its own subtasks. The home then holds back the end of that wait until the task has a place again, so the
- * limit needs nothing from the worker. mailbox-queue/tenant-limits.ts counts the places.
+ * A task with `tenantConcurrency` gives up its place while its handler waits. Otherwise it would block the task that it
+ * waits for. mailbox-queue/tenant-limits.ts counts the places.
+ *
+ * The worker of a durable handler knows when all branches wait, so it frees the place and takes one again. For any other
+ * handler, and for an SDK of 0.4.0, the home follows the waits for subtasks and answers. It holds back the end of such a
+ * wait until the task has a place again.
  */
 import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import type { TaskAnswer } from '../../lib/wire/task.js';
@@ -19,6 +22,9 @@ const MAX_HOLD = 3000;
 /** Keyed by a parent: the subtask whose end was held back for `MAX_HOLD`, so that the worker must read it again. */
 const rereads = new WeakMap<Task, string>();
 
+/** The durable attempts whose workers do not free their places themselves. */
+const followedRuns = new WeakMap<Task, string | undefined>();
+
 /** The limit that holds for the task's tenant now. A later submission may have changed it. */
 export function currentLimitOf(task: Task): number | undefined {
   const job = task.record.tenantConcurrency === undefined ? null : task.findJob();
@@ -26,10 +32,27 @@ export function currentLimitOf(task: Task): number | undefined {
 }
 
 /** Call this when the handler may have begun or ended a wait, and when its lease is restored. */
-export function followWait(task: Task, isIdle = isAsking(task.record) || task.waitsForChild): void {
-  if (task.record.tenantConcurrency === undefined || !isHeld(task)) return;
-  const job = task.findJob()!;
-  limitOf(job)?.setIdle(job, isIdle);
+export function followWait(task: Task): void {
+  const { head, record } = task;
+  if (record.tenantConcurrency === undefined) return;
+  if (!head.isDurable || followedRuns.get(task) === head.run)
+    setIdle(task, isAsking(record) || task.waitsForChild);
+}
+
+function setIdle(task: Task, isIdle: boolean): void {
+  const job = isHeld(task) ? task.findJob() : null;
+  if (job !== null) limitOf(job)?.setIdle(job, isIdle);
+}
+
+export function freePlace(task: Task): void {
+  setIdle(task, true);
+}
+
+/** Resolves with false if the attempt is over, or still in line after `MAX_HOLD`. It keeps its position in line then. */
+export async function takePlace(task: Task): Promise<boolean> {
+  const { run } = task.head;
+  if (!hasPlace(task, () => setIdle(task, false))) await untilOutOfLine(task);
+  return task.head.run === run && isHeld(task) && !awaitsPlace(task);
 }
 
 /** Whether the handler's wait is over, and the task has no place yet. */
@@ -50,13 +73,18 @@ export function isReread(parent: Task, child: string): boolean {
 /** Wraps the reply to a read with which the handler of `task` waits for an answer, or for one of its subtasks. */
 export function afterPlace(task: Task, call: ReadCall, reply: Reply): Reply {
   if (task.record.tenantConcurrency === undefined) return reply;
-  const { run } = task.head;
+  const { run, isDurable } = task.head;
+  if (isDurable && call.knowsPlace) return reply;
+  if (isDurable) {
+    followedRuns.set(task, run);
+    followWait(task);
+  }
   const { worker } = task.record;
   const isOwn = call.task === task.record.address;
   let { after } = call;
   const endsWait = (answer: TaskAnswer): boolean =>
     isOwn
-      ? answer.steps.some(({ kind }) => kind === 'answer') && !mayBlockParent(task)
+      ? answer.steps.some(({ kind }) => kind === 'answer') && (call.knowsPlace || !mayBlockParent(task))
       : hasEnded(answer.task);
   const release = (answer: TaskAnswer): void => {
     if (!isAttemptOf(task.head, worker!, run!) || !isHeld(task)) reply.fail(lost(task));
@@ -82,16 +110,16 @@ export function afterPlace(task: Task, call: ReadCall, reply: Reply): Reply {
 }
 
 /** A restart gives each lease a place, also one that was in line. So a handler must win its place anew before it goes on. */
-function hasPlace(task: Task): boolean {
+function hasPlace(task: Task, endWait = (): void => followWait(task)): boolean {
   if (awaitsPlace(task)) return false;
-  followWait(task, true);
-  followWait(task);
+  freePlace(task);
+  endWait();
   return !awaitsPlace(task);
 }
 
 /**
- * A handler that is neither durable nor a subtask's keeps its worker's slot while it asks. A parent on that worker may
- * have the place, and wait for this slot. So the handler must go on, even beyond the limit.
+ * In an SDK of 0.4.0, a handler that is neither durable nor a subtask's keeps its worker's slot while it asks. A parent on
+ * that worker may have the place, and wait for this slot. So the handler must go on, even beyond the limit.
  */
 function mayBlockParent(task: Task): boolean {
   if (task.head.isDurable || task.record.parent !== null) return false;

@@ -30,8 +30,8 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'tenants',
     seed: 11,
     file: 'shards/tasks/places.js',
-    right: 'endsWait(answer) && !hasPlace(task)',
-    wrong: 'false',
+    right: 'export async function takePlace(task) {',
+    wrong: 'export async function takePlace(task) { setIdle(task, false); return true;',
   },
   /** A shard sends a topic id to a peer without announcing it to that peer. */
   'third-shard-deaf': {

@@ -35,6 +35,7 @@ from ._slots import Slots
 from ._steps import StepWriter
 from ._stops import STOP_PREFIX, is_stopped, stop_above
 from ._task_calls import LONGEST_READ, TaskCalls
+from ._tenant_place import TenantPlace
 from ._threads import R, log, shielded
 
 # A handler that was stopped has this long (s) to clean up. Then the worker no longer waits for it.
@@ -103,8 +104,30 @@ class Attempt(Scope):
         self.durable: Durable | None = None
         if place.suspend_after is not None and self.record:
             self.durable = Durable(self, place.suspend_after, lambda: place.is_leaving(self))
+        self.is_limited = "tenantConcurrency" in self.record
+        self._tenant_place: TenantPlace | None = None
+        if self.is_limited:
+            self.wait_fields = {"knowsPlace": True}
+            if self.durable is not None:
+                self._tenant_place = TenantPlace(self._line, self._change_place, self._begins_no_step)
         self._life = self._line.spawn(self._live())
-        job.on_lost, job.on_again = self._on_lost, self.writer.store_text
+        job.on_lost, job.on_again = self._on_lost, self._on_again
+
+    def _on_again(self) -> None:
+        self.writer.store_text()
+        if self._tenant_place is not None:
+            self._tenant_place.repeat()
+
+    async def _change_place(self, change: str) -> bool:
+        op = {"op": "read", **(self.parent or {}), "only": [], "place": change}
+        try:
+            return bool((await self.act(self.calls.call(op)))["after"])
+        except FlowbusError as error:
+            self.stop(error)
+            raise
+
+    def _begins_no_step(self) -> bool:
+        return self.durable is not None and self._place.is_leaving(self) and not self.durable.running
 
     async def _live(self) -> None:
         try:
@@ -242,7 +265,7 @@ class Attempt(Scope):
         slots = self._place.slots
         self._life.add_done_callback(lambda _: slots.leave(self))
         await self._settle(last)
-        if self.record and "key" in self.job.event:
+        if self.record and ("key" in self.job.event or self.is_limited):
             self._line.spawn(self._say_stopped())
         await asyncio.wait([self._life], timeout=_GRACE)
         if not self._life.done():
@@ -251,7 +274,7 @@ class Attempt(Scope):
         self._place.left(self)
 
     async def _say_stopped(self) -> None:
-        """The broker keeps the key of a stopped handler until it hears this, or for some seconds."""
+        """The broker keeps a stopped handler's key and place until it hears this, or for some seconds."""
         await asyncio.wait([self._life])
         with contextlib.suppress(FlowbusError):
             op = {"op": "read", **(self.parent or {}), "only": [], "stopped": True}
@@ -338,6 +361,8 @@ class Attempt(Scope):
     def tick(self) -> None:
         if self._waits == 0 and self.ended is None:
             self._place.slots.reclaim(self)
+            if self._tenant_place is not None:
+                self._tenant_place.want(True)
 
     async def act(self, work: Coroutine[Any, Any, R]) -> R:
         """Runs a call of the handler. When the attempt ends, the call raises the reason."""
@@ -401,7 +426,8 @@ class Attempt(Scope):
     async def read(self, kind: str, after: int, until: float) -> Event:
         """A page of the task's steps of one kind. It waits for one until that time of the wall clock."""
         wait = min(max(until - time.time(), 0), LONGEST_READ)
-        return await self.calls.read({**(self.parent or {}), "after": after, "only": [kind]}, wait)
+        op = {**(self.parent or {}), **self.wait_fields, "after": after, "only": [kind]}
+        return await self.calls.read(op, wait)
 
     async def content_of(self, event: Event) -> Step:
         return await self.change(step_of(self._line, self.record["address"], event))
@@ -435,9 +461,14 @@ class Attempt(Scope):
 
     async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R:
         """Lends the slot during the wait. A parent follows a child's steps without one, to their end."""
+        tenant_place = self._tenant_place
         with self.without_clock():
             with self._without_slot():
+                if tenant_place is not None:
+                    tenant_place.want(False)
                 value = await self.act(work)
+                if tenant_place is not None and self._waits == 1 and is_over():
+                    await self.act(tenant_place.take())
             if self._waits == 0 and is_over():
                 await self.act(self._place.slots.take(self))
         return value

@@ -148,6 +148,8 @@ class Scope:
     def __init__(self, calls: TaskCalls) -> None:
         self.calls = calls
         self.parent: Event | None = None
+        self.wait_fields: Event = {}
+        """The further fields of the reads with which it waits."""
         self.priority: str | None = None
         """The default for its tasks. None leaves it to the connection."""
         self._children: dict[str, int] = {}
@@ -502,7 +504,7 @@ class TaskHandle(Generic[Data]):
     def _read_of(self, after: int, only: str | None) -> Event:
         parent = self._scope.parent
         read = check.given(op="read", task=self.address, after=after, only=only and [only], parent=parent)
-        return read | self._pin
+        return read | self._pin | self._scope.wait_fields
 
     async def _read(self, after: int) -> None:
         """Reads the record, and the last step if it lies behind `after`."""

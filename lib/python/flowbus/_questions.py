@@ -77,9 +77,9 @@ class Questions:
             return unanswered.pop(), event
         with attempt.without_clock():
             # A child lends its slot, because its parent may need that for a new attempt first.
-            return n, await (
-                attempt.wait(answer, lambda: True) if attempt.record["parent"] else attempt.act(answer)
-            )
+            # A limited task does too, because the task that gets its tenant's place may need the slot.
+            lends = attempt.record["parent"] or attempt.is_limited
+            return n, await (attempt.wait(answer, lambda: True) if lends else attempt.act(answer))
 
     async def _answer_to(self, question: int, until: float) -> Event:
         """After the time `until`, the broker decides between an answer and the timeout."""

@@ -209,8 +209,15 @@ const READ = {
   history: flag,
   /** With `parent`: delivers the child's job to a worker that is stopping, despite its prefetch. No steps come. */
   take: flag,
-  /** With `run`: the handler has ended after it was told to stop. So the next task of its key may begin. */
+  /** With `run`: the handler has ended after it was told to stop. So the next task of its key or tenant may begin. */
   stopped: flag,
+  /**
+   * With `run`: a durable handler frees its place under `tenantConcurrency`, or waits up to 3 s for one. In the answer,
+   * `after` is 1 if it has a place, and else 0.
+   */
+  place: choice(['free', 'take'] as const),
+  /** For a wait of a task with `tenantConcurrency`: a durable handler uses `place`, and any other has lent its slot. */
+  knowsPlace: flag,
   /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No steps come. */
   spends: flag,
   /** With `run`, for a named budget: reserves the estimate of that call, and frees those of calls that have ended. */

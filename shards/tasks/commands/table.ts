@@ -41,6 +41,7 @@ const COMMANDS = {
   complete: worker.complete,
   fail: worker.fail,
   freeKey: worker.freeKey,
+  changePlace: worker.changePlace,
 
   // A worker, about the subtasks of its task. The first three run at the parent's home, the others at the subtask's.
   submitSubtask: parent.submitSubtask,
@@ -95,6 +96,7 @@ export function commandOf({ caller, call }: TaskQuery): CommandName {
   if (caller.resumes) return 'resumeSubtask';
   if (call.spends || call.reserve) return 'admitModelCall';
   if (call.stopped) return 'freeKey';
+  if (call.place !== undefined) return 'changePlace';
   if (call.ends !== undefined) return 'unfollow';
   if (caller.parent === undefined) return 'read';
   return call.take ? 'claimSubtask' : call.wait ? 'awaitSubtask' : 'readSubtask';

@@ -20,6 +20,7 @@ describe('the command of a call', () => {
     ['read', { call: 'read', take: true }],
     ['unfollow', { call: 'read', ends: 0 }],
     ['freeKey', { call: 'read', run: 'r', stopped: true }],
+    ['changePlace', { call: 'read', run: 'r', place: 'take' }],
     ['admitModelCall', { call: 'read', run: 'r', spends: true }],
     ['readSubtask', { call: 'read' }, ofParent],
     ['awaitSubtask', { call: 'read', wait: 1000 }, ofParent],
