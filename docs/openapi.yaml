@@ -2568,6 +2568,10 @@ components:
         counts: { $ref: '#/components/schemas/TaskCounts' }
         cursor: { $ref: '#/components/schemas/Cursor' }
         missing: { $ref: '#/components/schemas/Missing' }
+        gaps:
+          type: array
+          description: With `turns`, why some turns that belong on this page are gone. Absent if none are.
+          items: { type: string, enum: [deleted, evicted, expired] }
     TaskCounts:
       type: object
       description: >-

@@ -66,7 +66,7 @@ import {
 import { type ResolveOptions, resolve } from './tasks/resolving.js';
 import type { OneTiming, Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/schedules.js';
 import type { Task } from './tasks/task.js';
-import { type AskedTurn, type AskedTurnOptions, askedTurns } from './tasks/turns.js';
+import { type AskedTurn, type AskedTurnOptions, askedTurns, type Turns } from './tasks/turns.js';
 import { type TaskHandler, type TypedHandler, withCheckedInput } from './tasks/typed-handler.js';
 import type { Work, WorkOptions } from './tasks/worker.js';
 
@@ -418,7 +418,7 @@ export class Agent {
     to: Target<Sent, unknown, Returned>,
     conversation: string,
     options?: AskedTurnOptions,
-  ): Promise<AskedTurn<Sent, Returned>[]> {
+  ): Promise<Turns<AskedTurn<Sent, Returned>>> {
     return askedTurns(this.session.asker, to, conversation, options) as Promise<AskedTurn<Sent, Returned>[]>;
   }
 

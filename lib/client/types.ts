@@ -76,7 +76,7 @@ export type { Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/sch
 export type { ShareOptions } from './tasks/sharing.js';
 export type { OnQuestion, Task } from './tasks/task.js';
 export type { Tuned } from './tasks/tuner.js';
-export type { AskedTurn, AskedTurnOptions, Turn, TurnOptions } from './tasks/turns.js';
+export type { AskedTurn, AskedTurnOptions, Turn, TurnOptions, Turns } from './tasks/turns.js';
 export type { DurableTask, PlainTask, TaskHandler } from './tasks/typed-handler.js';
 export type { Work, WorkOptions } from './tasks/worker.js';
 

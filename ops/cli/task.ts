@@ -155,7 +155,7 @@ async function change(
   return Exit.ok;
 }
 
-function ls(given: ListOptions & { all?: boolean }, output: Output): Promise<Exit> {
+async function ls(given: ListOptions & { all?: boolean }, output: Output): Promise<Exit> {
   const options = given.all ? { ...given, history: true, limit: Infinity } : given;
   const row = (task: TaskRecord): string[] => [
     ...[
@@ -172,15 +172,25 @@ function ls(given: ListOptions & { all?: boolean }, output: Output): Promise<Exi
     showWaiting(task, Date.now()) ?? '',
   ];
   const query = filterQueryOf(options, ['mine', 'history', 'turns']);
-  const itemsOf = ({ tasks }: TaskPage) =>
-    tasks.map((task): TaskRecord & { exact: string } => {
+  const gaps = new Set<string>();
+  const itemsOf = (page: TaskPage) => {
+    for (const gap of page.gaps ?? []) gaps.add(gap);
+    return page.tasks.map((task): TaskRecord & { exact: string } => {
       const exact = exactNameOf(task);
       // A script that passes the address on must not reach the newer task.
       return { ...task, address: task.superseded ? exact : task.address, exact };
     });
+  };
   const isRecent = ['history', 'since', 'until', 'parent', 'turns'].every((name) => !query.has(name));
   const hint = isRecent ? 'Add --history to search older ones' : undefined;
-  return list({ what: 'tasks', hint, path: TASKS, query, itemsOf, head: HEAD, row }, options, output);
+  const exit = await list(
+    { what: 'tasks', hint, path: TASKS, query, itemsOf, head: HEAD, row },
+    options,
+    output,
+  );
+  const note = `flowbus: some turns are gone: ${[...gaps].join(', ')}`;
+  if (gaps.size > 0) output.notice(options.json ? JSON.stringify({ event: 'gaps', gaps: [...gaps] }) : note);
+  return exit;
 }
 
 export function addTask(program: Command, output: Output, done: (exit: Exit) => void): void {

@@ -15,25 +15,49 @@ import {
   type TaskRecord,
   type TurnPage,
 } from '../../lib/wire/task.js';
+import { expectAnswer } from '../admin/answers.js';
+import {
+  digestOf,
+  LINKS_AT_ONCE,
+  linkOf,
+  newestBy,
+  placeBefore,
+  type TurnLink,
+} from '../archive/removed-turns.js';
 import type { Place } from '../archive/search.js';
+import { ignoreRefusal } from '../control/task-query.js';
 import { cutPage } from '../queues/pages.js';
 import { hasEnded } from '../tasks/life.js';
 import { cursorOf, placeOf } from '../tasks/lists.js';
 import { noCounts } from '../tasks/task-lists.js';
-import { chainOf, newestBy, placeBefore } from '../tasks/turn-chain.js';
+import { chainOf, indexOf } from '../tasks/turn-chain.js';
 import type { ConnectionContext } from './context.js';
-import { callTaskOnce, listTasks, type TaskClient } from './task-calls.js';
+import { adminOf, callTaskOnce, isOfNamesake, listTasks, type TaskClient } from './task-calls.js';
 
 /** A page looks at this many more tasks than it may give, because some are no turns. */
 const SPARE = 10;
 
 /** Which turns a list gives. */
 interface Selection {
-  readonly conversation: Pick<TaskFilter, 'asker' | 'to' | 'tenant' | 'conversation'>;
+  readonly conversation: Pick<TaskRecord, 'asker' | 'to' | 'tenant'> & { readonly conversation: string };
   readonly start: Place | null;
   /** Whether a task of the conversation counts for the chain. */
   isInChain(task: TaskRecord): boolean;
-  isGiven(turn: TaskRecord): boolean;
+  isWanted(turn: TurnLink): boolean;
+  /** Whether a turn counts as gone, although the archive still has it. */
+  hasExpired(turn: TaskRecord): boolean;
+}
+
+/** It has either a `record` or a `gap`. */
+interface Link extends TurnLink {
+  readonly record?: TaskRecord;
+}
+
+interface Links {
+  readonly links: readonly Link[];
+  /** The place of the older ones. Null if there are none. */
+  readonly rest: Place | null;
+  readonly missing: readonly string[];
 }
 
 /** Like `listTasks`, but also for a call with `turns`. */
@@ -53,7 +77,8 @@ export async function listTasksOrTurns(
     conversation: { asker, to, tenant, conversation },
     start: newestBy(Number.POSITIVE_INFINITY),
     isInChain: () => true,
-    isGiven: ({ state }) => states?.includes(state) ?? true,
+    isWanted: ({ state }) => states?.includes(state) ?? true,
+    hasExpired: () => false,
   });
 }
 
@@ -71,9 +96,9 @@ export async function listEarlierTurns(
     start: placeBefore(held),
     // Of the tasks of its own millisecond, only the finished ones are known to be earlier.
     isInChain: (task) => task.createdAt < createdAt || isTurnOf(held, task),
+    isWanted: (turn) => hasEnded(turn) && states.includes(turn.state),
     // The archive keeps an expired turn only for the tasks that came before its expiry. See archive/needed-turns.ts.
-    isGiven: (turn) =>
-      hasEnded(turn) && states.includes(turn.state) && turn.endedAt! + context.archiveAge >= createdAt,
+    hasExpired: ({ endedAt }) => endedAt !== null && endedAt + context.archiveAge < createdAt,
   });
   return { ...page, states, completeUntil: updatedAt };
 }
@@ -83,24 +108,87 @@ async function pageOfTurns(
   context: ConnectionContext,
   client: TaskClient,
   { cursor, limit }: ListCall,
-  { conversation, start, isInChain, isGiven }: Selection,
+  selection: Selection,
 ): Promise<TaskPage> {
   const counts = noCounts();
-  const from = cursor === null ? start : placeOf(cursor);
+  const from = cursor === null ? selection.start : placeOf(cursor);
   if (from === null) return { tasks: [], cursor: null, counts, missing: [] };
-  const until = Number.isFinite(from.createdAt) ? from.createdAt + 1 : undefined;
-  const filter = { ...conversation, until, subtasks: false, history: true };
-  const { records, rest, missing } = await wholeMilliseconds(context, client, filter, limit + SPARE);
+  const { links, rest, missing } = await linksFrom(context, client, selection, from, limit + SPARE);
   if (missing.length > 0) return { tasks: [], cursor, counts, missing };
-  // No filter selects the tasks without a tenant.
-  const own = records.filter((task) => task.tenant === conversation.tenant && isInChain(task));
-  const { turns, next } = chainOf(own, from);
-  const given = turns.filter(isGiven);
+  const { turns, next } = chainOf(links, from);
+  const wanted = turns.filter(selection.isWanted);
+  const given = wanted.flatMap(({ record }) => record ?? []);
   const [tasks] = cutPage(given, { limit, room: context.maxPayload - 2 * TASK_MARGIN }, false, cursorOf);
   for (const { state } of tasks) counts[state]++;
+  // A gap behind the last turn of a full page belongs to the next page, which its reader may not want.
+  const isFull = tasks.length === limit || tasks.length < given.length;
+  const covered = isFull ? wanted.slice(0, indexOf(wanted, tasks.at(-1)!) + 1) : wanted;
+  const gaps = [...new Set(covered.flatMap(({ gap }) => gap ?? []))];
   const beyond = next && rest && (next.createdAt <= rest.createdAt ? next : rest);
-  const following = given.at(tasks.length) ?? beyond;
-  return { tasks, cursor: following && cursorOf(following), counts, missing };
+  const following = wanted.at(covered.length) ?? beyond;
+  return {
+    tasks,
+    cursor: following && cursorOf(following),
+    counts,
+    missing,
+    ...(gaps.length > 0 && { gaps }),
+  };
+}
+
+/** The links of about `count` tasks, and those of the removed turns among them. */
+async function linksFrom(
+  context: ConnectionContext,
+  client: TaskClient,
+  { conversation, isInChain, hasExpired }: Selection,
+  from: Place,
+  count: number,
+): Promise<Links> {
+  const until = Number.isFinite(from.createdAt) ? from.createdAt + 1 : undefined;
+  const filter = { ...conversation, until, subtasks: false, history: true };
+  const { records, ...listed } = await wholeMilliseconds(context, client, filter, count);
+  if (listed.missing.length > 0) return { ...listed, links: [] };
+  // This comes second, so that a turn that goes in between is not missed by both.
+  const removed = await removedBetween(context, client, conversation, from, listed.rest);
+  // No filter selects the tasks without a tenant.
+  const own = records.filter((task) => task.tenant === conversation.tenant && isInChain(task));
+  const links = [
+    ...own.map(
+      (record): Link => ({ ...linkOf(record), ...(hasExpired(record) ? { gap: 'expired' } : { record }) }),
+    ),
+    // A retry, or another node, may have brought a turn back.
+    ...removed.links.filter((link) => indexOf(records, link) < 0),
+  ];
+  return { ...removed, links: links.filter(({ createdAt }) => createdAt > (removed.rest?.createdAt ?? 0)) };
+}
+
+/** The removed turns from `from` to `rest`. If there are too many, the answer has a later `rest`. */
+async function removedBetween(
+  context: ConnectionContext,
+  client: TaskClient,
+  conversation: Selection['conversation'],
+  from: Place,
+  rest: Place | null,
+): Promise<Links> {
+  const { asker, to } = conversation;
+  const mailbox = context.table.named(to);
+  const maySee =
+    asker === client.name ? !isOfNamesake(context, client, to) : adminOf(client, to) !== undefined;
+  // A node of 0.4.0 does not know this query.
+  if (!mailbox || !maySee || context.cluster.olderNode !== null) return { links: [], rest, missing: [] };
+  const asked = context.queries.home(mailbox, {
+    op: 'removed-turns',
+    mailbox: to,
+    conversation: digestOf(conversation),
+    after: rest?.createdAt ?? 0,
+    upTo: Math.min(from.createdAt, Number.MAX_SAFE_INTEGER),
+  });
+  const links = await asked
+    .then((answer) => expectAnswer(answer, 'removed-turns').links)
+    .catch(ignoreRefusal);
+  if (links === undefined) return { links: [], rest, missing: [mailbox.notice.node] };
+  if (links.length < LINKS_AT_ONCE) return { links, rest, missing: [] };
+  // The oldest millisecond may be incomplete, so it goes to the next page unless it is the only one.
+  return { links, rest: newestBy(Math.min(links.at(-1)!.createdAt, links[0].createdAt - 1)), missing: [] };
 }
 
 /** About `count` of the newest tasks, and the place of the rest. A list has no order within a millisecond, so none is split. */

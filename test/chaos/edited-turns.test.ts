@@ -1,6 +1,7 @@
 /** An edited conversation outlasts the loss of its node, and cannot begin beside the last release. */
 import assert from 'node:assert/strict';
 import type { RunningTask } from '../../lib/client/index.js';
+import type { DeletionPage } from '../../lib/wire/task.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { lastRelease } from '../package/last-release.js';
 import { until } from '../support/until.js';
@@ -9,7 +10,7 @@ import { ProxiedCluster } from './proxied-cluster.js';
 async function chat(task: RunningTask): Promise<string> {
   const turns = await task.turns();
   if (task.data === 'edit') await task.ask('Go?');
-  return turns.map(({ id }) => id).join(' ');
+  return [...turns.map(({ id }) => id), ...(turns.gaps ?? [])].join(' ');
 }
 
 describe('Edited turns in a cluster (long)', function () {
@@ -41,6 +42,14 @@ describe('Edited turns in a cluster (long)', function () {
     const capabilities = cluster.capabilities();
     const { say, seenBy } = await talk(cluster.member('a').url, capabilities);
     for (const id of ['first', 'second']) await seenBy(await say(id));
+    await seenBy(await say('erased', 'first'));
+    await seenBy(await say('kept'));
+    await cluster.untilWhole(capabilities.length);
+    const erasure = `${cluster.member('a').url.replace('ws', 'http')}/v1/tasks?id=erased`;
+    await until('the deletion', async () => {
+      const answer = (await (await fetch(erasure, { method: 'DELETE' })).json()) as Partial<DeletionPage>;
+      return answer.deleted === 0 && answer.missing?.length === 0;
+    });
     const edits = await say('edit', 'first');
     for (const edit of edits) await until('the suspension', async () => !!(await edit.refresh()).suspended);
     await cluster.untilWhole(capabilities.length);
@@ -49,6 +58,7 @@ describe('Edited turns in a cluster (long)', function () {
     assert.deepEqual(await seenBy(edits), ['first']);
     assert.deepEqual(await seenBy(await say('next')), ['first edit']);
     assert.deepEqual(await seenBy(await say('back', 'second')), ['first second']);
+    assert.deepEqual(await seenBy(await say('on', 'kept')), ['first kept deleted']);
   });
 
   describe('with a node of the last release', () => {

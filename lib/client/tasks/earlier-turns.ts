@@ -4,14 +4,20 @@
  */
 import type { FlowbusError } from '../../errors.js';
 import { COPIED_TURNS, TURNS } from '../../wire/checkpoint-names.js';
-import { ADDRESS_DIGITS, type Parent, type TaskRecord, type TurnPage } from '../../wire/task.js';
+import {
+  ADDRESS_DIGITS,
+  type Parent,
+  type TaskRecord,
+  type TurnGap,
+  type TurnPage,
+} from '../../wire/task.js';
 import { fromBase64, utf8 } from '../../wire/text.js';
 import type { Asker } from './asker.js';
 import { dataOf, type TaskInput } from './bodies.js';
 import type { Durable } from './durable/durable.js';
 import { onBehalf } from './on-behalf.js';
 import type { TaskParts } from './task.js';
-import { latest, type ReadTurn, readEach, type Turn } from './turns.js';
+import { latest, type ReadTurn, readEach, readListed, type Turn, type Turns, withGaps } from './turns.js';
 
 /**
  * The value of the checkpoint, which the Python client shares. It stands for the latest `count` of the turns that ended
@@ -23,6 +29,7 @@ interface Choice {
   /** The digits of their addresses. */
   readonly late: readonly string[];
   readonly checksum: number;
+  readonly gaps?: readonly TurnGap[] | undefined;
 }
 
 /** Release 0.4.0 has stored each turn like this. The text of bytes is base64. */
@@ -30,7 +37,7 @@ type CopiedPayload = [encoding: TaskInput['encoding'], text: string];
 type CopiedTurn = [input: CopiedPayload, result: CopiedPayload | null, state?: TaskRecord['state']];
 
 /** Each call gives new values, so a handler may change them. */
-type MakeTurns = () => Turn[];
+type MakeTurns = () => Turns;
 
 const ENDS = ['done', 'failed', 'cancelled'] as const;
 
@@ -54,7 +61,7 @@ export class EarlierTurns {
     this.#durable = durable;
   }
 
-  async latest(limit: number, all: boolean): Promise<Turn[]> {
+  async latest(limit: number, all: boolean): Promise<Turns> {
     const key = limit + (all ? ' all' : '');
     // A step that threw keeps its name, so the read after a failure needs another.
     const load = (): Promise<MakeTurns> =>
@@ -68,11 +75,11 @@ export class EarlierTurns {
 
   async #load(key: string, limit: number, all: boolean): Promise<MakeTurns> {
     const durable = this.#durable;
-    let read: ReadTurn[] | undefined;
+    let read: Turns<ReadTurn> | undefined;
     const choose = async (): Promise<Choice> => {
-      const { records, first } = await latest(this.#parts, listOf(all), limit);
-      read = await readEach(this.#parts, records);
-      return choiceOf(read, (first as TurnPage).completeUntil);
+      const listed = await latest(this.#parts, listOf(all), limit);
+      read = await readListed(this.#parts, listed);
+      return choiceOf(read, (listed.first as TurnPage).completeUntil);
     };
     const hasCopies = durable?.replay.checkpoints.has(COPIED_TURNS + key);
     // A worker of 0.4.0 may have resumed the task, and stored the same turns in its own way.
@@ -82,7 +89,11 @@ export class EarlierTurns {
     if (Array.isArray(stored)) return () => stored.map(turnOfCopy);
     const turns =
       read ?? (await durable!.idleness.work(() => durable!.fetching(this.#readAgain(stored, all))));
-    return () => turns.map((turn) => turnOf(turn, all));
+    return () =>
+      withGaps(
+        turns.map((turn) => turnOf(turn, all)),
+        stored.gaps,
+      );
   }
 
   /** Rejects with REPLAY_DIVERGED. */
@@ -108,9 +119,15 @@ function listOf(all: boolean): Parameters<typeof latest>[1] {
   return { filter: { states: all ? ENDS : ['done'] }, turns: true };
 }
 
-function choiceOf(turns: readonly ReadTurn[], until: number): Choice {
+function choiceOf(turns: Turns<ReadTurn>, until: number): Choice {
   const late = turns.flatMap(({ task }) => (task.endedAt! < until ? [] : digitsOf(task)));
-  return { count: turns.length, until, late, checksum: checksumOf(turns) };
+  return {
+    count: turns.length,
+    until,
+    late,
+    checksum: checksumOf(turns),
+    ...(turns.gaps && { gaps: turns.gaps }),
+  };
 }
 
 function digitsOf({ address }: TaskRecord): string {

@@ -2,7 +2,7 @@
 import { FlowbusError } from '../../errors.js';
 import type { Capability } from './capability.js';
 import type { RunningTask, StepOptions, ToolOptions } from './running-task.js';
-import type { EndedTurn, EndedTurnOptions, Turn, TurnOptions } from './turns.js';
+import type { EndedTurn, EndedTurnOptions, Turn, TurnOptions, Turns } from './turns.js';
 
 /** Its return value is the result of the task. A throw fails the attempt. `TaskHandler<typeof declaration>` is a typed, durable one. */
 export type TaskHandler<C = undefined> =
@@ -17,8 +17,8 @@ export type TypedHandler<Sent, Input, Returned, IsDurable> = (
 interface TypedTask<Sent, Input, Returned> extends RunningTask {
   /** The input, as its schema has returned it. */
   readonly data: Input;
-  turns(options: EndedTurnOptions): Promise<EndedTurn<Sent, Returned>[]>;
-  turns(options?: TurnOptions): Promise<Turn<Sent, Returned>[]>;
+  turns(options: EndedTurnOptions): Promise<Turns<EndedTurn<Sent, Returned>>>;
+  turns(options?: TurnOptions): Promise<Turns<Turn<Sent, Returned>>>;
 }
 
 /** The compiler quotes this text when a handler calls such a method. */

@@ -17,7 +17,7 @@ from ._sending import Reply, Stored
 from ._subscription import INBOX, Subscription
 from ._task import Task
 from ._trace import traceparent
-from ._turns import AskedTurn, Turn
+from ._turns import AskedTurn, Turn, Turns
 from ._usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage
 from ._version import __version__ as __version__
 
@@ -55,6 +55,7 @@ __all__ = [
     "TaskUsage",
     "Timeout",
     "Turn",
+    "Turns",
     "WorkerError",
     "capability",
     "connect",

@@ -19,7 +19,7 @@ from ._durable import Durable
 from ._errors import FlowbusError
 from ._handles import ENDS, Scope, TaskState
 from ._line import Event
-from ._turns import MOST_TURNS, ReadTurn, Turn, latest, read_each
+from ._turns import MOST_TURNS, ReadTurn, Turn, Turns, latest, read_each, read_listed
 
 _ADDRESS_DIGITS = 20
 
@@ -32,21 +32,21 @@ class EarlierTurns:
         self._read: dict[str, list[ReadTurn]] = {}
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    async def get(self, limit: int, all: bool) -> list[Turn]:
+    async def get(self, limit: int, all: bool) -> Turns[Turn]:
         """Each call gives new values, so a handler may change them."""
         check.whole("limit", limit, 1, MOST_TURNS)
         attempt, durable = self._attempt, self._attempt.durable
         if attempt.record.get("conversation") is None:
-            return []
+            return Turns()
         key = f"{limit}{' all' if all else ''}"
         async with self._locks[key]:
             if key not in self._stored:
                 self._stored[key] = await self._step(key, lambda: attempt.act(self._choose(key, limit, all)))
             if isinstance(stored := self._stored[key], list):
-                return [_turn_of_copy(*turn) for turn in stored]
+                return Turns(_turn_of_copy(*turn) for turn in stored)
             if key not in self._read and durable is not None:
                 self._read[key] = await attempt.change(self._read_again(durable, stored, all))
-        return [_turn_of(turn) for turn in self._read[key]]
+        return Turns(map(_turn_of, self._read[key]), stored.get("gaps", ()))
 
     async def _step(self, key: str, choose: Callable[[], Any]) -> Any:
         if (durable := self._attempt.durable) is None:
@@ -65,10 +65,11 @@ class EarlierTurns:
 
     async def _choose(self, key: str, limit: int, all: bool) -> Event:
         records, first = await latest(self._scope, _filters(all), limit)
-        turns = self._read[key] = await read_each(self._scope, records)
+        turns = self._read[key] = await read_listed(self._scope, records)
         until = first["completeUntil"]
         late = [_digits_of(turn.record) for turn in turns if turn.record["endedAt"] >= until]
-        return {"count": len(turns), "until": until, "late": late, "checksum": _checksum_of(turns)}
+        choice = {"count": len(turns), "until": until, "late": late, "checksum": _checksum_of(turns)}
+        return choice | check.given(gaps=list(turns.gaps) or None)
 
     async def _read_again(self, durable: Durable, choice: Event, all: bool) -> list[ReadTurn]:
         """Raises REPLAY_DIVERGED."""

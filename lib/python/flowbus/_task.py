@@ -31,7 +31,7 @@ from ._step_call import run_blocking_step, run_step
 from ._step_run import StepRun, Tries
 from ._threads import Blocking, R, blocking, blocking_as, on_line
 from ._tools import MOST_TOOL_NAME, ToolRun, Tools
-from ._turns import Turn
+from ._turns import Turn, Turns
 from ._usage import MOST_TOKENS
 
 _YEAR = 366 * 86_400
@@ -188,12 +188,13 @@ class Task(Content[Data]):
         return [] if self.address is None else await self._notes.take(seconds)
 
     @on_line
-    async def turns(self, *, limit: int = 20, all: bool = False) -> list[Turn]:
+    async def turns(self, *, limit: int = 20, all: bool = False) -> Turns[Turn]:
         """The earlier done tasks with this one's asker, target, tenant and `conversation`, oldest first.
 
         It gives the latest `limit` of them, at most 1,000. Without a conversation there are none.
         A durable handler gets the same ones in every replay. Raises BAD_OPTION in a subtask.
         `all` includes the cancelled and failed tasks, which a turn's `state` tells apart.
+        If some turns are gone, the list's `gaps` says why.
         """
         return await self._turns.get(limit, all)
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from types import EllipsisType
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Generic, Literal, NamedTuple, TypeVar, cast
 
 from . import _checks as check
 from ._asking import PAGE, Asker, look_up, read_page
@@ -14,9 +14,11 @@ from ._content import Content
 from ._errors import FlowbusError
 from ._handles import Scope, TaskHandle, TaskState
 from ._line import Event
-from ._threads import on_line
+from ._threads import log, on_line
 
 H = TypeVar("H")
+T = TypeVar("T")
+Gap = Literal["deleted", "evicted", "expired"]
 MOST_TURNS = 1000
 # All turns of a call are in memory at once.
 _MOST_MIB = 256
@@ -62,6 +64,17 @@ class AskedTurn(Turn, Generic[H]):
         return cast(TaskHandle, self.task).state
 
 
+class Turns(list[T]):
+    """A list of turns, oldest first."""
+
+    gaps: tuple[Gap, ...]
+    """Why turns that belong here are gone: `deleted`, `evicted` or `expired`. Empty if none are."""
+
+    def __init__(self, turns: Iterable[T] = (), gaps: Iterable[Gap] = ()) -> None:
+        super().__init__(turns)
+        self.gaps = tuple(sorted(set(gaps)))
+
+
 class ReadTurn(NamedTuple):
     record: Event
     task: TaskHandle
@@ -77,7 +90,7 @@ async def turns(
     *,
     tenant: str | EllipsisType | None = ...,
     limit: int = 20,
-) -> list[AskedTurn[TaskHandle]]:
+) -> Turns[AskedTurn[TaskHandle]]:
     """The latest turns of a conversation, oldest first, each with its input and its result.
 
     Args:
@@ -93,8 +106,8 @@ async def turns(
         history=True,
     )
 
-    async def find(target: Event) -> list[Event]:
-        tasks = (await latest(scope, filters | target, limit))[0] if tenant is ... else []
+    async def find(target: Event) -> Turns[Event]:
+        tasks = (await latest(scope, filters | target, limit))[0] if tenant is ... else Turns()
         if any(record.get("tenant") for record in tasks):
             problem = (
                 f"The conversation {conversation} has turns of a tenant, and another may use the same name."
@@ -102,21 +115,35 @@ async def turns(
             raise FlowbusError("BAD_OPTION", f"{problem} Pass the option tenant.")
         return (await latest(scope, filters | target | {"turns": True}, limit))[0]
 
-    read = await read_each(scope, await look_up(to or check.target(to), find))
-    return [AskedTurn(input.data, result and result.data, task) for _, task, input, result in read]
+    read = await read_listed(scope, await look_up(to or check.target(to), find))
+    asked = (AskedTurn(input.data, result and result.data, task) for _, task, input, result in read)
+    return Turns(asked, read.gaps)
 
 
 async def latest(
     scope: Scope, filters: Event, limit: int, is_meant: Callable[[Event], bool] = lambda _: True
-) -> tuple[list[Event], Event]:
+) -> tuple[Turns[Event], Event]:
     """The latest `limit` records of a list, oldest first, and its first page."""
     op: Event = {"op": "tasks", **filters, "limit": min(limit, PAGE)}
     page = first = await read_page(scope.calls, op)
     records = list(filter(is_meant, page["tasks"]))
+    gaps = page.get("gaps", [])
     while page["cursor"] is not None and len(records) < limit:
-        page = await read_page(scope.calls, op | {"cursor": page["cursor"]})
+        # A longer page would bring the gaps among older turns.
+        most = min(limit - len(records), PAGE)
+        page = await read_page(scope.calls, op | {"cursor": page["cursor"], "limit": most})
         records += filter(is_meant, page["tasks"])
-    return records[:limit][::-1], first
+        gaps += page.get("gaps", [])
+    return Turns(reversed(records), gaps), first
+
+
+async def read_listed(scope: Scope, records: Turns[Event]) -> Turns[ReadTurn]:
+    """Like `read_each`, with the gaps. Nobody has chosen an eviction, so that is logged too."""
+    if "evicted" in records.gaps:
+        problem = "A full archive has evicted turns of a conversation, so turns() gives the others."
+        log.warning("%s Raise archiveSize.", problem)
+    found = await read_each(scope, records)
+    return Turns(found, (*records.gaps, "deleted") if len(found) < len(records) else records.gaps)
 
 
 async def read_each(scope: Scope, records: list[Event]) -> list[ReadTurn]:

@@ -19,7 +19,7 @@ class Budget:
     """Limits for a task and all tasks below it. An omitted one does not apply."""
 
     name: str | None = None
-    """All tasks of one owner with this name share `tokens`. A submission with a new limit changes it for all."""
+    """All tasks of one owner with this name share `tokens`. A submitted new limit holds for all."""
     tokens: int | None = None
     """Once this many are used, no further model call begins."""
     tasks: int | None = None

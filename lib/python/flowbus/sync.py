@@ -17,7 +17,7 @@ from ._signals import at_first_signal
 from ._subscription import BlockingSubscription as Subscription
 from ._task import BlockingTask as Task
 from ._threads import Blocking, P, blocking, blocking_as, wait
-from ._turns import AskedTurn
+from ._turns import AskedTurn, Turns
 
 __all__ = ["Bus", "Message", "Schedule", "Subscription", "Task", "TaskHandle", "connect"]
 
@@ -40,7 +40,9 @@ class Bus(Blocking[_bus.Bus]):
     task = blocking_as(TaskHandle, _bus.Bus.task)
     tasks = blocking_as(lambda found: [TaskHandle(each) for each in found], _bus.Bus.tasks)
     turns = blocking_as(
-        lambda found: [AskedTurn(each.input, each.result, TaskHandle(each.task)) for each in found],
+        lambda found: Turns(
+            (AskedTurn(each.input, each.result, TaskHandle(each.task)) for each in found), found.gaps
+        ),
         _bus.Bus.turns,
     )
     resolve = blocking(_bus.Bus.resolve)

@@ -64,6 +64,28 @@ def test_after_edits_a_turn_or_starts_over(url, name):
             say("lost", after="z")
 
 
+def test_a_deleted_edit_leaves_a_gap_and_still_replaces_its_turns(url, name):
+    to = capability(name)
+    with flowbus.sync.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        def chat(task):
+            turns = task.turns()
+            task.sleep("replay", 0.05)
+            return [[turn.id for turn in turns], list(turns.gaps)]
+
+        def say(id, **options):
+            return bus.task(to, id, id=id, conversation="ann", **options)
+
+        assert [say(id).result().data for id in "ab"] == [[[], []], [["a"], []]]
+        (edit := say("edit", after="a")).result()
+        httpx.delete(
+            f"{url.replace('ws', 'http').rstrip('/')}/v1/tasks/{edit.address}", trust_env=False, timeout=60
+        )
+        assert say("c").result().data == [["a"], ["deleted"]]
+        assert [bus.turns(to, "ann", limit=limit).gaps for limit in (1, 2)] == [(), ("deleted",)]
+
+
 async def test_a_replay_stops_once_a_turn_is_deleted(url, name):
     async def chat(task):
         await task.turns()
@@ -77,7 +99,7 @@ async def test_a_replay_stops_once_a_turn_is_deleted(url, name):
         await (secret := await bus.task(capability(name), "secret", conversation="ann")).result()
         await suspended(last := await bus.task(capability(name), "last", conversation="ann"), "answer")
         assert await verdicts() == []
-        async with httpx.AsyncClient(trust_env=False) as http:
+        async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
             await http.delete(f"{url.replace('ws', 'http').rstrip('/')}/v1/tasks/{secret.address}")
         assert await verdicts() == ["stops"]
         await answer(last, "yes")

@@ -1,6 +1,7 @@
 /** Edited turns, and the turns of a replay. apps.test.ts has the turns of a plain conversation. */
 import assert from 'node:assert/strict';
-import type { Agent, RunningTask, Task, TaskOptions } from '../../../lib/client/index.js';
+import { randomBytes } from 'node:crypto';
+import type { Agent, RunningTask, Task, TaskOptions, Turns } from '../../../lib/client/index.js';
 import type { TaskPage, TaskRecord } from '../../../lib/wire/task.js';
 import { checkReplay } from '../../../ops/testing/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
@@ -12,11 +13,13 @@ import { call, joinWith, startSecured, tokenFor } from '../security/secured.js';
 
 const DURABLE = { durable: true, suspendAfter: 0, concurrency: 50 } as const;
 
-/** Answers with the ids of its turns. The input `wait` makes it do so in a replay. */
+const idsOf = (turns: Turns): string => [...turns.map(({ id }) => id), ...(turns.gaps ?? [])].join(' ');
+
+/** Answers with the ids of its turns, and their gaps. The input `wait` makes it do so in a replay. */
 async function chat(task: RunningTask): Promise<string> {
   const turns = await task.turns({ limit: 1000 });
   if (task.data === 'wait') await task.ask('Go?');
-  return turns.map(({ id }) => id).join(' ');
+  return idsOf(turns);
 }
 
 describe('The turns of a conversation', function () {
@@ -32,12 +35,19 @@ describe('The turns of a conversation', function () {
   const say = (id: string, options: TaskOptions = {}, text = id): Promise<Task> =>
     asker.task(to, text, { id, conversation: 'c', key: 'c', ...options });
   const seenBy = async (task: Task | Promise<Task>): Promise<string> => (await (await task).result()).text();
-  const shown = async (options = {}): Promise<string> =>
-    (await asker.turns(to, 'c', options)).map(({ id }) => id).join(' ');
+  const shown = async (options = {}): Promise<string> => idsOf(await asker.turns(to, 'c', options));
+  const erase = async (filter: string): Promise<unknown> =>
+    (await call(node, root, `DELETE /v1/tasks?capability=${to.capability}&${filter}`)).body.deleted;
   const waiting = async (id: string, options?: TaskOptions): Promise<Task> => {
     const task = await say(id, options, 'wait');
     await until('the suspension', async () => (await task.refresh()).suspended !== undefined);
     return task;
+  };
+  const restart = async (others: Parameters<typeof startSecured>[0]): Promise<void> => {
+    await closeAgents();
+    await node.stop();
+    node = await startSecured({ ...settings, ...others });
+    await joinAndWork();
   };
   const joinAndWork = async (): Promise<void> => {
     asker = await joinWith(node, 'web');
@@ -63,14 +73,13 @@ describe('The turns of a conversation', function () {
     assert.equal(await shown(), 'a b2 d');
     const back = await waiting('back', { after: 'c' });
     assert.equal(back.after, 'c');
-    await closeAgents();
-    await node.stop();
-    node = await startSecured({ ...settings, dataDir });
-    await joinAndWork();
+    assert.equal(await erase('id=b2'), 1);
+    await restart({ dataDir });
     const [found] = (await asker.tasks({ to, id: 'back' })).tasks;
     await found.answer('yes');
     assert.equal(await seenBy(found), 'a b c');
     assert.equal(await shown({ limit: 3 }), 'b c back');
+    assert.equal(await seenBy(say('d2', { after: 'd' })), 'a d deleted');
     assert.equal(await seenBy(say('new', { after: null })), '');
     assert.equal(await seenBy(say('e')), 'new');
     assert.equal(await shown(), 'new e');
@@ -82,6 +91,34 @@ describe('The turns of a conversation', function () {
     assert.equal(await shown({ limit: 1000 }), ids.join(' '));
     await (await say('edit', { after: 'm1', delay: 60_000 })).cancel();
     assert.equal(await seenBy(say('next')), 'm0 m1');
+  });
+
+  it('stay replaced when their edit is deleted, and show the gap to all who may read them', async () => {
+    for (const id of ['a', 'b']) await seenBy(say(id));
+    await seenBy(say('edit', { after: 'a' }));
+    await erase('id=edit');
+    const replayed = await waiting('next');
+    await replayed.answer('yes');
+    assert.equal(await seenBy(replayed), 'a deleted');
+    assert.deepEqual([await shown({ limit: 2 }), await shown({ limit: 1 })], ['a next deleted', 'next']);
+    assert.equal(await shown({ tenant: 'acme' }), '');
+    const list = `GET /v1/tasks?turns=true&capability=${to.capability}&conversation=c&asker=web`;
+    const gapsFor = async (token: string): Promise<unknown> => (await call(node, token, list)).body.gaps;
+    assert.deepEqual([await gapsFor(root), await gapsFor(await tokenFor('other'))], [['deleted'], undefined]);
+    const words = `task ls --turns --capability ${to.capability} --conversation c --asker web`.split(' ');
+    const command = new Command(['--token', root, ...words], node.url);
+    assert.equal(await command.exit(), 0, command.err);
+    assert.match(command.err, /some turns are gone: deleted/);
+  });
+
+  it('go on across more deleted turns than a page has, and have no gap where an edit has replaced those', async () => {
+    await seenBy(say('a'));
+    await seenBy(say('b'));
+    await seenBy(say('gone', { after: 'a' }));
+    await Promise.all(Array.from({ length: 120 }, (_, n) => seenBy(say(`gone${n}`, { key: undefined }))));
+    await until('the deletion', async () => (await erase('idPrefix=gone')) === 0);
+    assert.equal(await shown(), 'a deleted');
+    assert.equal(await seenBy(say('back', { after: 'b' })), 'a b');
   });
 
   it('keep the edit with the highest `order`, although an older edit comes later', async () => {
@@ -175,23 +212,37 @@ describe('The turns of a conversation', function () {
     await last.answer('yes');
     await assert.rejects(last.result(), /REPLAY_DIVERGED: A turn .* deleted/);
     await last.cancel();
-    assert.equal(await seenBy(say('next')), 'b');
+    assert.equal(await seenBy(say('next')), 'b deleted');
+  });
+
+  it('go on with a gap and an error event when a full archive has evicted them all', async () => {
+    await restart({ dataDir: tempDir('turns'), archiveSize: 512 * 1024 });
+    const errors: string[] = [];
+    asker.on('error', ({ code }) => errors.push(code));
+    await seenBy(asker.task(to, 'My name is Ann.', { conversation: 'c' }));
+    await until('the eviction', async () => {
+      await seenBy(asker.task(to, randomBytes(50_000)));
+      return (await shown()) === 'evicted';
+    });
+    assert.deepEqual(errors, ['PAYLOAD_GONE']);
+    assert.equal(await seenBy(say('next')), 'evicted');
   });
 
   it('outlast archiveAge for the replay of an open task, but not for a new one', async () => {
-    await closeAgents();
-    await node.stop();
-    node = await startSecured({ ...settings, dataDir: tempDir('turns'), taskAge: 1000, archiveAge: 2000 });
-    await joinAndWork();
+    await restart({ dataDir: tempDir('turns'), taskAge: 1000, archiveAge: 2000 });
     const has = async (id: string): Promise<boolean> =>
       (await asker.tasks({ to, id, history: true })).tasks.length > 0;
-    await seenBy(say('a'));
-    const open = await waiting('open', { key: 'other' });
-    await seenBy(say('elsewhere', { conversation: 'd' }));
+    // The open task must come before the turn's expiry, however slow the machine is.
+    const turn = await waiting('a');
+    const open = await say('open', {}, 'wait');
+    await turn.answer('yes');
+    await until('the question', async () => (await open.refresh()).suspended !== undefined);
+    await seenBy(say('elsewhere', { conversation: 'd', key: 'd' }));
     await until('the expiry of a later task', async () => !(await has('elsewhere')));
-    assert.equal(await seenBy(say('new')), '');
+    assert.equal(await seenBy(say('new', { key: 'other' })), 'expired');
     await open.answer('yes');
     assert.equal(await seenBy(open), 'a');
     await until('the expiry of the turn', async () => !(await has('a')));
+    assert.match(await shown(), /expired$/);
   });
 });

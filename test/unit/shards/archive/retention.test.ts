@@ -7,6 +7,7 @@ import Libsql from 'libsql';
 import { generatedId } from '../../../../lib/wire/task-ids.js';
 import { Database } from '../../../../shards/archive/database.js';
 import { usedBytes } from '../../../../shards/archive/lookups.js';
+import { digestOf, removedTurnsIn } from '../../../../shards/archive/removed-turns.js';
 import { tombstoneOf } from '../../../../shards/archive/rows.js';
 import { C } from '../../../../shards/telemetry/counters.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -180,6 +181,24 @@ describe('the retention of archived tasks', () => {
       await until('the sweep', () => !disk.ids.includes('old'));
       assert.deepEqual(disk.ids, silent.length > 0 ? turns : ['needed']);
     }
+  });
+
+  it('keeps the links of evicted turns within their share, and without their names, until archiveAge', async () => {
+    const disk = new Disk(LIMIT);
+    const endedAt = Date.now() - 3 * DAY;
+    const turns = Array.from({ length: 600 }, (_, i) =>
+      recordOf(`secret-${i}`, { conversation: `secret-${i}`, endedAt: endedAt + i }),
+    );
+    const gapsOf = (at: number) => {
+      const query = { mailbox: '', conversation: digestOf(turns[at]), after: 0, upTo: Date.now() };
+      return disk.archive.read(removedTurnsIn, { op: 'removed-turns', ...query })!.map(({ gap }) => gap);
+    };
+    await disk.add(...turns.map((turn) => rowOf(turn)));
+    await fill(disk, 'busy');
+    assert.deepEqual([gapsOf(0), gapsOf(599)], [[], ['evicted']]);
+    assert.doesNotMatch(String(disk.archive.read((db) => db.all('SELECT * FROM removed_turns'))), /secret/);
+    await disk.archive.run('forgetRemovedTurns', Date.now(), LIMIT);
+    assert.deepEqual(gapsOf(599), []);
   });
 
   it('overwrites a deleted task, and gives its room back to the disk', async () => {

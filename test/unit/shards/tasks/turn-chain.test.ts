@@ -1,13 +1,17 @@
 import assert from 'node:assert/strict';
 import type { TaskRecord } from '../../../../lib/wire/task.js';
-import { chainOf, newestBy } from '../../../../shards/tasks/turn-chain.js';
+import { linkOf, newestBy } from '../../../../shards/archive/removed-turns.js';
+import { chainOf } from '../../../../shards/tasks/turn-chain.js';
 import { recordOf } from '../archive/disk.js';
 
 const turn = (id: string, createdAt: number, given: Partial<TaskRecord> = {}): TaskRecord =>
   recordOf(id, { endedAt: createdAt, ...given });
 const linkTo = ({ id, createdAt }: TaskRecord) => ({ after: id, afterCreatedAt: createdAt });
 const idsOf = (...records: TaskRecord[]): string =>
-  chainOf(records, newestBy(Number.POSITIVE_INFINITY))
+  chainOf(
+    records.map((record) => ({ ...linkOf(record), id: record.id })),
+    newestBy(Number.POSITIVE_INFINITY),
+  )
     .turns.map(({ id }) => id)
     .join(' ');
 
@@ -21,7 +25,7 @@ describe('The chain of turns', () => {
   });
 
   it('ends at a turn that has started over', () => {
-    assert.deepEqual(chainOf([a, turn('new', 2, { after: null }), c], newestBy(3)).next, null);
+    assert.deepEqual(chainOf([a, turn('new', 2, { after: null }), c].map(linkOf), newestBy(3)).next, null);
     assert.equal(idsOf(a, turn('new', 2, { after: null }), c), 'c new');
   });
 

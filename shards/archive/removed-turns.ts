@@ -1,0 +1,88 @@
+/**
+ * A turn that leaves the archive leaves its link in the chain of its conversation behind. So later turns know of the gap,
+ * and a removed edit still replaces its turns. A link has nothing that a user has written.
+ *
+ * A tombstone brings the link of a deleted turn to all nodes. Each node notes its own evictions and expiries.
+ */
+import { hash } from 'node:crypto';
+import { ADDRESS_DIGITS, type TaskFilter, type TaskRecord, type TurnGap } from '../../lib/wire/task.js';
+import type { Query } from '../control/query.js';
+import { addressOf } from '../control/task-address.js';
+import { asBytes, type Database } from './database.js';
+
+type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
+
+/** The part of a task that tasks/turn-chain.ts needs. */
+export interface TurnLink extends Place, Pick<TaskRecord, 'state' | 'startedAt' | 'endedAt'> {
+  /** The place of the turn before it. Null if it starts its conversation over. */
+  readonly before: Place | null;
+  /** Why the turn is gone, if it is. */
+  readonly gap?: TurnGap | undefined;
+}
+
+export interface RemovedTurn {
+  /** See `digestOf`. */
+  readonly conversation: string;
+  readonly link: TurnLink;
+}
+
+/** The links in one answer, which must fit into a query between nodes. */
+export const LINKS_AT_ONCE = 100;
+/** About the bytes of a link in the file. Links may take an eighth of the archive, or else `LEAST_LINKS`. */
+const LINK_SIZE = 320;
+const LEAST_LINKS = 256;
+
+/** The place of whichever task is the newest by this time. */
+export function newestBy(createdAt: number): Place {
+  return { createdAt, address: '' };
+}
+
+export function linkOf(turn: TaskRecord): TurnLink {
+  const { address, createdAt, state, startedAt, endedAt } = turn;
+  return { address, createdAt, state, startedAt, endedAt, before: placeBefore(turn) };
+}
+
+export function placeBefore(turn: TaskRecord): Place | null {
+  const { to, asker, createdAt, after, afterCreatedAt, replace, replacedBy } = turn;
+  // The link of an edit that came too late would skip the edit that has won. A retry clears `replacedBy`.
+  if (after === undefined || (replace?.outdated && replacedBy !== undefined)) return newestBy(createdAt);
+  return after === null ? null : { createdAt: afterCreatedAt!, address: addressOf(to, asker, after) };
+}
+
+export function digestOf(of: TaskRecord | TaskFilter): string {
+  const names = [of.to, of.asker, of.tenant, of.conversation];
+  return hash('sha256', JSON.stringify(names), 'hex').slice(0, ADDRESS_DIGITS);
+}
+
+/** Undefined unless the task is a turn. */
+export function removedTurnOf(task: TaskRecord | null, gap: TurnGap): RemovedTurn | undefined {
+  if (!task?.conversation || task.parent !== null) return undefined;
+  return { conversation: digestOf(task), link: { ...linkOf(task), gap } };
+}
+
+export function addRemovedTurn(db: Database, { conversation, link }: RemovedTurn, now: number): void {
+  const digits = link.address.slice(0, ADDRESS_DIGITS);
+  const values = [conversation, link.createdAt, digits, now, JSON.stringify(link)];
+  db.run('REPLACE INTO removed_turns VALUES (?, ?, ?, ?, ?)', values);
+}
+
+/** The newest links within the times of the query, newest first. */
+export function removedTurnsIn(
+  db: Database,
+  { conversation, after, upTo }: Query<'removed-turns'>,
+): TurnLink[] {
+  if (!db.hasGapTable) return [];
+  const sql = `SELECT ${asBytes('link')} FROM removed_turns
+    WHERE conversation = ? AND created > ? AND created <= ? ORDER BY created DESC LIMIT ${LINKS_AT_ONCE}`;
+  return db.all<[Buffer]>(sql, [conversation, after, upTo]).map(([link]) => JSON.parse(link.toString()));
+}
+
+/** The last `rowid` of the links that may go: those that were added by the time `addedBy`, and those beyond their share of `limit` bytes. */
+export function lastSurplusLink(db: Database, addedBy: number, limit: number): number {
+  const most = Math.max(LEAST_LINKS, Math.floor(limit / 8 / LINK_SIZE));
+  const last = db.number('SELECT max(rowid) FROM removed_turns');
+  const young = db.number('SELECT rowid FROM removed_turns WHERE removed > ? ORDER BY rowid LIMIT 1', [
+    addedBy,
+  ]);
+  return young === 0 ? last : Math.max(young - 1, last - most);
+}
