@@ -15,6 +15,7 @@ import { until } from '../support/until.js';
 const TOPICS = Array.from({ length: 8 }, (_, i) => `jobs.${i}`);
 const NAMES = ['a', 'b', 'c'];
 const CLUSTER = ['--mesh-port=0', '--replicas=2', `--mesh-secret=${'s'.repeat(32)}`];
+const EDIT = { capability: 'edit' };
 const PATIENT = { limit: 90_000 };
 
 describe('backup and restore', function () {
@@ -132,6 +133,35 @@ describe('backup and restore', function () {
     await until('all acked jobs', () => jobs.every((job) => got.has(job)), PATIENT);
   }
 
+  async function submitForTenant({ url }: Member): Promise<void> {
+    const agent = await join(url, 'web');
+    const options = { tenant: 'acme', waitForWorker: true };
+    for (const id of ['first', 'second'])
+      await agent.task(EDIT, '', { ...options, id, tenantConcurrency: 1 });
+    await agent.task(EDIT, '', { ...options, id: 'v5', key: 'k', delay: 3_600_000, replace: { order: 5 } });
+  }
+
+  /** The tasks of `submitForTenant` still have their limit and their order, and can be replaced. */
+  async function expectTenant({ url }: Member): Promise<void> {
+    const agent = await join(url, 'web');
+    const edit = (order: number) =>
+      agent.task(EDIT, '', { tenant: 'acme', id: `v${order}`, key: 'k', replace: { order } });
+    const gate = Promise.withResolvers<void>();
+    const begun: string[] = [];
+    await agent.work(
+      EDIT.capability,
+      ({ id }) => (begun.push(id) && id === 'first' ? gate.promise : undefined),
+      { concurrency: 5 },
+    );
+    const [late, newest, stored] = [await edit(4), await edit(6), await edit(5)];
+    await newest.result();
+    assert.deepEqual([late.replacedBy, stored.replacedBy], [stored.address, newest.address]);
+    await until('the first task', () => begun.includes('first'));
+    assert.deepEqual(begun.toSorted(), ['first', 'v6']);
+    gate.resolve();
+    await until('the second task', () => begun.includes('second'));
+  }
+
   async function expectRefused(dataDir: string, peer: Member): Promise<void> {
     const { run } = await start('c', dataDir, ...CLUSTER, `--join=${peer.address}`);
     await run!.until('the refusal', () => run!.err.includes('MESH_REFUSED'));
@@ -144,6 +174,7 @@ describe('backup and restore', function () {
     await consume([node]);
     await closeAgents();
     await archiveTask([node]);
+    await submitForTenant(node);
     const agent = await join(node.url);
     await agent.subscribe('churn', () => {}, { group: 'g' });
     const churn = () =>
@@ -161,6 +192,7 @@ describe('backup and restore', function () {
       await stopAll();
       const restored = await start('a', dataDir);
       await expectJobs([restored], acked);
+      await expectTenant(restored);
       assert.equal(await runTask(restored, 'second run'), 'first run');
     }
   });

@@ -8,7 +8,10 @@ import { PATIENT, ProxiedCluster } from './proxied-cluster.js';
 
 const TO = { capability: 'report' };
 
-/** Two tasks run while `crash` happens, and four wait. The first was submitted with a higher limit than the others. */
+/**
+ * Two tasks run while `crash` happens, and four wait. The first was submitted with a higher limit than the others. Two
+ * more wait inside a step for a promise, which comes only when the others have ended.
+ */
 async function checkLimitThrough(urls: string[], crash: () => Promise<void>): Promise<void> {
   const [asker, worker] = [await join(urls, 'asker'), await join(urls, 'worker')];
   for (const agent of [asker, worker]) agent.on('error', () => {});
@@ -17,14 +20,19 @@ async function checkLimitThrough(urls: string[], crash: () => Promise<void>): Pr
   let [running, most] = [0, 0];
   await worker.work(
     TO.capability,
-    async ({ id, tenant }) => {
-      if (tenant !== 'acme') return;
+    async (task) => {
+      const { id, tenant } = task;
+      if (id.startsWith('waits')) await task.step('wait', () => task.promise('go'));
+      if (tenant !== 'acme' || id.startsWith('waits')) return;
       begun.push(id);
       most = Math.max(most, ++running);
       await gate.promise;
       running--;
     },
-    { concurrency: 10 },
+    { concurrency: 10, durable: true },
+  );
+  const waiting = await Promise.all(
+    ['waits-1', 'waits-2'].map((id) => asker.task(TO, '', { id, tenant: 'acme', tenantConcurrency: 2 })),
   );
   const tasks = [];
   for (const id of 'abcdef')
@@ -33,10 +41,12 @@ async function checkLimitThrough(urls: string[], crash: () => Promise<void>): Pr
   await crash();
   // These take turns with the tenant's tasks, so one of those would begin before the last ends.
   for (let i = 0; i < 3; i++) await (await asker.task(TO, '', { tenant: 'globex' })).result();
-  assert.deepEqual(begun, ['a', 'b']);
+  assert.deepEqual(begun.toSorted(), ['a', 'b']);
   gate.resolve();
   await Promise.all(tasks.map((task) => task.result()));
-  assert.deepEqual([begun.join(''), most], ['abcdef', 2]);
+  assert.deepEqual([begun.toSorted().join(''), most], ['abcdef', 2]);
+  await asker.resolve(TO, 'go', '');
+  await Promise.all(waiting.map((task) => task.result()));
 }
 
 describe('tenantConcurrency', function () {

@@ -46,6 +46,7 @@ class Orders {
   readonly #running: Record<string, number> = {};
 
   readonly handle = async (task: RunningTask): Promise<unknown> => {
+    if (task.tenant === 'probe') return;
     await task.step('reserve', () => this.#work(task.tenant!));
     const payment = await task.promise(`paid/${task.data}`);
     await task.step('ship', () => this.#work(task.tenant!));
@@ -142,7 +143,8 @@ describe('Tenants on three nodes', function () {
         web.task(order, 0, { id: `${tenant}/0/late`, tenant, tenantConcurrency: LIMITS[tenant] }),
       ),
     );
-    await sleep(1000);
+    // These take turns with the tenants' tasks, so one of those would begin before the last ends.
+    for (let i = 0; i < 3; i++) await (await web.task(order, 0, { tenant: 'probe' })).result();
     orders.gate.open();
     model.gate.open();
     await pay(3);

@@ -3,18 +3,23 @@
 import asyncio
 
 import pytest
+from support import until
 
 import flowbus
 from flowbus import FlowbusError, capability
+from flowbus._attempt import Attempt
 
 
 @pytest.mark.parametrize("durable", [False, True])
 async def test_parents_and_their_subtasks_keep_the_limit_of_their_tenant(url, name, durable):
-    running, counts = set(), []
+    running, counts, is_reached = set(), [], asyncio.Event()
 
     async def work(task):
         running.add(task.address)
         counts.append(len(running))
+        if len(running) == 2:
+            is_reached.set()
+        await is_reached.wait()
         await asyncio.sleep(0.01)
         running.remove(task.address)
 
@@ -34,38 +39,81 @@ async def test_parents_and_their_subtasks_keep_the_limit_of_their_tenant(url, na
             await bus.task(capability(name), tenant_concurrency=0)
 
 
-async def test_a_held_answer_and_a_held_result_outlast_a_second_read(url, name):
-    leaf_ends, busy_ends, begun = asyncio.Event(), asyncio.Event(), []
+async def test_a_handler_frees_its_place_for_a_promise_and_waits_to_get_it_back(url, name, monkeypatch):
+    refusals, log = [], []
+    change_place = Attempt._change_place
 
-    async def leaf(task):
-        await leaf_ends.wait()
-        return "result"
+    async def note_refusal(attempt, change):
+        has_place = await change_place(attempt, change)
+        if change == "take" and not has_place:
+            refusals.append(change)
+        return has_place
+
+    monkeypatch.setattr(Attempt, "_change_place", note_refusal)
 
     async def handler(task):
-        if task.data == "busy":
-            begun.append("busy")
-            return await busy_ends.wait()
-        if task.data == "asks":
-            value = await task.ask("Go on?")
-        else:
-            value = (await (await task.subtask(capability(f"{name}-leaf"))).result()).data
-        begun.append(value)
-        return value
+        async def wait():
+            log.append(await task.promise("paid"))
+
+        if task.data == "waits":
+            return await task.step("wait", wait)
+        await bus.resolve(capability(name), "paid", "value")
+        await until(lambda: refusals)
+        log.append("resolver")
 
     async with flowbus.connect(url) as bus:
-        bus.work(f"{name}-leaf")(leaf)
-        bus.work(name, concurrency=5, durable=True, suspend_after=60)(handler)
-        kinds = ["asks", "parent", "busy"]
-        tasks = [await bus.task(capability(name), kind, tenant_concurrency=1) for kind in kinds]
-        async for step in tasks[2]:
-            if step.kind == "begin":
-                break
-        leaf_ends.set()
-        await tasks[0].answer("answer")
-        await asyncio.sleep(3.3)  # The broker holds a read for 3 s, and then lets the worker read again.
-        assert begun == ["busy"]
-        busy_ends.set()
-        assert [(await task.result()).data for task in tasks[:2]] == ["answer", "result"]
+        bus.work(name, concurrency=5, durable=True)(handler)
+        tasks = [
+            await bus.task(capability(name), kind, tenant_concurrency=1) for kind in ("waits", "resolves")
+        ]
+        await asyncio.gather(*(task.result() for task in tasks))
+        assert log == ["resolver", "value"]
+
+
+@pytest.mark.parametrize("how", ["branch", "cancel"])
+async def test_a_handler_counts_beside_its_question_and_after_its_cancel(url, name, how):
+    has_begun, may_end, begun = asyncio.Event(), asyncio.Event(), []
+
+    async def work():
+        has_begun.set()
+        try:
+            await may_end.wait()
+        finally:
+            await may_end.wait()
+
+    async def handler(task):
+        begun.append(task.data)
+        if task.data == "first":
+            await (asyncio.gather(task.step("work", work), task.ask("Go on?")) if how == "branch" else work())
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, concurrency=5, durable=True)(handler)
+        first, second = [
+            await bus.task(capability(name), n, tenant_concurrency=1) for n in ("first", "second")
+        ]
+        await has_begun.wait()
+        if how == "cancel":
+            await first.cancel()
+        else:
+            async for step in first:
+                if step.kind == "question":
+                    break
+        await (await bus.task(capability(name), "other", tenant="other")).result()
+        assert begun == ["first", "other"]
+        may_end.set()
+        await second.result()
+
+
+async def test_a_plain_handler_lends_its_slot_while_it_asks(url, name):
+    async def handler(task):
+        return await task.ask("Go on?") if task.data == "asks" else None
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name)(handler)
+        asks, later = [await bus.task(capability(name), n, tenant_concurrency=1) for n in ("asks", "later")]
+        await later.result()
+        await asks.answer("yes")
+        assert (await asks.result()).data == "yes"
 
 
 async def test_only_the_highest_order_of_a_key_runs(url, name):

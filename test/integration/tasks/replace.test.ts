@@ -1,6 +1,7 @@
 /** `replace` on a real broker, which is killed twice. */
 import assert from 'node:assert/strict';
 import type { Agent, Task, TaskOptions } from '../../../lib/client/index.js';
+import type { TaskRecord } from '../../../lib/wire/task.js';
 import { Broker } from '../../chaos/broker.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
@@ -51,7 +52,7 @@ describe('replace', function () {
   afterEach(closeAgents);
 
   it('runs only the last task of a burst, and names the successor of each other one', async () => {
-    const plain = await submit('plain', { replace: false });
+    const plain = await submit('plain', { replace: false, delay: HOUR });
     const burst = await Promise.all(Array.from({ length: 40 }, (_, i) => submit(`edit-${i}`)));
     const tasks = [plain, ...burst];
     await serve();
@@ -75,17 +76,18 @@ describe('replace', function () {
       await submit('tenant', { tenant: 'acme' }),
       await submit('asker', {}, await join(broker.url)),
     ];
-    const first = await submit('first');
-    await submit('second');
+    const first = await submit('first', { key: 'fresh', replace: false });
+    await submit('second', { key: 'fresh' });
+    await submit('third');
     assert.deepEqual(await statesOf([first, ...others]), ['cancelled', 'waiting', 'waiting', 'waiting']);
   });
 
   it('lets a begun task end, and follows it', async () => {
     const gate = Promise.withResolvers<void>();
     await serve(() => gate.promise);
-    await submit('begun');
+    await submit('begun', { replace: false });
     await until('the first task', () => ran.length > 0);
-    await submit('middle');
+    await submit('middle', { replace: false });
     const last = await submit('last');
     gate.resolve();
     await last.result();
@@ -105,16 +107,17 @@ describe('replace', function () {
   });
 
   it('begins the delay anew, but not beyond within', async () => {
-    const dueOf = async ({ address }: Task): Promise<number> =>
-      ((await (await http(`/v1/tasks/${address}`)).json()) as { task: Task }).task.waiting!.until!;
-    const options = { delay: HOUR, replace: { within: HOUR + 100 } };
+    const recordOf = async ({ address }: Task): Promise<TaskRecord> =>
+      ((await (await http(`/v1/tasks/${address}`)).json()) as { task: TaskRecord }).task;
+    const hoursOf = ({ waiting, createdAt }: TaskRecord): number =>
+      Math.round((waiting!.until! - createdAt) / HOUR);
+    const options = { delay: 9 * HOUR, replace: { within: HOUR } };
     const first = await submit('first', options);
-    await until('a later time', () => Date.now() > first.createdAt + 600);
+    await until('a later time', () => Date.now() > first.createdAt);
     await submit('second', options);
-    const capped = await dueOf(await submit('third', options));
-    assert.ok(Math.abs(capped - first.createdAt - HOUR - 100) < 250);
-    const last = await submit('last', { delay: HOUR });
-    assert.ok((await dueOf(last)) - last.createdAt > HOUR - 250);
+    const third = await recordOf(await submit('third', options));
+    assert.deepEqual([third.replace!.since, hoursOf(third)], [first.createdAt, 1]);
+    assert.equal(hoursOf(await recordOf(await submit('last', { delay: 9 * HOUR }))), 9);
   });
 
   it('cancels a task below the highest order, also when that is archived, until the tenant is erased', async () => {
