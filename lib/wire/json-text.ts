@@ -16,7 +16,8 @@ export class JsonText {
   constructor(text: string) {
     JSON.parse(text);
     // In valid JSON, a raw line break can only occur between tokens, never inside a string.
-    this.text = text.replace(/[\r\n]+/g, ' ').trim();
+    const hasBreak = text.includes('\n') || text.includes('\r');
+    this.text = (hasBreak ? text.replace(/[\r\n]+/g, ' ') : text).trim();
   }
 }
 

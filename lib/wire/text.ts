@@ -128,28 +128,21 @@ export function fromHex(text: string): Uint8Array | null {
   return bytes;
 }
 
-/** Bytes per call of `String.fromCharCode`, far below the engines' limit on arguments. */
-const CHUNK = 4096;
-
 /** Base64 with padding (RFC 4648, section 4). */
 export function toBase64(b: Uint8Array, start = 0, end = b.length): string {
-  if (typeof Buffer === 'function')
-    return Buffer.from(b.buffer, b.byteOffset + start, end - start).toString('base64');
-  let binary = '';
-  for (let i = start; i < end; i += CHUNK) {
-    binary += String.fromCharCode(...b.subarray(i, Math.min(i + CHUNK, end)));
-  }
-  return btoa(binary);
+  return b.subarray(start, end).toBase64();
 }
 
 /** Decodes base64. Returns null if it is invalid. */
 export function fromBase64(text: string): Uint8Array | null {
-  if (text.length % 4 !== 0 || !/^[A-Za-z0-9+/]*={0,2}$/.test(text)) return null;
-  if (typeof Buffer === 'function') return new Uint8Array(Buffer.from(text, 'base64'));
-  const binary = atob(text);
-  const bytes = new Uint8Array(binary.length);
-  for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i);
-  return bytes;
+  const padding = text.endsWith('==') ? 2 : text.endsWith('=') ? 1 : 0;
+  try {
+    const bytes = Uint8Array.fromBase64(text);
+    // The decoder accepts white space and a missing padding. The length shows both.
+    return text.length % 4 === 0 && bytes.length === (text.length / 4) * 3 - padding ? bytes : null;
+  } catch {
+    return null;
+  }
 }
 
 /**

@@ -113,11 +113,25 @@ describe('text', () => {
     });
   }
 
-  it('never throws on invalid base64', async () => {
+  it('takes only base64 that has its padding and no white space', async () => {
     await fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom('A', '=', '/', '-', ' ', 'é') }), (text) => {
-        fromBase64(text);
+        const isValid = text.length % 4 === 0 && /^[A/]*={0,2}$/.test(text);
+        assert.equal(fromBase64(text) !== null, isValid);
       }),
+      {
+        examples: [
+          ['AAAA    '],
+          ['AA==    '],
+          ['AA= ='],
+          ['A A='],
+          ['A AA'],
+          ['AA  '],
+          ['AA= '],
+          ['AAA'],
+          ['AA==AAAA'],
+        ],
+      },
     );
   });
 });
