@@ -1,5 +1,5 @@
 /**
- * Parses the operations of the JSON protocol (docs/json.md), one per WebSocket text message. Every field is
+ * Parses the operations of the JSON protocol (docs/json.md), one per WebSocket message. Every field is
  * checked here, but the caller must bound the message's size. Browsers load this file, so it must not import
  * from Node.
  */
@@ -48,7 +48,7 @@ import {
   MAX_TTL,
 } from './extensions.js';
 import { Fields } from './fields.js';
-import { ENCODING_NAMES, Encoding, LANE_NORMAL, LANES, type Priority } from './frame.js';
+import { copyOf, ENCODING_NAMES, Encoding, LANE_NORMAL, LANES, type Priority } from './frame.js';
 import { JsonText, memberText } from './json-text.js';
 import { mergeOffers, offersFrom } from './offers.js';
 import { MAX_LAST } from './past.js';
@@ -70,6 +70,16 @@ const MAX_ACCEPTED_DEPTH = 8192;
 const MAX_REQUEST_TIMEOUT = 86_400_000;
 
 const MAX_UPLOAD_NAME = 64;
+
+/** In a binary message, this byte ends the JSON. The raw bytes behind it take the place of `data`. */
+export const LINE_FEED = 0x0a;
+
+/** An operation as it has arrived. */
+interface Source {
+  readonly text: string;
+  /** The raw bytes of a binary message, which are only lent. */
+  readonly raw: Uint8Array | null;
+}
 
 /** A payload, ready to be written into a frame. */
 export interface JsonPayload {
@@ -108,6 +118,7 @@ export interface JsonTaskOp {
   ref: number;
   /** The whole operation, as text and parsed. */
   text: string;
+  isBinary: boolean;
   given: Record<string, unknown>;
   /** The payload, or the name of its upload. */
   payload: JsonPayload | string | undefined;
@@ -121,6 +132,7 @@ export interface JsonPut {
   upload: string;
   /** Null unless this is the first `put` of the upload. */
   begin: { encoding: Encoding; size: number; packedSize: number | null } | null;
+  /** These bytes may be lent. */
   data: Uint8Array;
 }
 
@@ -128,7 +140,8 @@ export interface JsonPut {
 export type JsonOp =
   | JsonTaskOp
   | JsonPut
-  | { op: 'fetch' | 'done'; ref: number; address: string }
+  | { op: 'fetch'; ref: number; address: string; binary: boolean }
+  | { op: 'done'; ref: number; address: string }
   | {
       op: 'hello';
       ref: number;
@@ -275,7 +288,7 @@ export type JsonAnswer =
       run?: string | undefined;
     })
   | { op: 'last'; ref?: number; message: JsonContent | null }
-  | { op: 'part'; ref?: number; data: string; last: boolean }
+  | { op: 'part'; ref?: number; data?: string; last: boolean }
   | { op: 'stored'; ref?: number; id: string; stored: number; duplicate?: true }
   | { op: 'consuming'; ref?: number; mailbox: number }
   | { op: 'ack'; ref: number }
@@ -310,31 +323,42 @@ function base64Of(data: unknown): Uint8Array {
   return bytes;
 }
 
+function encodingOf(f: Fields): Encoding {
+  return ENCODING_NAMES.indexOf(f.oneOf('encoding', ENCODING_NAMES, 'bytes')) as Encoding;
+}
+
 /**
- * Turns the `data` of the operation `text` into a payload. A string becomes text, or bytes if `encoding` is
- * base64. Any other value becomes JSON. Without `data`, returns the name of the upload if there is one. Throws BAD_JSON.
+ * Turns the raw bytes or the `data` of an operation into a payload. A string becomes text, or bytes if `encoding` is
+ * base64. Any other value becomes JSON. Without either, returns the name of the upload if there is one. Throws BAD_JSON.
  */
-function payloadOf(f: Fields, text: string): JsonPayload | string | undefined {
+function payloadOf(f: Fields, { text, raw }: Source): JsonPayload | string | undefined {
+  if (raw !== null) return { encoding: encodingOf(f), bytes: copyOf(raw, 0, raw.length) };
   const data = f.any('data');
   if (data === undefined) return f.textOrNull('upload', 1, MAX_UPLOAD_NAME) ?? undefined;
   if ((f.any('encoding') ?? null) !== null && f.oneOf('encoding', ['base64']) === 'base64')
     return { encoding: Encoding.bytes, bytes: base64Of(data) };
   if (typeof data === 'string') return { encoding: Encoding.text, bytes: utf8(data) };
-  const bytes = utf8(memberText(text, 'data')!);
-  if (nestsDeeper(MAX_ACCEPTED_DEPTH, bytes, 0, bytes.length))
-    throw new FlowbusError('BAD_JSON', 'data is nested too deep.');
-  return { encoding: Encoding.json, bytes };
+  const json = memberText(text, 'data')!;
+  if (nestsDeeper(MAX_ACCEPTED_DEPTH, json)) throw new FlowbusError('BAD_JSON', 'data is nested too deep.');
+  return { encoding: Encoding.json, bytes: utf8(json) };
 }
 
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 
 /** Whether brackets outside of strings nest deeper than `most`. */
-function nestsDeeper(most: number, b: Uint8Array, start: number, end: number): boolean {
+function nestsDeeper(most: number, json: string): boolean {
+  // Prose has few brackets, and counting them is far quicker than the walk below.
+  let brackets = 0;
+  for (const bracket of '[{')
+    for (let at = json.indexOf(bracket); at >= 0 && brackets <= most; at = json.indexOf(bracket, at + 1))
+      brackets++;
+  if (brackets <= most) return false;
+
   let depth = 0;
   let inString = false;
-  for (let i = start; i < end; i++) {
-    const c = b[i];
+  for (let i = 0; i < json.length; i++) {
+    const c = json.charCodeAt(i);
     if (inString) {
       if (c === BACKSLASH) i++;
       else if (c === QUOTE) inString = false;
@@ -346,7 +370,7 @@ function nestsDeeper(most: number, b: Uint8Array, start: number, end: number): b
   return false;
 }
 
-/** The last valid JSON payload. Checking 30 KB takes a millisecond, and a broadcast needs it for each subscriber. */
+/** The last valid JSON payload. Checking it is costly, and a broadcast needs it for each subscriber. */
 let lastJson: { readonly text: string; readonly data: JsonText } | null = null;
 
 /**
@@ -364,7 +388,7 @@ export function dataOf(
     if (encoding === Encoding.json) {
       const text = readUtf8(b, start, end);
       if (text !== lastJson?.text)
-        lastJson = nestsDeeper(MAX_SENT_DEPTH, b, start, end) ? null : { text, data: new JsonText(text) };
+        lastJson = nestsDeeper(MAX_SENT_DEPTH, text) ? null : { text, data: new JsonText(text) };
       if (lastJson !== null) return { data: lastJson.data };
     }
   } catch {
@@ -378,8 +402,7 @@ export function dataOf(
  * that is nested deeper than 512 levels stays a string.
  */
 export function jsonRecord(record: ListedAgent): JsonAgentRecord {
-  const text = utf8(record.metadata);
-  if (nestsDeeper(MAX_SENT_DEPTH, text, 0, text.length)) return record;
+  if (nestsDeeper(MAX_SENT_DEPTH, record.metadata)) return record;
   return { ...record, metadata: new JsonText(record.metadata) };
 }
 
@@ -419,8 +442,8 @@ function laneOf(f: Fields): number | null {
   return (f.any('priority') ?? null) === null ? null : LANES.indexOf(f.oneOf('priority', LANES));
 }
 
-function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
-  const payload = payloadOf(f, text) ?? f.refuse('data', 'given');
+function messageOf(f: Fields, source: Source, assured: boolean): JsonMessage {
+  const payload = payloadOf(f, source) ?? f.refuse('data', 'given');
   const ttl = f.integerOrNull('ttl', 1, MAX_TTL);
   const delay = f.integerOrNull('delay', 1, MAX_DELAY);
   const retry = retryFrom(f);
@@ -447,12 +470,12 @@ function messageOf(f: Fields, text: string, assured: boolean): JsonMessage {
   };
 }
 
-function putOf(f: Fields, ref: number): JsonPut {
+function putOf(f: Fields, ref: number, raw: Uint8Array | null): JsonPut {
   const upload = f.text('upload', 1, MAX_UPLOAD_NAME);
-  const data = base64Of(f.any('data') ?? '');
+  const data = raw ?? base64Of(f.any('data') ?? '');
   const size = f.integerOrNull('size', 1, Number.MAX_SAFE_INTEGER);
   if (size === null) return { op: 'put', ref, upload, data, begin: null };
-  const encoding = ENCODING_NAMES.indexOf(f.oneOf('encoding', ENCODING_NAMES, 'bytes')) as Encoding;
+  const encoding = encodingOf(f);
   const packedSize = f.integerOrNull('packedSize', 1, size);
   return { op: 'put', ref, upload, data, begin: { encoding, size, packedSize } };
 }
@@ -529,9 +552,10 @@ function subscriptionOf(f: Fields, op: 'subscribe' | 'unsubscribe', ref: number)
 }
 
 /** Reads an assured publish on `topic`. Returns null if the publish is live. */
-function assuredPublishOf(f: Fields, text: string, ref: number, topic: string): JsonOp | null {
+function assuredPublishOf(f: Fields, source: Source, ref: number, topic: string): JsonOp | null {
   const id = f.textOrNull('id', 1, MAX_MESSAGE_ID);
-  if (f.boolean('assured', false)) return { op: 'store', ref, topic, id, message: messageOf(f, text, true) };
+  if (f.boolean('assured', false))
+    return { op: 'store', ref, topic, id, message: messageOf(f, source, true) };
   if (id !== null) f.refuse('id', 'absent unless assured is true');
   return null;
 }
@@ -563,13 +587,19 @@ function helloOf(f: Fields, text: string): Hello {
   };
 }
 
-/** Parses one operation. Throws BAD_JSON naming the field. The caller checks topics, patterns and names. */
-export function parseOp(text: string): JsonOp {
+/**
+ * Parses one operation. `raw` is the rest of a binary message. Throws BAD_JSON naming the field. The caller checks
+ * topics, patterns and names.
+ */
+export function parseOp(text: string, raw: Uint8Array | null = null): JsonOp {
+  const source = { text, raw };
   let value: unknown;
   try {
     value = JSON.parse(text);
   } catch (cause) {
-    throw new FlowbusError('BAD_JSON', 'The text message is not JSON.', { cause });
+    throw new FlowbusError('BAD_JSON', `The ${raw === null ? 'text message' : 'first line'} is not JSON.`, {
+      cause,
+    });
   }
   const op = new Fields(value, 'BAD_JSON', 'message').oneOf('op', OPS);
   const f = new Fields(value, 'BAD_JSON', op);
@@ -590,24 +620,26 @@ export function parseOp(text: string): JsonOp {
       return subscriptionOf(f, op, ref);
     case 'publish': {
       const topic = f.text('topic', 1, MAX_TOPIC_BYTES);
-      return assuredPublishOf(f, text, ref, topic) ?? { op, ref, topic, message: messageOf(f, text, false) };
+      return (
+        assuredPublishOf(f, source, ref, topic) ?? { op, ref, topic, message: messageOf(f, source, false) }
+      );
     }
     case 'send': {
       const capability = f.textOrNull('capability', 1, MAX_CAPABILITY);
       if (capability !== null) {
         if (f.any('to') !== undefined) f.refuse('to', 'absent if capability is given');
         return (
-          assuredPublishOf(f, text, ref, capabilityAddress(capability)) ??
+          assuredPublishOf(f, source, ref, capabilityAddress(capability)) ??
           f.refuse('assured', 'true if capability is given')
         );
       }
       const to = f.text('to', 1, MAX_AGENT_ID);
       return (
-        assuredPublishOf(f, text, ref, agentAddress(to)) ?? {
+        assuredPublishOf(f, source, ref, agentAddress(to)) ?? {
           op,
           ref,
           to,
-          message: messageOf(f, text, false),
+          message: messageOf(f, source, false),
         }
       );
     }
@@ -615,10 +647,10 @@ export function parseOp(text: string): JsonOp {
       if ((f.any('signature') ?? null) !== null)
         f.refuse('signature', 'absent, because the broker makes the correlation. Use send with replyTo');
       const timeout = f.integerOrNull('timeout', 1, MAX_REQUEST_TIMEOUT);
-      return { op, ref, to: f.text('to', 1, MAX_AGENT_ID), timeout, message: messageOf(f, text, false) };
+      return { op, ref, to: f.text('to', 1, MAX_AGENT_ID), timeout, message: messageOf(f, source, false) };
     }
     case 'reply':
-      return { op, ref, topic: f.text('replyTo', 1, MAX_TOPIC_BYTES), message: replyOf(f, text) };
+      return { op, ref, topic: f.text('replyTo', 1, MAX_TOPIC_BYTES), message: replyOf(f, source) };
     case 'agents':
       return { op, ref, query: filterFrom(f) };
     case 'update':
@@ -647,12 +679,21 @@ export function parseOp(text: string): JsonOp {
     case 'share':
     case 'unshare':
     case 'tasks': {
-      const payload = payloadOf(f, text);
-      return { op, ref, text, given: value as JsonTaskOp['given'], payload, lane: laneOf(f) };
+      const payload = payloadOf(f, source);
+      return {
+        op,
+        ref,
+        text,
+        isBinary: raw !== null,
+        given: value as JsonTaskOp['given'],
+        payload,
+        lane: laneOf(f),
+      };
     }
     case 'put':
-      return putOf(f, ref);
+      return putOf(f, ref, raw);
     case 'fetch':
+      return { op, ref, address: f.text('address', 1, MAX_ADDRESS), binary: f.boolean('binary', false) };
     case 'done':
       return { op, ref, address: f.text('address', 1, MAX_ADDRESS) };
     case 'renew':
@@ -687,6 +728,6 @@ export function meantToPublish(text: string): boolean {
 }
 
 /** A reply goes to the address that the request named; it asks for no reply itself. */
-function replyOf(f: Fields, text: string): JsonMessage {
-  return { ...messageOf(f, text, false), replyTo: null };
+function replyOf(f: Fields, source: Source): JsonMessage {
+  return { ...messageOf(f, source, false), replyTo: null };
 }

@@ -18,6 +18,11 @@ export function refOf(reference: number): { ref?: number } {
   return reference === 0 ? {} : { ref: reference };
 }
 
+/** An operation or an answer whose payload follows it as raw bytes. */
+export function binaryMessage(text: string, raw: Uint8Array): Buffer {
+  return Buffer.concat([Buffer.from(`${text}\n`), raw]);
+}
+
 /** Bytes of frames that become JSON for one connection in one turn. Each message costs a few microseconds. */
 export const TEXT_TURN_BYTES = 4096;
 

@@ -4,6 +4,7 @@ import { wildcardWarning } from '../../lib/topics/topic.js';
 import type { Consume, WhenSlow } from '../../lib/wire/control.js';
 import { ACK_SIZE, AT_WORK, NOT_BEGUN, nackPayload, writeAck } from '../../lib/wire/delivery.js';
 import type { JsonAnswer, JsonMessage, JsonOp, JsonReplayRequest, JsonTaskOp } from '../../lib/wire/json.js';
+import { toBase64 } from '../../lib/wire/text.js';
 import { hungHandlers } from '../agents/session-activity.js';
 import type { Session } from '../routing/session.js';
 import { ClientCalls } from './client-calls.js';
@@ -26,7 +27,7 @@ type Verdict = Extract<JsonOp, { op: 'ack' | 'nack' | 'working' | 'release' }>;
 /** See `JsonConnection`. */
 interface JsonClient extends SocketConnection {
   answer(answer: JsonAnswer): void;
-  sendPart(part: JsonAnswer): Promise<boolean>;
+  sendPart(part: JsonAnswer, raw?: Uint8Array): Promise<boolean>;
 }
 
 export class JsonOperations {
@@ -124,9 +125,11 @@ export class JsonOperations {
         this.#ack(reference);
         break;
       case 'fetch': {
-        const sent = this.#payloads.fetch(operation.address, reference, (part) =>
-          this.#client.sendPart(part),
-        );
+        const sent = this.#payloads.fetch(operation.address, (data, last) => {
+          const part = { op: 'part', ...refOf(reference), last } as const;
+          if (operation.binary) return this.#client.sendPart(part, data);
+          return this.#client.sendPart({ ...part, data: toBase64(data) });
+        });
         this.#answerAfter(session.stayUntil(sent), reference, () => {});
         break;
       }

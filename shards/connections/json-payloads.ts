@@ -1,8 +1,7 @@
 /** The large payloads of one JSON connection: `put`, `fetch` and `done`. See "Large payloads" in docs/json.md. */
 
 import { FlowbusError } from '../../lib/errors.js';
-import type { JsonAnswer, JsonPayload, JsonPut } from '../../lib/wire/json.js';
-import { toBase64 } from '../../lib/wire/text.js';
+import type { JsonPayload, JsonPut } from '../../lib/wire/json.js';
 import { UPLOAD_PAUSE } from '../payloads/pool.js';
 import type { Session } from '../routing/session.js';
 import { clientOfSession } from './client-of.js';
@@ -101,8 +100,8 @@ export class JsonPayloads {
     for (const name of this.#uploads.keys()) this.#forget(name);
   }
 
-  /** `send` resolves when the socket has taken the answer, with false if the connection has ended. */
-  async fetch(address: string, ref: number, send: (answer: JsonAnswer) => Promise<boolean>): Promise<void> {
+  /** `send` resolves when the socket has taken the part, with false if the connection has ended. */
+  async fetch(address: string, send: (data: Uint8Array, isLast: boolean) => Promise<boolean>): Promise<void> {
     if (this.#fetches >= MAX_FETCHES)
       throw new FlowbusError(
         'LIMIT_REACHED',
@@ -113,7 +112,7 @@ export class JsonPayloads {
     try {
       for await (const { data, isLast } of (await openDownload(this.#context, client, address)).pieces) {
         if (isLast) this.#context.payloads.done(client, address);
-        if (!(await send({ op: 'part', ref: ref || undefined, data: toBase64(data), last: isLast }))) return;
+        if (!(await send(data, isLast))) return;
       }
     } finally {
       this.#fetches--;

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { askCallFrom, readCallFrom, stepCallFrom } from '../../lib/wire/calls/rules.js';
 import { type ClientCall, withBehalf } from '../../lib/wire/client-call.js';
 import { Fields } from '../../lib/wire/fields.js';
-import type { JsonAnswer, JsonTaskOp } from '../../lib/wire/json.js';
+import type { JsonAnswer, JsonPayload, JsonTaskOp } from '../../lib/wire/json.js';
 import { unpackPieces } from '../../lib/wire/pieces.js';
 import { isService, SERVICE_PARSERS, type ServiceName } from '../../lib/wire/service.js';
 import type { Body, TaskAnswer } from '../../lib/wire/task.js';
@@ -11,6 +11,7 @@ import { generatedId } from '../../lib/wire/task-ids.js';
 import { jsonPieceCallFrom, listCallFrom, signatureFrom } from '../../lib/wire/task-parser.js';
 import { bodyAsJson, stepsAsJson } from '../payloads/json-content.js';
 import type { OpenCall } from './client-calls.js';
+import { binaryMessage } from './json-message.js';
 import type { WaitingMessage } from './moved-socket.js';
 
 /** `body` is the operation's payload. `lane` is the default of the connection. Throws BAD_JSON. */
@@ -20,22 +21,23 @@ export function openCallOf(
   lane: number,
   send: (answer: JsonAnswer) => void,
 ): OpenCall {
-  const { op, ref, text, given, payload } = operation;
+  const { op, ref, text, isBinary, given, payload } = operation;
   const madeUp = madeUpFor(operation);
   const isUploaded = typeof payload === 'string';
   const onCancel = op === 'onCancel' || given.onCancel;
   const fields = { ...given, ...madeUp, to: targetOf(operation), lane: operation.lane ?? lane, onCancel };
   const f = new Fields(op === 'tasks' ? { ...given, filter: fields } : fields, 'BAD_JSON', op);
   const call = withBehalf(callOf(op, body, f), f);
-  const asInput = (after: number | undefined): WaitingMessage => ({
-    data: Buffer.from(after === undefined ? text : JSON.stringify({ ...given, after })),
-    binary: false,
-  });
+  const asInput = (after: number | undefined): WaitingMessage => {
+    const line = after === undefined ? text : JSON.stringify({ ...given, after });
+    const data = isBinary ? binaryMessage(line, (payload as JsonPayload).bytes) : Buffer.from(line);
+    return { data, binary: isBinary };
+  };
   return {
     call,
     reference: ref,
     owesParts: true,
-    size: text.length + (isUploaded ? body!.data.length : 0),
+    size: text.length + (isUploaded || isBinary ? body!.data.length : 0),
     asInput: madeUp === null && !isUploaded ? asInput : null,
     answer: (whole) => {
       const [json, answer] = asJson(call, whole, ref || undefined);

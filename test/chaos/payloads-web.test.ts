@@ -279,6 +279,33 @@ describe('large payloads of HTTP and JSON clients', function () {
     await Promise.all([asker, server].map(emptied));
   });
 
+  it('takes and gives payloads as raw bytes in binary messages', async () => {
+    const [sender, reader] = [await agent(here, 'raw-sender'), await agent(there, 'raw-reader')];
+    await reader.ask({ op: 'subscribe', pattern: 'raw.*' }, 'ack');
+    await reader.ask({ op: 'everywhere' }, 'ack');
+    sender.sendRaw({ op: 'publish', topic: 'raw.a', encoding: 'json' }, Buffer.from('{"é":\n1.0}'));
+    sender.sendRaw({ op: 'publish', topic: 'raw.a', encoding: 'text' }, Buffer.from('\n"😀"\n'));
+    sender.sendRaw({ op: 'publish', topic: 'raw.a' }, Buffer.from([10, 255]));
+    sender.send({ op: 'put', upload: 'u', size: scan.length });
+    for (let at = 0; at < scan.length; at += 65_000)
+      sender.sendRaw({ op: 'put', upload: 'u' }, scan.subarray(at, at + 65_000));
+    sender.send({ op: 'publish', topic: 'raw.a', upload: 'u' });
+    await until('the messages', () => reader.messages.length === 4);
+    assert.deepEqual(
+      reader.messages.slice(0, 3).map(({ data }) => data),
+      [{ é: 1 }, '\n"😀"\n', 'Cv8='],
+    );
+    reader.send({ op: 'fetch', address: payloadOf(reader.messages[3]).address, binary: true });
+    await until('the last part', () => reader.all('part').at(-1)?.last === true);
+    assertSame(Buffer.concat(reader.all('part').map(({ data }) => data as Buffer)), scan);
+
+    sender.sendRaw({ op: 'publish', topic: 'raw.a', encoding: 'base64', ref: 77 }, scan.subarray(0, 9));
+    assert.match((await sender.next('error', 77)).message!, /encoding/);
+    sender.send(Buffer.from('{"op":\n"ping"}'), true);
+    await sender.settle();
+    assert.deepEqual(sender.errors, Array(2).fill(['BAD_JSON', false]));
+  });
+
   it('unpacks what the SDK has packed, and gives the SDK what a JSON client has packed', async () => {
     const client = await agent(there, 'plain', { subscriptions: ['packed'] });
     const sdk = await joinWith(here, 'packer', MEMBER);

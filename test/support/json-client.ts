@@ -39,9 +39,11 @@ export class JsonClient {
 
   private constructor(socket: WebSocket) {
     this.socket = socket;
-    socket.on('message', (data: Buffer) => {
-      const text = data.toString();
+    socket.on('message', (data: Buffer, isBinary) => {
+      const end = isBinary ? data.indexOf('\n') : data.length;
+      const text = data.toString('utf8', 0, end);
       const answer = JSON.parse(text) as JsonAnswer;
+      if (isBinary) answer.data = data.subarray(end + 1);
       this.texts.push(text);
       this.received.push(answer);
       if (answer.op === 'message') this.onMessage(answer);
@@ -94,6 +96,11 @@ export class JsonClient {
   send(operation: object | string | Buffer, binary = false): void {
     const isRaw = typeof operation === 'string' || Buffer.isBuffer(operation);
     this.socket.send(isRaw ? operation : JSON.stringify(operation), { binary });
+  }
+
+  /** Sends an operation with its payload as raw bytes. */
+  sendRaw(operation: object, bytes: Uint8Array): void {
+    this.send(Buffer.concat([Buffer.from(`${JSON.stringify(operation)}\n`), bytes]), true);
   }
 
   /** Resolves with the first answer, past or future, that matches `op` and `ref` where they are given. */

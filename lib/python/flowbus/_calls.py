@@ -79,9 +79,8 @@ class Calls:
         self._windows: defaultdict[str, _Window] = defaultdict(_Window)
 
     def add(self, call: Call) -> None:
-        """`call.text` lacks its ref and its closing brace."""
         self._ref = ref = self._ref % _MOST_REF + 1
-        call.text += b',"ref":%d}' % ref
+        call.text = b'{"ref":%d,%b' % (ref, call.text[1:])
         window = self._windows[call.window]
         window.waiting[ref] = call
         self._pump(window)

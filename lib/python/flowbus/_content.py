@@ -19,6 +19,7 @@ from typing import Any, Generic, Literal
 
 from ._errors import FlowbusError
 from ._generics import Data
+from ._long_texts import put_back, take_out
 
 Encoding = Literal["bytes", "text", "json"]
 _UNREAD: Any = object()
@@ -85,13 +86,14 @@ _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(","
 
 def dumps(value: object) -> bytes:
     """Writes JSON in UTF-8. Raises BAD_OPTION for a value that JSON cannot hold."""
+    long_texts: list[bytes] = []
     try:
         try:
-            text = _encoder.encode(value)
+            text = _encoder.encode(take_out(value, long_texts, _plain))
         except TypeError:  # The encoder does not call `_plain` for keys.
-            text = _encoder.encode(_all_plain(value))
+            text, long_texts = _encoder.encode(_all_plain(value)), []
         # Half of a surrogate pair becomes an escape, as in JavaScript.
-        return text.encode(errors="backslashreplace")
+        return put_back(text.encode(errors="backslashreplace"), long_texts)
     except (TypeError, ValueError, RecursionError) as cause:
         raise FlowbusError(
             "BAD_OPTION",
@@ -176,11 +178,11 @@ def encode(value: object) -> Content:
     return Content("json", payload)
 
 
-def fields_of(content: Content) -> bytes:
-    """The fields of an operation that carry `content`, each after a comma."""
-    if content.encoding == "bytes":
-        return b',"encoding":"base64","data":"%b"' % base64.b64encode(content.payload)
-    return b',"data":' + (content.payload if content.encoding == "json" else dumps(content.text()))
+def message_of(op: Mapping[str, Any], content: Content | None = None) -> bytes:
+    """An operation on the wire. Only a binary message has a line feed, and the payload follows that."""
+    if content is None:
+        return dumps(op)
+    return b"%b\n%b" % (dumps({**op, "encoding": content.encoding}), content.payload)
 
 
 def decode(event: Mapping[str, Any]) -> Content:

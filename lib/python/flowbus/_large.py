@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import base64
+import json
 import secrets
 
 from ._checkpoint_names import short_name_of
-from ._content import Content, decode, dumps, fields_of
+from ._content import Content, decode, dumps, encode, message_of
 from ._encryption import full_kind, step_context, topic_context, value_context
 from ._errors import FlowbusError
 from ._line import CALL_TIMEOUT, Event, Line
 from ._repeating import is_worth_repeating
 
-# Room in a text message for the ref, and for the fields of a put.
+# Room in a message for the ref and the encoding, and for the fields of a put.
 _SPARE = 128
 # The payload of a task or a step travels with its call up to this size.
 _MOST_CARRIED = 1 << 20
@@ -26,15 +26,14 @@ async def call_with(
     # An empty last value stays plain, so that the broker clears the topic.
     if not op.get("retain") or content.payload:
         content = line.keys.encrypt(content, _context(op.get("as", line.agent_id), op))
-    room = line.welcome["maxPayload"] - _SPARE
-    if len(content.payload) < room:
-        fields = fields_of(content)
-        if len(fields) + len(dumps(op)) <= room or not content.payload:
-            return await line.call(op, timeout=timeout, repeat=repeat, fields=fields)
+    payload = content.payload
+    if not payload or len(payload) + len(dumps(op)) <= _part_size(line):
+        # A value that JSON writes as a string, such as a UUID or an enum, arrives as text.
+        if content.encoding == "json" and payload.startswith(b'"'):
+            content = encode(json.loads(payload))
+        return await line.call(op, timeout=timeout, repeat=repeat, content=content)
 
-    if op["op"] in ("task", "step") and len(content.payload) <= min(
-        _MOST_CARRIED, line.welcome["maxMessage"]
-    ):
+    if op["op"] in ("task", "step") and len(payload) <= min(_MOST_CARRIED, line.welcome["maxMessage"]):
         try:
             return await _carry(line, op, content, timeout)
         except FlowbusError as error:
@@ -66,27 +65,22 @@ def _context(sender: str, op: Event) -> str:
 
 
 def _carry(line: Line, op: Event, content: Content, timeout: float | None) -> asyncio.Future[Event]:
-    payload, name = memoryview(content.payload), secrets.token_hex(8)
+    payload, name, step = content.payload, secrets.token_hex(8), _part_size(line)
     put = {"op": "put", "upload": name}
-    first = {**put, "size": len(payload), "encoding": content.encoding}
-    step = _part_size(line)
+    first = {**put, "size": len(payload)}
     puts = [
-        b"%b%b}" % (dumps(put if at else first)[:-1], _data_field(payload[at : at + step]))
+        message_of(put if at else first, Content(content.encoding, payload[at : at + step]))
         for at in range(0, len(payload), step)
     ]
     return line.start({**op, "upload": name}, timeout=timeout, ahead=puts)
 
 
 def _part_size(line: Line) -> int:
-    return int(line.welcome["maxPayload"] - _SPARE) // 4 * 3
-
-
-def _data_field(part: memoryview) -> bytes:
-    return b',"data":"%b"' % base64.b64encode(part)
+    return int(line.welcome["maxPayload"] - _SPARE)
 
 
 async def _upload(line: Line, content: Content, timeout: float) -> str:
-    payload, name = memoryview(content.payload), secrets.token_hex(8)
+    payload, name = content.payload, secrets.token_hex(8)
     most = line.welcome["maxMessage"]
     if len(payload) > most:
         problem = f"The payload has {len(payload)} bytes, and the broker takes {most}."
@@ -97,9 +91,9 @@ async def _upload(line: Line, content: Content, timeout: float) -> str:
     step = _part_size(line)
     for first in range(0, len(payload), 16 * step):
         left = deadline - line.loop.time()
-        parts = [payload[at : at + step] for at in range(first, min(first + 16 * step, len(payload)), step)]
-        fields = map(_data_field, parts)
-        await asyncio.gather(*(line.start(put, timeout=left, bound=True, fields=each) for each in fields))
+        starts = range(first, min(first + 16 * step, len(payload)), step)
+        parts = (Content(content.encoding, payload[at : at + step]) for at in starts)
+        await asyncio.gather(*(line.start(put, timeout=left, bound=True, content=part) for part in parts))
     return name
 
 
@@ -118,8 +112,8 @@ async def receive(line: Line, event: Event, *, timeout: float | None = CALL_TIME
 
     async def attempt(left: float) -> Content:
         parts: list[bytes] = []
-        op = {"op": "fetch", "address": address}
-        await line.start(op, timeout=left, each=lambda part: parts.append(base64.b64decode(part["data"])))
+        op = {"op": "fetch", "address": address, "binary": True}
+        await line.start(op, timeout=left, each=lambda part: parts.append(part["data"]))
         return Content(encoding if encoding in ("text", "json") else "bytes", b"".join(parts))
 
     return await line.repeating(attempt, timeout=timeout, repeat=is_worth_repeating)

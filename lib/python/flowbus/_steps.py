@@ -10,7 +10,7 @@ import contextlib
 import random
 from collections.abc import Callable
 
-from ._content import Content, encode, fields_of
+from ._content import Content, encode
 from ._encryption import step_context
 from ._errors import FlowbusError
 from ._line import Event
@@ -135,7 +135,7 @@ class StepWriter:
         content = self._line.keys.encrypt(
             content, step_context(self._line.agent_id, "text", self._owner["task"])
         )
-        self._line.send({"op": "piece", **self._owner, "textEnd": self._sent_end + size}, fields_of(content))
+        self._line.send({"op": "piece", **self._owner, "textEnd": self._sent_end + size}, content)
         self._window.sent(self._owner["task"])
 
     async def _stream(self) -> None:

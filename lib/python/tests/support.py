@@ -1,6 +1,7 @@
 """Child processes, brokers and a proxy for tests. Each is a context manager that leaves nothing behind."""
 
 import asyncio
+import copy
 import http.client
 import inspect
 import json
@@ -46,9 +47,9 @@ def sent_by(bus: Any) -> list[dict[str, Any]]:
     line, sent = bus._line, []
 
     def noting(send: Callable[..., Any]) -> Callable[..., Any]:
-        def note(op: dict[str, Any], fields: bytes = b"", **options: Any) -> Any:
-            sent.append(op | json.loads(b"{%b}" % fields[1:]))
-            return send(op, fields=fields, **options)
+        def note(op: dict[str, Any], content: Any = None, **options: Any) -> Any:
+            sent.append(op if content is None else op | {"data": copy.copy(content).data})
+            return send(op, content=content, **options)
 
         return note
 

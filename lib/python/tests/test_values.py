@@ -5,6 +5,7 @@ import contextlib
 import dataclasses
 import decimal
 import enum
+import json
 import pathlib
 import pickle
 import pydoc
@@ -15,6 +16,7 @@ import pytest
 from support import CHECKOUT
 
 import flowbus
+from flowbus import _content
 from flowbus._content import encode
 from flowbus._dial import Addresses, _parse, shown
 from flowbus._errors import RETRIABLE, describe
@@ -229,3 +231,36 @@ def test_help_shows_the_name_and_the_options_of_a_method(bus, method, option):
     signature, _, rest = text.partition(f"{method}(")[2].partition("Args:")
     assert f"{option}: " in signature
     assert f"{option}: " in rest
+
+
+@dataclasses.dataclass
+class Document:
+    text: str
+
+
+EVERY_CHARACTER = "".join(map(chr, (*range(0xD800), *range(0xE000, 0x10100))))
+
+
+@pytest.mark.parametrize(
+    "text", [EVERY_CHARACTER, '\\n\n\\\\"\\u0000' * 1000, "é" * 5000 + "\ud83d"], ids=len
+)
+def test_a_long_text_has_the_bytes_that_json_writes(text):
+    key = uuid.UUID(int=1)
+    for value, plain in [
+        ({"a": text, text: [1.5, None, (text[::-1], "short")]},) * 2,
+        ([text[:4096]] * 100,) * 2,
+        ([Document(text), {key: text}], [{"text": text}, {str(key): text}]),
+    ]:
+        written = json.dumps(plain, ensure_ascii=False, separators=(",", ":"))
+        assert encode(value).payload == written.encode(errors="backslashreplace")
+
+
+def test_a_long_text_passes_by_the_slow_encoder(monkeypatch):
+    sizes, write = [], _content._encoder.encode
+    monkeypatch.setattr(
+        _content._encoder, "encode", lambda value: sizes.append(len(text := write(value))) or text
+    )
+    assert json.loads(encode({"files": [Document("é\n" * 5000)]}).payload) == {
+        "files": [{"text": "é\n" * 5000}]
+    }
+    assert 0 < sum(sizes) < 100

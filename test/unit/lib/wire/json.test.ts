@@ -323,6 +323,13 @@ describe('JSON protocol', () => {
     assert.deepEqual(dataOf(Encoding.avro, payload.bytes, 1, 2), { data: 'AQ==', encoding: 'base64' });
   });
 
+  it('copies the raw bytes of a message, which the socket only lends', () => {
+    const lent = Buffer.from('é\n');
+    const op = parseOp('{"op":"step","encoding":"text"}', lent);
+    lent.fill(0);
+    assert.deepEqual(op.op === 'step' && op.payload, { encoding: Encoding.text, bytes: Buffer.from('é\n') });
+  });
+
   it('shows deeply nested JSON as base64', () => {
     const nested = (depth: number) => utf8(`${'[{"a\\"]}":'.repeat(depth / 2)}1${'}]'.repeat(depth / 2)}`);
     const shallow = nested(512);
