@@ -21,7 +21,13 @@ const row = shape<WorkRow>({
 
 export const waits = object({
   tasks: list(
-    object({ address: text, state: oneOf(...TASK_STATES), worker: orNull(text), hasBudget: orNothing(flag) }),
+    object({
+      address: text,
+      state: oneOf(...TASK_STATES),
+      worker: orNull(text),
+      /** It has a named budget or a tenant's limit, so its home may hold it up while a worker has it. */
+      mayWaitAtHome: orNothing(flag),
+    }),
   ),
 });
 
