@@ -28,7 +28,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'answer-without-place': {
     finding: 'tenant-over-limit',
     scenario: 'tenants',
-    seed: 11,
+    seed: 17,
     file: 'shards/tasks/places.js',
     right: 'export async function takePlace(task) {',
     wrong: 'export async function takePlace(task) { setIdle(task, false); return true;',

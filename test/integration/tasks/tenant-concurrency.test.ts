@@ -1,7 +1,10 @@
 /** `tenantConcurrency` on a node with two shards. chaos/tenant-concurrency.test.ts has the crashes. */
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../../lib/client/index.js';
+import { TaskLine } from '../../../lib/client/tasks/task-line.js';
+import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
@@ -10,6 +13,7 @@ import { closeAgents, fetchPage, join, startBroker } from '../broker/node.js';
 import { Run } from '../cli/run.js';
 
 const ONE = { tenant: 'acme', tenantConcurrency: 1 };
+const STAYS = { suspendAfter: 60_000 };
 
 describe('tenantConcurrency', function () {
   this.timeout(60_000);
@@ -30,6 +34,11 @@ describe('tenantConcurrency', function () {
   const untilWaitsForTenant = (task: Task): Promise<void> =>
     until('the reason tenant', async () => (await recordOf(task)).waiting?.reason === 'tenant');
 
+  /** Other tenants take turns with the limited one, so a task of that one would begin before these have ended. */
+  async function runOtherTenant(): Promise<void> {
+    for (const id of ['other-1', 'other-2']) await (await submit(id, { tenant: 'globex' })).result();
+  }
+
   async function command(...words: string[]): Promise<string> {
     const run = new Run([...words, '--url', node.url]);
     await run.exit();
@@ -45,6 +54,7 @@ describe('tenantConcurrency', function () {
     [asker, worker] = await Promise.all([join(node.url, `asker-${serial}`), join(node.url)]);
   });
   afterEach(async () => {
+    mock.restoreAll();
     for (const release of held.values()) release();
     await closeAgents();
   });
@@ -54,7 +64,8 @@ describe('tenantConcurrency', function () {
       concurrency: 2,
     });
     const tasks = await Promise.all(['a', 'b', 'c'].map((id) => submit(id)));
-    await (await submit('other', { tenant: 'globex' })).result();
+    await untilHeld('a');
+    await runOtherTenant();
     assert.deepEqual([...held.keys()], ['a']);
     const { waiting, tenantConcurrency } = await recordOf(tasks[1]);
     assert.deepEqual([waiting, tenantConcurrency], [{ reason: 'tenant', name: 'acme' }, 1]);
@@ -74,6 +85,7 @@ describe('tenantConcurrency', function () {
       let [running, most] = [0, 0];
       const work = async (): Promise<void> => {
         most = Math.max(most, ++running);
+        await until('two handlers at once', () => most >= 2);
         await sleep(10);
         running--;
       };
@@ -91,45 +103,101 @@ describe('tenantConcurrency', function () {
       assert.equal(most, 2);
     });
 
-  it("holds back an answer and a subtask's result until a place is free, however long that takes", async () => {
-    const leaf = { capability: `leaf-${serial}` };
-    await worker.work(leaf.capability, hold);
-    const handler = async (task: RunningTask): Promise<void> => {
-      if (task.id === 'asks') await task.ask('Go on?');
-      if (task.id === 'parent') await (await task.subtask(leaf, '', { id: 'child' })).result();
+  for (const durable of [false, true])
+    it(`lets a ${durable ? 'durable' : 'plain'} handler go on only when a place is free, however long that takes`, async () => {
+      const leaf = { capability: `leaf-${serial}` };
+      await worker.work(leaf.capability, hold);
+      const handler = async (task: RunningTask): Promise<void> => {
+        if (task.id === 'asks') await task.ask('Go on?');
+        if (task.id === 'parent') await (await task.subtask(leaf, '', { id: 'child' })).result();
+        await hold(task);
+      };
+      await worker.work(to.capability, handler, { concurrency: 5, durable, ...(durable && STAYS) });
+      const [asks, parent] = await Promise.all(['asks', 'parent', 'busy', 'new'].map((id) => submit(id)));
+      await Promise.all([untilHeld('busy'), untilHeld('child')]);
+      held.get('child')!();
+      await untilWaitsForTenant(parent);
+      await asks.answer('yes');
+      await untilWaitsForTenant(asks);
+      // The home holds a read for some seconds, and then lets the worker read again.
+      const spy = mock.method(TaskLine.prototype, 'call').mock;
+      const readsAgain = ({ address }: Task): boolean =>
+        spy.calls
+          .map((one) => one.arguments[0] as ReadCall)
+          .some((call) => (call.wait || call.place) && (call.parent ?? call).task === address);
+      await until('further reads', () => [asks, parent].every(readsAgain));
+      for (const id of ['busy', 'parent', 'asks', 'new']) {
+        await untilHeld(id);
+        assert.equal([...held.keys()].filter((one) => one !== 'child').at(-1), id);
+        held.get(id)!();
+      }
+    });
+
+  it('frees the place of a task that waits for a promise inside a step', async () => {
+    const handler = async (task: RunningTask): Promise<unknown> => {
+      if (task.id === 'waits') return task.step('wait', () => task.promise('paid'));
+      await worker.resolve(to, 'paid', 'value');
       await hold(task);
     };
-    await worker.work(to.capability, handler, { concurrency: 5, durable: true, suspendAfter: 60_000 });
-    const [asks, parent] = await Promise.all(['asks', 'parent', 'busy', 'new'].map((id) => submit(id)));
-    await Promise.all([untilHeld('busy'), untilHeld('child')]);
-    held.get('child')!();
-    await untilWaitsForTenant(parent);
-    await asks.answer('yes');
-    await untilWaitsForTenant(asks);
-    // The home holds a read for 3 s, and then lets the worker read again.
-    await sleep(3300);
-    for (const id of ['busy', 'parent', 'asks', 'new']) {
-      await untilHeld(id);
-      assert.equal([...held.keys()].filter((one) => one !== 'child').at(-1), id);
-      held.get(id)!();
-    }
+    await worker.work(to.capability, handler, { concurrency: 5, durable: true, ...STAYS });
+    const [waits] = await Promise.all(['waits', 'resolves'].map((id) => submit(id)));
+    await untilHeld('resolves');
+    await untilWaitsForTenant(waits);
+    held.get('resolves')!();
+    assert.equal((await waits.result()).text(), 'value');
   });
 
-  it('does not hold the answer of a handler whose slot a parent needs', async () => {
+  it('counts a durable handler while one branch works and others wait', async () => {
+    const handler = async (task: RunningTask): Promise<void> => {
+      if (task.id === 'next') await hold(task);
+      if (task.id !== 'branches') return;
+      const child = await task.subtask({ capability: 'absent' }, '', { waitForWorker: true });
+      await Promise.all([
+        task.step('work', () => hold(task)),
+        child.result(),
+        task.promise('p'),
+        task.ask('?'),
+      ]);
+    };
+    await worker.work(to.capability, handler, { concurrency: 5, durable: true, ...STAYS });
+    const [branches] = await Promise.all(['branches', 'next'].map((id) => submit(id)));
+    await untilHeld('branches');
+    await until('the question', async () => (await branches.refresh()).state === 'asking');
+    await runOtherTenant();
+    assert.deepEqual([...held.keys()], ['branches']);
+    held.get('branches')!();
+    await untilHeld('next');
+  });
+
+  it('counts a cancelled handler until it has ended', async () => {
+    await worker.work(to.capability, (task) => (task.tenant === 'acme' ? hold(task) : 'ok'), {
+      concurrency: 5,
+    });
+    const [cancelled] = await Promise.all(['cancelled', 'next'].map((id) => submit(id)));
+    await untilHeld('cancelled');
+    const since = performance.now();
+    await cancelled.cancel();
+    await runOtherTenant();
+    // The home waits 5 s for a handler.
+    assert.ok(!held.has('next') || performance.now() - since >= 5000);
+    held.get('cancelled')!();
+    await untilHeld('next');
+  });
+
+  it('lets a parent have the slot of a plain handler that asks', async () => {
     const leaf = { capability: `leaf-${serial}` };
     await worker.work(leaf.capability, hold);
     await worker.work(to.capability, async (task) => {
       if (task.id === 'asks') await task.ask('Go on?');
-      else await (await task.subtask(leaf, '', { id: 'child' })).result();
+      else await (await task.subtask(leaf, '', { id: 'child' })).result().then(() => hold(task));
     });
     const [parent, asks] = await Promise.all(['parent', 'asks'].map((id) => submit(id)));
     await until('the question', async () => (await asks.refresh()).state === 'asking' && held.has('child'));
     held.get('child')!();
-    await until('the end of the subtask', async () => {
-      const { body } = await fetchPage(node, `/v1/tasks?parent=${parent.address}&state=done`);
-      return JSON.parse(body).tasks.length > 0;
-    });
+    await untilHeld('parent');
     await asks.answer('yes');
+    await untilWaitsForTenant(asks);
+    held.get('parent')!();
     await Promise.all([parent.result(), asks.result()]);
   });
 
