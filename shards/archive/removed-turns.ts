@@ -28,9 +28,10 @@ export interface RemovedTurn {
 
 /** The links in one answer, which must fit into a query between nodes. */
 export const LINKS_AT_ONCE = 100;
-/** About the bytes of a link in the file. Links may take an eighth of the archive, or else `LEAST_LINKS`. */
+/** About the bytes of a link in the file. Links may take an eighth of the archive. */
 const LINK_SIZE = 320;
-const LEAST_LINKS = 256;
+/** With `archiveSize: 0`, the file still has the tombstones and this many links. */
+const LINKS_WITHOUT_ARCHIVE = 256;
 
 /** The place of whichever task is the newest by this time. */
 export function newestBy(createdAt: number): Place {
@@ -79,7 +80,7 @@ export function removedTurnsIn(
 
 /** The last `rowid` of the links that may go: those that were added by the time `addedBy`, and those beyond their share of `limit` bytes. */
 export function lastSurplusLink(db: Database, addedBy: number, limit: number): number {
-  const most = Math.max(LEAST_LINKS, Math.floor(limit / 8 / LINK_SIZE));
+  const most = Math.floor(limit / 8 / LINK_SIZE) || LINKS_WITHOUT_ARCHIVE;
   const last = db.number('SELECT max(rowid) FROM removed_turns');
   const young = db.number('SELECT rowid FROM removed_turns WHERE removed > ? ORDER BY rowid LIMIT 1', [
     addedBy,
