@@ -229,7 +229,7 @@ export async function readTurn(
 /** Rejects with TASK_LOST unless the worker's attempt has the task. An admin that checks a deploy has no attempt. */
 async function heldTask(context: ConnectionContext, worker: TaskClient, turnOf: Parent): Promise<TaskRecord> {
   const run = worker.admin === undefined ? turnOf.run : undefined;
-  const read: ReadCall = { call: 'read', task: turnOf.task, run, after: Number.MAX_SAFE_INTEGER };
+  const read: ReadCall = { call: 'read', task: turnOf.task, run, after: Number.MAX_SAFE_INTEGER, only: [] };
   const { task } = await callTaskOnce(context, worker, read);
   if (task.parent === null && task.conversation !== null) return task;
   throw new FlowbusError(

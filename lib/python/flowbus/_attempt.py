@@ -145,8 +145,9 @@ class Attempt(Scope):
                 await self.act(self.durable.load())
             value = await self._place.handle(self, content)
             last, result = {"kind": "done"}, encode(value) if self.record else None
-            if self.last_note is not None:
-                last["lastNote"] = max(self.last_note, self.durable.last_note_used if self.durable else 0)
+            used = self.durable.last_note_used if self.durable else 0
+            if self.last_note is not None or used:
+                last["lastNote"] = max(self.last_note or 0, used)
         except Exception as error:
             last, thrown = failed_step(error, self._line.keys), error
             if is_unstorable(error):

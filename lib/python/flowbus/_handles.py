@@ -62,7 +62,7 @@ class TaskRecord:
     ended_at: float | None
     deadline_at: float | None
     unread_notes: int | None = None
-    """How many of its last notes the handler has returned without, if it has asked for notes."""
+    """How many of its last notes the handler has not read."""
     suspended: dict[str, Any] | None = None
     """While a durable task waits without a worker: what it waits `for`, and `until` when at the latest."""
     labels: dict[str, str] | None = None
@@ -275,9 +275,10 @@ class TaskHandle(Generic[Data]):
         return f"<flowbus.TaskHandle {self.id} {self.state}>"
 
     @on_line
-    async def result(self, *, timeout: float | None = None) -> Step[Data]:
+    async def result(self, *, timeout: float | None = None, allow_unread: bool = False) -> Step[Data]:
         """Returns what the worker has returned. Raises TASK_FAILED, TASK_CANCELLED or SCHEMA_MISMATCH.
 
+        If the handler has left a note unread, it raises NOTES_UNREAD, unless it has `allow_unread`.
         After `timeout` seconds it raises TIMEOUT. Neither that nor a cancel of this call stops the task.
         With 0, it asks the broker once, and does not wait for the task.
         """
@@ -300,6 +301,12 @@ class TaskHandle(Generic[Data]):
         if last.kind == "cancelled":
             how = f"because on_question raised {self._thrown!r}" if self._thrown else f"by {last.sender}"
             raise FlowbusError("TASK_CANCELLED", f"The task {self.id} was cancelled {how}.") from self._thrown
+        if (unread := self._record.get("unreadNotes")) and not allow_unread:
+            raise FlowbusError(
+                "NOTES_UNREAD",
+                f"The task {self.id} is done, but its handler has not read the last {unread} of its notes. "
+                "Get the result with result(allow_unread=True), and submit those notes as a new task.",
+            )
         if self._schema is not None:
             last = copy.copy(last)  # A loop gets the step unchecked.
             last._checked = await self._checked(self._schema, last)
@@ -407,7 +414,7 @@ class TaskHandle(Generic[Data]):
 
     @on_line
     async def send(self, data: object) -> None:
-        """Sends the worker a note. Notes stay in order. Raises TASK_ENDED."""
+        """Stores a note for the worker, in order. Raises TASK_ENDED. `result` tells of unread notes."""
         await self._step("note", encode(data))
 
     @on_line
@@ -614,9 +621,9 @@ class BlockingTaskHandle(Blocking[TaskHandle[Data]]):
     unshare = blocking(TaskHandle.unshare)
     refresh = blocking(TaskHandle.refresh)
 
-    def result(self, *, timeout: float | None = None) -> Step[Data]:
+    def result(self, *, timeout: float | None = None, allow_unread: bool = False) -> Step[Data]:
         """See `flowbus.TaskHandle.result`."""
-        return wait(self._inner.result(timeout=timeout))
+        return wait(self._inner.result(timeout=timeout, allow_unread=allow_unread))
 
     def __iter__(self) -> Iterator[Step]:
         steps = aiter(self._inner)

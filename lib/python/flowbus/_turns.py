@@ -162,7 +162,10 @@ async def _read(scope: Scope, record: Event) -> ReadTurn | None:
     task = TaskHandle(scope, record, is_listed=True)
     try:
         return ReadTurn(
-            record, task, await task.input(), await task.result() if task.state == "done" else None
+            record,
+            task,
+            await task.input(),
+            await task.result(allow_unread=True) if task.state == "done" else None,
         )
     except FlowbusError as error:
         if error.code == "UNKNOWN_TASK":

@@ -4,7 +4,7 @@ import asyncio
 import secrets
 
 import pytest
-from support import until
+from support import until, until_sync
 
 import flowbus
 from flowbus import FlowbusError, capability
@@ -56,17 +56,31 @@ def test_a_timeout_is_final_until_a_manual_retry(url, name):
         assert task.result().data == "late"
 
 
-async def test_the_asker_learns_how_many_notes_came_too_late(url, name):
-    async with flowbus.connect(url) as bus:
+@pytest.mark.parametrize("reads", ["never", "in a step", "outside steps"])
+def test_the_result_raises_if_a_note_is_unread(url, name, reads):
+    with flowbus.sync.connect(url) as bus:
 
         @bus.work(name, **DURABLE)
-        async def work(task):
-            await task.notes()
-            await task.ask("Done?")
+        def work(task):
+            if reads == "in a step":
+                task.step("read", lambda: len(task.notes(wait=3600)))
+            elif reads == "outside steps":
+                task.notes(wait=3600)
+            task.ask("Done?")
+            return len(task.turns())
 
-        task = await bus.task(capability(name), 1)
-        await suspended(task, "answer")
-        await task.send("late")
-        await task.answer("yes")
-        await task.result()
-        assert task.record.unread_notes == 1
+        def answered(*late):
+            task = bus.task(capability(name), 1, conversation="chat")
+            if reads != "never":
+                task.send("read")
+            until_sync(lambda: (record := task.refresh()).question and record.suspended)
+            for note in late:
+                task.send(note)
+            task.answer("yes")
+            return task
+
+        task = answered("late")
+        with pytest.raises(FlowbusError, match=r"NOTES_UNREAD.*the last 1 of its notes"):
+            task.result()
+        assert (task.result(allow_unread=True).data, task.record.unread_notes) == (0, 1)
+        assert answered().result().data == 1

@@ -1,7 +1,6 @@
 /** The commands of a task's asker, and of admins. life.ts says in which state a task takes each. */
 import { FlowbusError } from '../../../lib/errors.js';
 import type { AskCall, StepCall } from '../../../lib/wire/calls/tasks.js';
-import { NOTES_CLOSED } from '../../../lib/wire/checkpoint-names.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
 import { checkTenant } from '../../../lib/wire/tenants.js';
@@ -144,11 +143,11 @@ export const tellHandler: Command<AddingCall> = (index, query, reply, parts) => 
   const event = { kind, from: query.caller.name, body, token, question };
   checkStepCount(task);
   checkTaken(task, event);
-  if (kind === 'note') checkNotesOpen(task);
   checkNotPlain(task, kind, body);
   if (kind === 'answer' && question === undefined) checkFirstQuestion(task);
   if (waitsForPayload(index, task, query, reply, parts)) return;
   index.addStep(task, event);
+  if (kind === 'note') task.steps.areNotesRead ??= false;
   whenSafe(index, task, reply);
 };
 
@@ -216,11 +215,6 @@ export function taskToChange(index: TaskIndex, { caller, call }: Query<StepCall>
 function checkTaken({ head, record }: Task, event: TaskEvent): void {
   const refusal = refusalOf(head, event);
   if (refusal !== null) throw refused(refusal, record);
-}
-
-function checkNotesOpen({ record, steps, writes }: Task): void {
-  if (steps.areNotesClosed || writes.some(({ mark }) => mark.checkpoint?.name === NOTES_CLOSED))
-    throw new FlowbusError('TASK_ENDED', `The task ${record.id} is about to end, and takes no more notes.`);
 }
 
 /** An answer without a number may repeat the one before it, as after a double click. */

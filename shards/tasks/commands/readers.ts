@@ -22,6 +22,7 @@ import type { Command, CommandParts, Query } from './command.js';
 export const read: Command<ReadCall> = (index, query, reply, parts) => {
   const { caller, call } = query;
   const task = taskToRead(index, caller, call);
+  if (call.run !== undefined && isWanted('note', call.only)) task.steps.areNotesRead = true;
   answerRead(index, task, query, call.run && call.wait ? afterPlace(task, call, reply) : reply, parts);
 };
 

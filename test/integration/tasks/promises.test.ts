@@ -314,6 +314,11 @@ describe('A task that waits', function () {
         assert.partialDeepStrictEqual(body, { task: { unreadNotes: 2 }, result: { data: ['read', 'yes'] } });
       });
 
+      it('tells the asker of its notes if its handler never asks for any', async () => {
+        await work((task) => task.ask('Done?'), options);
+        await assert.rejects(resultOf(answered('ignored')), { code: 'NOTES_UNREAD' });
+      });
+
       it('reads, refuses or reports each note that races with its end', async () => {
         await work(async (task) => [await task.notes.next(), ...(await task.notes.take())].length, options);
         const task = await submit();
