@@ -47,10 +47,7 @@ const RIGS: { where: string; layout: Layout; loads: Record<string, Load & { titl
   },
 ];
 
-/**
- * The counts of one task, checkpoint or piece, on Node 20. Later versions allocate less. Each agent makes two JSON calls
- * for the payloads of a task.
- */
+/** The counts of one task, checkpoint or piece. Each agent makes two JSON calls for the payloads of a task. */
 const COUNTS = `
 count                      plain    durable      apart checkpoint      piece    cluster
 frames                      7.02      13.02       7.04       2.00       1.02       7.02
@@ -67,9 +64,9 @@ thread.allocatedBytes       2914       4731       3012      15.50       4.01    
 mesh.jsonCalls              0.00       0.00       0.00       0.00       0.00       0.09
 mesh.allocatedBytes         0.00       0.00       0.00       0.00       0.00      25955
 worker.jsonCalls            2.00       5.00       2.00       1.00       0.02       2.00
-worker.allocatedBytes      26489      92979      30226      17113       1180      26077
+worker.allocatedBytes      20319      69535      20487      12290       1080      20717
 asker.jsonCalls             2.00       3.00       2.00       0.00       0.00       2.00
-asker.allocatedBytes       29551      33100      29922       7.47       2411      29332
+asker.allocatedBytes       23694      28036      24360       6.24       2260      24011
 `;
 
 /** For a whole round. A tenth of a count near zero is less than what one check of a shard, or one collection, adds. */
