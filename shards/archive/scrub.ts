@@ -8,8 +8,11 @@ import { intactRow } from './intact.js';
 import { mailboxNamed, rowOf } from './lookups.js';
 import { claimsIn, ERROR_TAG, framesIn, recordOfBytes, storedSizeOf, tagsOf } from './rows.js';
 
-/** The id of a mailbox, and the `seq` of its last checked row. */
-export type ScrubPlace = readonly [mailbox: number, after: number];
+/**
+ * The id of a mailbox, the `seq` of its last checked row, and the archive's highest `seq` when the scrub began. Later rows
+ * wait for the next scrub, because this one would never catch up with a busy node.
+ */
+export type ScrubPlace = readonly [mailbox: number, after: number, upTo?: number];
 
 /** A step ends after this many bytes. */
 const STEP = 2 * 1024 * 1024;
@@ -46,7 +49,8 @@ export function scrub(db: Database, place: ScrubPlace): ScrubPlace | null {
   }
 }
 
-function step(db: Database, [from, after]: ScrubPlace): ScrubPlace | null {
+function step(db: Database, [from, after, upTo]: ScrubPlace): ScrubPlace | null {
+  upTo ??= db.number('SELECT max(seq) FROM tasks');
   for (let left = STEP; left > 0; from++, after = 0) {
     const [id, name] = db.get<[number, Buffer]>(NEXT_MAILBOX, [from]) ?? [];
     if (id === undefined) return null;
@@ -57,12 +61,14 @@ function step(db: Database, [from, after]: ScrubPlace): ScrubPlace | null {
     for (let seq = db.number(NEXT_ROW, [id, after]); seq > 0; seq = db.number(NEXT_ROW, [id, seq])) {
       if (!(seq > after && Number.isSafeInteger(seq))) throw damage('an index is out of order');
       left -= Math.max(LEAST_COST, checkRow(db, mailbox, seq));
+      // Only the check of its row tells a later `seq` from a damaged one.
+      if (seq > upTo) break;
       after = seq;
-      if (left <= 0) return [id, after];
+      if (left <= 0) return [id, after, upTo];
     }
     left -= LEAST_COST;
   }
-  return [from, 0];
+  return [from, 0, upTo];
 }
 
 /** Throws unless the row is intact and each index finds it. Returns its size. */

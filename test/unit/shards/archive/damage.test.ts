@@ -61,6 +61,18 @@ describe('the archive of an earlier release', () => {
     });
 });
 
+describe('the scrub of an archive', () => {
+  it('ends although new rows come faster than it reads', async () => {
+    const disk = new Disk();
+    let place: ScrubPlace | null = [0, 0];
+    for (let step = 0; place !== null; step++) {
+      assert.ok(step < 3, 'it follows the new rows');
+      await disk.add(...Array.from({ length: 300 }, (_, i) => rowOf(recordOf(`t${step}-${i}`))));
+      place = await disk.archive.run('scrub', place);
+    }
+  });
+});
+
 describe('a damaged archive', () => {
   let whole: Disk;
 
