@@ -102,7 +102,7 @@ export interface ServerOptions extends StartOptions {
   program: string | null;
   /** The data directory, which may hold an earlier server's data. With null the server stores nothing. */
   data: string | null;
-  /** Default: `interval`. JetStream ignores it. */
+  /** Default: `always`, as in flowbus. JetStream ignores it. */
   fsync?: Fsync;
   /** The cluster to join, or null. */
   cluster: Membership | null;
@@ -170,7 +170,7 @@ export const BUS_NAMES = [
 export type BusName = (typeof BUS_NAMES)[number] | 'jetstream' | 'bullmq' | 'restate' | 'flowbus-live';
 
 /** Says when a bus that stores tasks flushes them to the disk. */
-export function flushesOf(bus: BusName, fsync: Fsync = 'interval'): string {
+export function flushesOf(bus: BusName, fsync: Fsync = 'always'): string {
   if (bus === 'jetstream') return 'not before an ack';
   if (fsync === 'always') return 'before each ack';
   return bus === 'restate' ? 'never' : 'every second';

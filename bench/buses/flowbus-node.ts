@@ -42,7 +42,7 @@ export async function start({
   links,
   data,
   // Both sides of the gate must flush alike, whatever their defaults.
-  fsync = 'interval',
+  fsync = 'always',
   cluster,
   secured,
   tlsFile,

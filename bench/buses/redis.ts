@@ -65,7 +65,7 @@ class RedisClient implements BusClient {
 }
 
 export const redis: Bus = {
-  async start({ data, fsync }) {
+  async start({ data, fsync = 'always' }) {
     const port = await freePort();
     return startProgram({
       name: 'redis-server',

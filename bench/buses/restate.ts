@@ -60,7 +60,7 @@ function load<Name extends keyof Packages>(name: Name): Packages[Name] {
 }
 
 export const restate: Bus = {
-  async start({ data, fsync }) {
+  async start({ data, fsync = 'always' }) {
     if (!existsSync(SERVER)) throw new BusMissing('restate-server');
     if (spawnSync(IN_NEW_NAMESPACE[0], [...IN_NEW_NAMESPACE.slice(1), 'true']).status !== 0)
       throw new BusMissing(

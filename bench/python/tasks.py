@@ -111,7 +111,7 @@ def flowbus_broker(directory):
 def redis_broker(directory):
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    flags = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync everysec"
+    flags = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always"
     with started("redis-server", *flags.split(), "--save", "", "--dir", directory) as broker:
         next(line for line in broker.stdout if "Ready to accept" in line)
         yield f"redis://127.0.0.1:{port}"

@@ -4,7 +4,7 @@
  * messages.
  */
 import { Option } from 'commander';
-import { installedBuses, runBeside, type Task } from '../beside.js';
+import { type Entrant, installedBuses, runBeside, type Task } from '../beside.js';
 import { now } from '../clock.js';
 import { integer, integers, names, payloadFlag } from '../flags.js';
 import type { Role } from '../role.js';
@@ -332,7 +332,10 @@ export const assured: Scenario = {
     payloadFlag(),
   ],
   async run(options: AssuredOptions, log) {
-    const buses = await installedBuses(['flowbus', 'jetstream'], options, log);
+    // JetStream does not flush before an ack, so flowbus does not either.
+    const buses = (await installedBuses(['flowbus', 'jetstream'], options, log)).map(
+      (one): Entrant => ({ ...one, setup: { ...one.setup, fsync: 'interval' } }),
+    );
     const tasks = options.tasks.flatMap((name) => TASKS[name](options));
     const results: Result[] = [];
     for (const task of tasks) results.push(...(await runBeside('assured', task, buses, options.runs, log)));
