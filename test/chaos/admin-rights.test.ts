@@ -371,8 +371,10 @@ for (const isCluster of [false, true])
         }
       assert.deepEqual(
         // These handlers check the rights, see test/integration/tasks/http.test.ts, payloads-web.test.ts,
-        // sharing.test.ts, schedules-http.test.ts and supervise.test.ts.
-        [...open].filter((path) => !/^\/v1\/(tasks|links|schedules|payloads|supervisors)/.test(path)),
+        // sharing.test.ts, schedules-http.test.ts, supervise.test.ts, promises.test.ts and named-budgets.test.ts.
+        [...open].filter(
+          (path) => !/^\/v1\/(tasks|links|schedules|payloads|supervisors|promises|budgets)/.test(path),
+        ),
         [
           '/v1/publish/*',
           '/v1/request/*',
