@@ -93,6 +93,11 @@ function isOwnPage({ host, origin, 'sec-fetch-site': site = 'same-origin' }: Inc
   return site === 'same-origin' && (origin === `http://${host}` || origin === `https://${host}`);
 }
 
+/** Whether the request comes from a web page that the broker has not served. */
+export function isOtherPage(headers: IncomingHttpHeaders): boolean {
+  return headers.origin !== undefined && !isOwnPage(headers);
+}
+
 /** Whether a page of another site embeds the request, like an image. Following a link does not count. */
 function isEmbedded(headers: IncomingHttpHeaders): boolean {
   return headers['sec-fetch-site'] === 'cross-site' && headers['sec-fetch-mode'] !== 'navigate';

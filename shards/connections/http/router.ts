@@ -10,6 +10,7 @@ import { C } from '../../telemetry/counters.js';
 import { type AddedRoute, rowOf } from './added-routes.js';
 import { answerEmpty, answerError, answerJson, type HttpCall, TOKEN_HEADER } from './answer.js';
 import type { HttpApi } from './api.js';
+import { isOtherPage } from './gate.js';
 import { PUBLISH_PARAMETERS } from './publish.js';
 import { ACCESS_TOKEN, checkEncoding, QueryString } from './query.js';
 import { REQUEST_PARAMETERS } from './request.js';
@@ -93,6 +94,9 @@ export class HttpRouter {
         return;
       }
     }
+    // A browser sends a simple POST without asking first, so missing CORS headers would hide only the answer.
+    if (!route.cors && req.method === 'POST' && isOtherPage(req.headers))
+      throw new FlowbusError('FORBIDDEN_ORIGIN', 'No web page may call this route. Use the command line.');
     const handler = handlerOf(route, req.method);
     if (handler === undefined) {
       this.#api.context.exchange.countError('METHOD_NOT_ALLOWED');

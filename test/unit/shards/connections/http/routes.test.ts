@@ -645,6 +645,15 @@ describe('HTTP API', () => {
       assert.deepEqual(server.answered, [3, 0, 0]);
     });
 
+    it('may not change the cluster or revoke a token, even if their origin is allowed', async () => {
+      for (const origin of [PAGE, 'http://localhost:3000'])
+        for (const path of ['cluster/retire', 'cluster/rebalance', 'cluster/lost', 'revocations/bob'])
+          assert.deepEqual(await errorOf(await post(`/v1/${path}`, '', { origin })), [
+            403,
+            'FORBIDDEN_ORIGIN',
+          ]);
+    });
+
     it('of other origins are refused, and so are other preflights', async () => {
       const headers = { origin: 'https://evil.example', ...PREFLIGHT };
       const response = await get('/v1/publish/a', { method: 'OPTIONS', headers });
