@@ -25,7 +25,6 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
 
   await forAll(plans, (plan) => prepare(deployment, release, plan));
   for (const host of hosts) folder.setLost(host, false);
-  await folder.writeEnvironment();
   // No node of a new cluster is ready without a second one, so they start together.
   await forAll(
     plans.filter(({ action }) => action === 'start'),
@@ -37,6 +36,8 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const nodes = await deployment.nodes();
   await deployment.awaitComplete(nodes);
   await restartInTurn(deployment, nodes, plans);
+  // Nodes of an earlier release may not know all rights of the operator's new token.
+  await folder.writeEnvironment();
   // A restarted node has left its mailboxes to their copies, and a new node has none. A new cluster has nothing to move.
   const needsRebalance =
     plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);
