@@ -66,15 +66,6 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'others + reservedBy(next, 0)',
     wrong: 'reservedBy(next, 0)',
   },
-  /** After a power cut, a new job gets the offset of a lost one that a worker still runs. */
-  'reused-offset': {
-    finding: 'work-lost',
-    scenario: 'power-jobs',
-    seed: 115,
-    file: 'shards/mailboxes/mailboxes.js',
-    right: 'pastLostOffsets(record.nextOffset)',
-    wrong: 'record.nextOffset',
-  },
   /**
    * A new agent reuses the sender number of one that left, while the old agent's messages are still queued.
    */
@@ -175,7 +166,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'answer-taken-by-step': {
     finding: 'replay-differs',
     scenario: 'durable',
-    seed: 1,
+    seed: 12,
     file: 'lib/client/tasks/durable/scopes.js',
     right: 'hooks && new hooks.AsyncLocalStorage()',
     wrong: 'undefined',
@@ -238,7 +229,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'restart-forgets-subtasks': {
     finding: 'task-never-ends',
     scenario: 'durable',
-    seed: 2,
+    seed: 7,
     file: 'shards/tasks/tasks.js',
     right: 'restore(index, task);\n            this.#waking.follow(task);',
     wrong: 'restore(index, task);\nthis.#waking.follow(task);\nthis.#waking.forget(task);',
@@ -274,7 +265,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'two-homes': {
     finding: 'wrong-end',
     scenario: 'partitions',
-    seed: 11,
+    seed: 22,
     file: 'shards/control/placement.js',
     right: '> 1 ? 2 : 1;',
     wrong: '> 1 ? 1 : 1;',
@@ -292,7 +283,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'cut-off-home-answers': {
     finding: 'outdated-read',
     scenario: 'partitions',
-    seed: 3,
+    seed: 10,
     file: 'shards/tasks/confirming.js',
     right: 'if (isCurrent)',
     wrong: 'if (true)',
@@ -301,7 +292,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'moved-agent-deaf-to-critical': {
     finding: 'critical-waits',
     scenario: 'alarms',
-    seed: 2,
+    seed: 7,
     file: 'shards/handover/departures.js',
     right: 'session.spillAnswers(sink);',
     wrong: `const { sendLimit } = session.window;

@@ -74,7 +74,7 @@ describe('tokens that end', () => {
     return { events: response.text().then(parse) };
   }
 
-  it('warns and then closes every kind of client whose token has the claim, and no other (long)', async () => {
+  it('warns and then closes every kind of client, also one whose token has no rights (long)', async () => {
     const life = 3000;
     const token = await lasting(life, 'caller');
     const [sdk, plain, json, events, old] = await Promise.all([
@@ -96,8 +96,8 @@ describe('tokens that end', () => {
     await until('the close', () => old.closed !== null);
     assert.deepEqual([old.goaway?.code, old.goaway?.reconnect], ['TOKEN_EXPIRED', true]);
 
-    await plain.agent.subscribe('news.a', () => {});
-    assert.deepEqual(plain.events, []);
+    await untilHas(plain.events, 'end TOKEN_EXPIRED');
+    assert.deepEqual(plain.events, sdk.events);
     assert.equal((await call(node, token, 'GET /v1/agents')).status, 401);
   });
 

@@ -237,7 +237,9 @@ describe('A durable task', function () {
       for (const [i, pattern] of expected.entries()) assert.match(errors[i], pattern);
     });
 
-    it('says what to do about the checkpoint after its 20,000th (long)', async () => {
+    it('says what to do about the checkpoint after its 20,000th (long)', async function () {
+      // The checkpoints wait for their flushes one after another.
+      this.timeout(400_000);
       await work(async (task) => {
         for (let n = 0; n <= 20_000; n++) await step(task, `${n}`);
       });

@@ -1,7 +1,7 @@
 /** Pushed steps, live text and the early begin, on a node with four shards. chaos/live-text.test.ts has the outages. */
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
-import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
 import { mock } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -9,6 +9,7 @@ import type { Agent, ConnectOptions, RunningTask, Task } from '../../../lib/clie
 import { TEXT_PAUSE } from '../../../lib/client/tasks/step-writer.js';
 import { TaskLine } from '../../../lib/client/tasks/task-line.js';
 import { OFFSET_TOTAL, readU32 } from '../../../lib/wire/frame.js';
+import { PADDING } from '../../../shards/journal/padding.js';
 import { readMark } from '../../../shards/marks/mark.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
@@ -379,7 +380,8 @@ describe('The followers of a task', function () {
       const size = (): number =>
         readdirSync(dataDir, { recursive: true, encoding: 'utf8' })
           .filter((file) => file.endsWith('.journal'))
-          .reduce((sum, file) => sum + statSync(joinPath(dataDir, file)).size, 0);
+          .map((file) => readFileSync(joinPath(dataDir, file)))
+          .reduce((sum, bytes) => sum + bytes.findLastIndex((byte) => byte !== PADDING[0]) + 1, 0);
       const [, work] = await running();
       await work.progress('started');
       await work.write('word');
