@@ -11,6 +11,8 @@ export interface AlertCase {
   readonly fires: Course;
   /** The labels of the one alert that fires, besides job, instance and severity. */
   readonly labels?: Labels;
+  /** For a summary that names the value of the alert. */
+  readonly value?: number;
   readonly quiet: Course;
 }
 
@@ -135,6 +137,8 @@ export const CASES: Record<string, AlertCase> = {
   FlowbusArchiveDamaged: {
     fires: { 'flowbus_archive_missing_tasks{mailbox="capability:a"}': '0x18 3x1' },
     quiet: { 'flowbus_archive_missing_tasks{mailbox="capability:a"}': '3x4 0x15' },
+    labels: { mailbox: 'capability:a' },
+    value: 3,
   },
   FlowbusDiskDamaged: {
     fires: { 'flowbus_damage_found_timestamp_seconds{worker="0"}': '0x15 900x4' },

@@ -30,6 +30,9 @@ const read = (path: string): string => readFileSync(new URL(`../../../${path}`, 
 const RULES: Rule[] = parse(readFileSync(ALERTS, 'utf8')).groups[0].rules;
 const DASHBOARD: Dashboard = JSON.parse(read('ops/monitoring/grafana.json'));
 
+/** This metric has a series only after a loss. chaos/archive-damage.test.ts causes one. */
+const needsLoss = (query: string): boolean => query.includes('flowbus_archive_missing_tasks');
+
 /** Fills in the variables, as Grafana does. */
 function expand(query: string): string {
   return query
@@ -77,10 +80,13 @@ describe('the alert rules', () => {
 
   for (const rule of RULES) {
     it(`fire ${rule.alert} for its fault, and not for a near miss`, async () => {
-      const { fires, quiet, labels } = CASES[rule.alert] ?? assert.fail('add a case to alert-cases.ts');
+      const { fires, quiet, labels, value } =
+        CASES[rule.alert] ?? assert.fail('add a case to alert-cases.ts');
       const all: Labels = { job: 'flowbus', instance: 'a', ...labels, ...rule.labels };
       // A label that the alert lacks would leave a hole in the text, and differ from this "undefined".
-      const summary = rule.annotations.summary.replace(/\{\{ \$labels\.(\w+) \}\}/g, (_, name) => all[name]);
+      const summary = rule.annotations.summary
+        .replace('{{ $value }}', String(value))
+        .replace(/\{\{ \$labels\.(\w+) \}\}/g, (_, name) => all[name]);
       await testRule(rule, fires, [{ exp_labels: all, exp_annotations: { ...rule.annotations, summary } }]);
       await testRule(rule, quiet, []);
     });
@@ -142,6 +148,7 @@ describe('a Prometheus that scrapes a broker with a slow and a stuck agent', fun
     for (const query of [...RULES.map(({ expr }) => expr), ...PANEL_QUERIES.map(({ query }) => query)]) {
       const selectors = selectorsOf(query);
       assert.notDeepEqual(selectors, [], query);
+      if (needsLoss(query)) continue;
       for (const selector of selectors) assertLabels(await seriesOf(selector), groupingOf(query), query);
     }
   });
@@ -149,7 +156,7 @@ describe('a Prometheus that scrapes a broker with a slow and a stuck agent', fun
   it('has every series that the cases of the alerts make up', async () => {
     for (const { fires, quiet } of Object.values(CASES)) {
       for (const series of Object.keys({ ...fires, ...quiet }))
-        await seriesOf(series.replace(',instance="b"', ''));
+        if (!needsLoss(series)) await seriesOf(series.replace(',instance="b"', ''));
     }
   });
 
