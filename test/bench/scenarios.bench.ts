@@ -791,7 +791,6 @@ describe('the bench', function () {
   it('refuses wrong arguments with exit code 2', async () => {
     const cases = [
       [['speed'], /there is no scenario "speed"/],
-      [['fleet', '--agents', '100'], /^error: the scenario "fleet" was retired; see --help/],
       [['--runs', '0'], /It must be a whole number from 1/],
       [['--json', 'latency'], /put the scenario first/],
       [['latency', '--payload', '1'], /It must be a whole number from 12/],

@@ -11,7 +11,8 @@ import { until } from '../support/until.js';
 import { Broker } from './broker.js';
 
 const MIB = 1024 * 1024;
-const LIMIT = 320 * MIB;
+/** The five idle processes and their shared memory take about 225 MiB of this. */
+const LIMIT = 448 * MIB;
 const PAYLOAD = 'x'.repeat(56_000);
 const SETTINGS = { shards: 4, memory: LIMIT, lease: 60_000, stallLimit: 2000 };
 const TOO_LARGE = { journalSize: 4096 * MIB, mailboxSize: 4096 * MIB, backlog: 32 * MIB };
@@ -108,7 +109,7 @@ function meterOf(shards: number[]): () => number {
 
     await until('the entry in the record', async () => {
       const { entries }: RecoveryPage = JSON.parse((await fetchPage(broker, '/v1/recovery')).body);
-      return entries.some(({ kind, why }) => kind === 'memory' && why.includes('of its 320MiB'));
+      return entries.some(({ kind, why }) => kind === 'memory' && why.includes('of its 448MiB'));
     });
 
     finish!(PAYLOAD.repeat(10));

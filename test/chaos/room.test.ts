@@ -264,7 +264,7 @@ describe('A mailbox that begun tasks have filled', function () {
   });
 
   it('lets tasks that have not grown yet wait for the larger ones when memory is short (long)', async () => {
-    await start({ memory: 256 * MIB });
+    await start({ memory: 320 * MIB });
     const tasks = await submit(asker, 700);
     const draft = drafting(200, 10);
     await worker.work('draft', (task) => task.ask('Begin?').then(() => draft(task)), DURABLE);

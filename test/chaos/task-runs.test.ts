@@ -57,9 +57,13 @@ describe('runs of many tasks', function () {
 
   it('show the slow one of 1,000 subtasks in few rows, with few requests', async () => {
     const release = new AbortController();
-    await agent.work('page', (task) => (task.id === 'big-417' ? once(release.signal, 'abort') : ''), {
-      concurrency: 16,
-    });
+    await agent.work(
+      'page',
+      (task) => (task.id === 'big-417' ? once(release.signal, 'abort').then(() => '') : ''),
+      {
+        concurrency: 16,
+      },
+    );
     await fanOut('site', 'page', 1000);
     const task = await agent.task({ capability: 'site' }, '', { id: 'big' });
     const live = new RunReader(task.address);
