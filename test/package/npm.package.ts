@@ -15,6 +15,9 @@ const START = quoted('README.md', /^(npm ci && npm start)\b/m);
 const PACK = quoted(MANUAL, /^\| `flowbus` \|[^|]*\| `(.*?)`/m);
 const FROM_ARCHIVE = quoted(MANUAL, /`(npm i \S*flowbus-[\d.]+\.tgz)`/);
 const FROM_GIT = quoted(MANUAL, /^(npm i .*git\+file:\S+)/m);
+const WORK = quoted('README.md', /^npx flowbus (work .*)/m);
+const TASK_RUN = quoted('README.md', /^(npx flowbus task run .*)/m);
+const DURABLE_TASK = quoted('README.md', /^## A durable task\n[\s\S]*?^```js\n([\s\S]*?)^```/m);
 
 /** Each npm takes minutes. By default the image's test stands for npm 11, and the other tests for the machine's npm. */
 const MAJORS = process.env.EVERY_NPM ? [11, 12] : [12];
@@ -40,7 +43,12 @@ for (const major of MAJORS) {
 
     async function assertInstalled(): Promise<void> {
       project.write('main.mjs', program("import * as sdk from 'flowbus';"));
-      project.assertExchanges('main.mjs', await project.serve('npx --no-install flowbus start'));
+      const url = await project.serve('npx --no-install flowbus start');
+      project.assertExchanges('main.mjs', url);
+      await project.work(`${WORK} --url ${url}`);
+      assert.equal(project.shell(`FLOWBUS_URL=${url} ${TASK_RUN}`), 'HELLO\n');
+      project.write('app.mjs', DURABLE_TASK);
+      assert.equal(project.shell(`FLOWBUS_URL=${url} node app.mjs`), 'Published: A short post on otters.\n');
       const { dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
       const lock = readFileSync(join(project.path, 'package-lock.json'), 'utf8');
       const found = new Set<string>();
@@ -67,7 +75,7 @@ for (const major of MAJORS) {
       await assertInstalled();
     });
 
-    it('installs from a git URL with its program and its SDK', async () => {
+    it("installs from a git URL, and runs the README's tasks", async () => {
       project.shell(FROM_GIT.replace('/path/to/flowbus', checkout.path));
       await assertInstalled();
     });

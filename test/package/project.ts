@@ -120,6 +120,13 @@ export class Project {
     return url;
   }
 
+  /** Starts a worker with these arguments of the installed program. */
+  async work(args: string): Promise<void> {
+    const run = new Run(['-c', `exec node_modules/.bin/flowbus ${args}`], this.#env, this.path, 'sh');
+    this.#runs.push(run);
+    await run.until('readiness', () => run.err.includes('working on'));
+  }
+
   /** Runs a `program` with Node, and checks its result. */
   assertExchanges(...args: string[]): void {
     assert.deepEqual(JSON.parse(this.run('node', ...args)), EXCHANGED);
