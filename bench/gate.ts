@@ -136,7 +136,6 @@ async function take(
 
 async function takePaired(
   roots: Roots,
-  commit: string,
   options: GateOptions,
   signal: AbortSignal,
   log: (line: string) => void,
@@ -151,7 +150,7 @@ async function takePaired(
     const report = await measure(roots, 'tree', args, signal, hasPeers);
     if (hasPeers && !report.results.some(({ bus }) => bus === 'bullmq'))
       log('gate: note: the limits against BullMQ are skipped, redis-server is not installed');
-    verdicts.push(...judgePaired(report, options.tolerance / 100, commit));
+    verdicts.push(...judgePaired(report, options.tolerance / 100));
   }
   return verdicts;
 }
@@ -174,7 +173,7 @@ export async function runGate(
     return {
       comparisons: verdicts.flatMap(({ comparisons }) => comparisons),
       incomparable: verdicts.flatMap(({ incomparable }) => incomparable),
-      paired: await takePaired(roots, commit, options, signal, log),
+      paired: await takePaired(roots, options, signal, log),
     };
   } finally {
     await worktree.remove();

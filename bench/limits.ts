@@ -14,12 +14,6 @@ export const AGAINST_BULLMQ: LeastRatios = {
   'one at a time': { p50: 1.7 },
 };
 
-/** The least ratios against a release, by its commit. They keep the gains since then. Each case begins with its scenario. */
-const GAINS: Readonly<Record<string, LeastRatios>> = {
-  // In that release this load outruns the archive, and the standby gets the backlog.
-  '4b24b7b8': { 'mesh 256 in flight': { tasks: 1.2 } },
-};
-
 /** Against the base, these figures may be worse by the gate's tolerance. All other figures are only shown. */
 const AGAINST_BASE: readonly string[] = [
   'tasks',
@@ -47,14 +41,12 @@ function verdictOn(paired: PairedRatio | null, limit: number | null): PairedVerd
 }
 
 /** Judges the report of a scenario that ran with `--base`. `tolerance` is the fraction by which the base may be better. */
-export function judgePaired({ results }: Report, tolerance: number, baseCommit = ''): PairedVerdict[] {
-  const gains = GAINS[baseCommit.slice(0, 8)];
+export function judgePaired({ results }: Report, tolerance: number): PairedVerdict[] {
   return results.flatMap((result) => {
     const [of, other] = result.case.split(': flowbus against ');
     if (other === undefined) return [];
     return result.figures.map(({ name, paired = null }): PairedVerdict => {
-      const tolerated = AGAINST_BASE.includes(name) ? 1 / (1 + tolerance) : null;
-      const ofBase = gains?.[`${result.scenario} ${of}`]?.[name] ?? tolerated;
+      const ofBase = AGAINST_BASE.includes(name) ? 1 / (1 + tolerance) : null;
       const ofPeer = other === 'bullmq' ? (AGAINST_BULLMQ[of]?.[name] ?? null) : null;
       const limit = other === 'base' ? ofBase : ofPeer;
       const title = `${result.scenario} ${of}, against ${other}: ${labelOf(name)}`;

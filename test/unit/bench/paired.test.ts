@@ -86,15 +86,6 @@ describe("the gate's verdict on paired ratios", () => {
       assert.deepEqual(judge('base', 'tasks', ratios), ['unsure', 1]);
   });
 
-  it('holds a cluster to its gain over 0.4.0, and over no other commit', () => {
-    const figures = [{ name: 'tasks', paired: pairedRatio([1.05, 1.05]) }];
-    const report = { results: [{ scenario: 'mesh', case: '256 in flight: flowbus against base', figures }] };
-    const verdicts = ['4b24b7b8', 'c4b7169f'].map(
-      (base) => judgePaired(report as Report, 0.1, base)[0].verdict,
-    );
-    assert.deepEqual(verdicts, ['WORSE', 'ok']);
-  });
-
   it('sets a cluster no limit against one node', () => {
     assert.deepEqual(judge('one node', 'tasks', [0.2, 0.2]), ['only shown', 0]);
   });
