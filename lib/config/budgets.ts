@@ -34,6 +34,12 @@ export interface Budgets {
 }
 
 /**
+ * Open tasks get half of the memory less this. On a small node, a whole half and the idle processes would reach the
+ * guard's mark, which refuses the tasks of all other capabilities too.
+ */
+const SPARED_BY_TASKS = 32 * MIB;
+
+/**
  * The shares add up to more than the whole, because the parts are rarely full at once. The primary's guard steps in
  * when they are. All sizes are in bytes.
  */
@@ -56,8 +62,8 @@ export function budgetsFor(memory: number): Budgets {
     nodeBacklogs: share(8, 32, 1024),
     segment: share(8, 1, 1024),
     knownIds: share(32, 4, 128),
-    // Each takes about 1.6 kB. They get half of the memory, and must fit into the heap of their shard.
-    taskMessages: share(2 * 1600, 1, 2_000_000, 1),
+    // Each takes about 1.6 kB, and they must fit into the heap of their shard.
+    taskMessages: Math.min(2_000_000, Math.floor(Math.max(memory / 4, memory / 2 - SPARED_BY_TASKS) / 1600)),
     // In a container V8 allows only a part of the limit. It would end a busy shard before the guard acts.
     heap: share(1, 256, 4096),
     // With 8 MiB, tasks are a fifth faster than with 2. With V8's default of 16, one collection can take 30 ms.

@@ -40,6 +40,16 @@ async function untilHeld(last: Pick<Task, 'address'>): Promise<number> {
   return suspended();
 }
 
+/** Garbage can take a small node to its mark, so it refuses all tasks until it has collected that. */
+async function submitOnceCollected(capability: string): Promise<void> {
+  const isTaken = () =>
+    asker.task({ capability }, 'x', { waitForWorker: true }).then(
+      () => true,
+      (error) => (error.code === 'MEMORY_FULL' ? false : Promise.reject(error)),
+    );
+  await until(`room for a task of ${capability}`, isTaken);
+}
+
 describe('A mailbox that begun tasks have filled', function () {
   this.timeout(240_000);
   afterEach(async () => {
@@ -256,15 +266,15 @@ describe('A mailbox that begun tasks have filled', function () {
     await worker.work('draft', drafting(200, 10), DURABLE);
     await untilHeld(tasks.at(-1)!);
     assert.ok(privateMemoryOf((await broker.pids())[0]!) < 180 * MIB);
-    await assert.rejects(asker.task({ capability: 'draft' }, 'x'), {
+    await assert.rejects(submitOnceCollected('draft'), {
       code: 'MAILBOX_FULL',
       message: /memory/,
     });
-    await asker.task({ capability: 'other' }, 'x', { waitForWorker: true });
+    await submitOnceCollected('other');
   });
 
   it('lets tasks that have not grown yet wait for the larger ones when memory is short (long)', async () => {
-    await start({ memory: 320 * MIB });
+    await start({ memory: 256 * MIB });
     const tasks = await submit(asker, 700);
     const draft = drafting(200, 10);
     await worker.work('draft', (task) => task.ask('Begin?').then(() => draft(task)), DURABLE);
@@ -277,7 +287,7 @@ describe('A mailbox that begun tasks have filled', function () {
       return waiting[0]?.waiting?.name === 'memory';
     };
     await until('a begun task that waits for room', someWait, { limit: 100_000 });
-    await asker.task({ capability: 'other' }, 'x', { waitForWorker: true });
+    await submitOnceCollected('other');
     const results = tasks.map(async (task) => {
       for await (const event of task) if (event.kind === 'question' && event.text === 'Send it?') break;
       await task.answer('yes');

@@ -14,6 +14,11 @@ const MIB = 1024 * 1024;
 const GIB = 1024 * MIB;
 
 describe('the budgets of memory', () => {
+  it('leave a small node room beside the open tasks of one capability', () => {
+    const indexOf = (memory: number) => Math.round((1600 * budgetsFor(memory * MIB).taskMessages) / MIB);
+    assert.deepEqual([128, 256, 1024].map(indexOf), [32, 96, 480]);
+  });
+
   it('come from the least of the setting, the container and the machine', () => {
     const limitOf = (groups: string, files: Record<string, string | number>, setting?: number) => {
       const read = (path: string) =>
