@@ -22,6 +22,9 @@ const MAX_HOLD = 3000;
 /** Keyed by a parent: the subtask whose end was held back for `MAX_HOLD`, so that the worker must read it again. */
 const rereads = new WeakMap<Task, string>();
 
+/** The tasks whose read has ended while they were in line. Such a task may get its place before its next read comes. */
+const betweenReads = new WeakSet<Task>();
+
 /** The durable attempts whose workers do not free their places themselves. */
 const followedRuns = new WeakMap<Task, string | undefined>();
 
@@ -40,6 +43,7 @@ export function followWait(task: Task): void {
 }
 
 function setIdle(task: Task, isIdle: boolean): void {
+  if (isIdle) betweenReads.delete(task);
   const job = isHeld(task) ? task.findJob() : null;
   if (job !== null) limitOf(job)?.setIdle(job, isIdle);
 }
@@ -111,7 +115,9 @@ export function afterPlace(task: Task, call: ReadCall, reply: Reply): Reply {
 
 /** A restart gives each lease a place, also one that was in line. So a handler must win its place anew before it goes on. */
 function hasPlace(task: Task, endWait = (): void => followWait(task)): boolean {
+  const wasInLine = betweenReads.delete(task);
   if (awaitsPlace(task)) return false;
+  if (wasInLine) return true;
   freePlace(task);
   endWait();
   return !awaitsPlace(task);
@@ -136,4 +142,5 @@ async function untilOutOfLine(task: Task): Promise<void> {
   await promise;
   clearTimeout(timer);
   callbacks.delete(resolve);
+  if (awaitsPlace(task)) betweenReads.add(task);
 }

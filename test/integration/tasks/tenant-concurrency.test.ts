@@ -113,20 +113,35 @@ describe('tenantConcurrency', function () {
         await hold(task);
       };
       await worker.work(to.capability, handler, { concurrency: 5, durable, ...(durable && STAYS) });
-      const [asks, parent] = await Promise.all(['asks', 'parent', 'busy', 'new'].map((id) => submit(id)));
+      const [asks, parent, busy] = await Promise.all(
+        ['asks', 'parent', 'busy', 'new'].map((id) => submit(id)),
+      );
       await Promise.all([untilHeld('busy'), untilHeld('child')]);
       held.get('child')!();
       await untilWaitsForTenant(parent);
       await asks.answer('yes');
       await untilWaitsForTenant(asks);
-      // The home holds a read for some seconds, and then lets the worker read again.
-      const spy = mock.method(TaskLine.prototype, 'call').mock;
-      const readsAgain = ({ address }: Task): boolean =>
-        spy.calls
-          .map((one) => one.arguments[0] as ReadCall)
-          .some((call) => (call.wait || call.place) && (call.parent ?? call).task === address);
-      await until('further reads', () => [asks, parent].every(readsAgain));
-      for (const id of ['busy', 'parent', 'asks', 'new']) {
+      // The home holds a read for some seconds, and then lets the worker read again. The place comes in between.
+      const { call } = TaskLine.prototype;
+      const { promise: hasBusyEnded, resolve: letRead } = Promise.withResolvers<void>();
+      const reading = new Set<string>();
+      mock.method(
+        TaskLine.prototype,
+        'call',
+        async function (this: TaskLine, read: ReadCall, options?: object) {
+          const { task } = read.parent ?? read;
+          if ((read.wait || read.place) && [asks.address, parent.address].includes(task)) {
+            reading.add(task);
+            await hasBusyEnded;
+          }
+          return call.call(this, read, options);
+        },
+      );
+      await until('further reads', () => reading.size === 2);
+      held.get('busy')!();
+      await busy.result();
+      letRead();
+      for (const id of ['parent', 'asks', 'new']) {
         await untilHeld(id);
         assert.equal([...held.keys()].filter((one) => one !== 'child').at(-1), id);
         held.get(id)!();
