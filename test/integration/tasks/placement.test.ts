@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import type { Agent } from '../../../lib/client/index.js';
 import type { BrokerConfig } from '../../../lib/config/index.js';
+import type { StepKind } from '../../../lib/wire/task.js';
 import { MAILBOXES_PER_SHARD } from '../../../shards/mailboxes/home-choice.js';
 import { HomeSlots } from '../../../shards/mailboxes/home-slots.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
@@ -113,11 +114,23 @@ describe('agents of a busy capability (long)', () => {
     const jsonWorker = await joinJsonOn(1, 'jsonWorker', [capability]);
     jsonWorker.onMessage = (job) => {
       const n = job.data as number;
-      const step = { op: 'step', task: (job as JsonTaskAnswer).task.address, run: `run-${n}` };
+      const task = (job as JsonTaskAnswer).task.address;
       runs.push(n);
-      jsonWorker.send({ ...step, kind: 'begin' });
-      jsonWorker.send({ ...step, kind: 'done', seq: 1, data: { n } });
+      jsonWorker.send({ op: 'step', task, run: `${n}`, kind: 'begin', ref: 1 });
     };
+    // A handover repeats each call that has no answer yet, and a `begin` that is repeated after `done` is refused.
+    jsonWorker.socket.on('message', () => {
+      const { kind, task, run } = jsonWorker.received.at(-1) as JsonTaskAnswer & { kind?: StepKind };
+      if (kind === 'begin')
+        jsonWorker.send({
+          op: 'step',
+          task: task.address,
+          run,
+          seq: 1,
+          kind: 'done',
+          data: { n: Number(run) },
+        });
+    });
     await jsonWorker.ask({ op: 'subscribe', capability, prefetch: IN_FLIGHT }, 'consuming');
     const jsonAsker = await joinJsonOn(2, 'jsonAsker');
     keepAskingAs(await joinOn(1, 'asker'), capability);
