@@ -242,8 +242,16 @@ describe('Tasks that wait on the disks of three nodes', function () {
     });
     await until('the compaction', () => !existsSync(path), PATIENT);
     assert.match(copy.run!.err, /DATA_DAMAGED/);
+    // A damaged copy does not take over. A home that knows of the damage confirms no write until it has filled the copy again.
+    await until(
+      'the news of the damage',
+      async () => (await home.nodes()).some(({ damage }) => damage),
+      PATIENT,
+    );
+    await tasks.pop()!.cancel();
+    await cluster.untilWhole(1);
     home.run!.child.kill('SIGTERM');
-    assert.deepEqual(await approve(tasks), Array(399).fill('yes'));
+    assert.deepEqual(await approve(tasks), Array(398).fill('yes'));
     assert.equal(runs.count, 400 * STEPS);
   });
 });
