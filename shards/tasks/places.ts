@@ -22,7 +22,7 @@ const MAX_HOLD = 3000;
 /** Keyed by a parent: the subtask whose end was held back for `MAX_HOLD`, so that the worker must read it again. */
 const rereads = new WeakMap<Task, string>();
 
-/** The tasks whose read has ended while they were in line. Such a task may get its place before its next read comes. */
+/** The tasks whose read ended while they were in line. Their place may come before their next read does. */
 const betweenReads = new WeakSet<Task>();
 
 /** The durable attempts whose workers do not free their places themselves. */
