@@ -6,7 +6,6 @@ import { join } from 'node:path';
 import type { RevocationPage } from '../../lib/security/revocations.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
-import { TaskStock } from '../package/task-stock.js';
 import { Agents, call, formatOf, TODAY } from '../package/upgrading.js';
 import { ModelServer } from '../support/model-server.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -25,6 +24,7 @@ import {
   startNodes,
   WRITTEN_AT,
 } from './releases.js';
+import { TaskStock } from './task-stock.js';
 
 /** By then the short delays and sleeps are over, and no deadline has passed. */
 const READ_AT = WRITTEN_AT + 600_000;

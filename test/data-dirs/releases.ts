@@ -5,8 +5,8 @@ import { fileURLToPath } from 'node:url';
 import type { RevocationSummary } from '../../lib/security/revocations.js';
 import type { Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
-import type { StockNotes } from '../package/task-stock.js';
 import { tempDir } from '../support/temp-dir.js';
+import type { StockNotes } from './task-stock.js';
 
 /** The oldest comes first. All builds before 0.2.0 call themselves 0.1.0. */
 export const RELEASES = [

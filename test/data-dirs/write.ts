@@ -11,7 +11,6 @@ import type { RevocationPage } from '../../lib/security/revocations.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import type { Member } from '../integration/member.js';
-import { type StockNotes, TaskStock } from '../package/task-stock.js';
 import { Agents, formatOf } from '../package/upgrading.js';
 import { ModelServer } from '../support/model-server.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -29,6 +28,7 @@ import {
   startNodes,
   WRITTEN_AT,
 } from './releases.js';
+import { type StockNotes, TaskStock } from './task-stock.js';
 
 const release = RELEASES.find(({ name }) => name === process.argv[2]) ?? assert.fail('unknown release');
 const { name } = release;

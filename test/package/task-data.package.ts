@@ -4,12 +4,12 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ALL_KINDS, TaskLoad } from '../chaos/task-load.js';
 import { LAST_FORMAT } from '../data-dirs/releases.js';
+import { TaskStock } from '../data-dirs/task-stock.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { LAST_VERSION, lastRelease } from './last-release.js';
-import { TaskStock } from './task-stock.js';
 import { Agents, formatOf, TODAY, upgrade } from './upgrading.js';
 
 const TARGET = { plain: 'render', durable: 'review', idle: 'print' };

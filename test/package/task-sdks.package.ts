@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import type { RunningTask } from '../../lib/client/index.js';
 import { wake } from '../../ops/testing/wake.js';
 import { ALL_KINDS, TaskLoad } from '../chaos/task-load.js';
+import { TaskStock } from '../data-dirs/task-stock.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
 import { assertSeedsPass } from '../replays/sample.js';
@@ -14,7 +15,6 @@ import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { LAST_VERSION, lastRelease } from './last-release.js';
 import { ROOT } from './project.js';
-import { TaskStock } from './task-stock.js';
 import { Agents, TODAY } from './upgrading.js';
 
 describe(`the SDKs of ${LAST_VERSION} and of today`, function () {

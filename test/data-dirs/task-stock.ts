@@ -4,8 +4,8 @@ import type { Agent, RunningTask, Task, TaskOptions } from '../../lib/client/ind
 import { hasEnded, type Step, type TaskRecord } from '../../lib/wire/task.js';
 import { assertEcho, echoOf, listOf, type Target } from '../chaos/task-load.js';
 import type { Member } from '../integration/member.js';
+import { call } from '../package/upgrading.js';
 import { until } from '../support/until.js';
-import { call } from './upgrading.js';
 
 /** Nobody serves `idle` until the tasks go on. */
 export interface StockTarget extends Target {
