@@ -11,7 +11,7 @@ import { runToEnd, Worktree } from './worktree.js';
  * The commit of the last release, and the gate's default base. Against the previous commit alone, many losses
  * within the tolerance would add up unnoticed.
  */
-export const LAST_RELEASE = '4b24b7b8';
+export const LAST_RELEASE = 'fe3e9a8d';
 
 /** Each side measures these with its own bench. */
 const MEASUREMENTS: readonly (readonly string[])[] = [

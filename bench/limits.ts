@@ -5,10 +5,7 @@ import { aligned, labelOf, pairedCells, type Report } from './report.js';
 /** By case and figure. */
 type LeastRatios = Readonly<Record<string, Readonly<Record<string, number>>>>;
 
-/**
- * The least ratios against BullMQ. They keep a gain that no release has yet, which a comparison
- * with the last release would let slip away.
- */
+/** The least ratios against BullMQ. Without them, each release could lose the gate's tolerance again. */
 export const AGAINST_BULLMQ: LeastRatios = {
   '256 in flight': { tasks: 2.1, coldTasks: 0.75 },
   'one at a time': { p50: 1.7 },

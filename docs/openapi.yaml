@@ -1,7 +1,7 @@
 openapi: 3.1.0
 info:
   title: flowbus HTTP API
-  version: 0.5.0
+  version: 0.6.0
   summary: Submit durable tasks, schedule them, publish messages, send requests to agents, and operate the bus.
   description: |
     This file describes all routes of the broker. `http.md`, beside it, has examples and the rules that a schema

@@ -97,7 +97,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: flowbus }
       containers:
         - name: flowbus
-          image: "flowbus:0.5.0"
+          image: "flowbus:0.6.0"
           args: [start]
           env:
             - name: FLOWBUS_NODE

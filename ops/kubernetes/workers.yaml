@@ -28,7 +28,7 @@ spec:
       initContainers:
         # Makes a token for the name of this pod. The worker never sees the secret that signs it.
         - name: token
-          image: flowbus:0.5.0
+          image: flowbus:0.6.0
           command: [sh, -c, 'flowbus token "$POD" --capability upper --expires 365d > /run/flowbus/token']
           env:
             - name: POD
@@ -43,7 +43,7 @@ spec:
             - { name: token, mountPath: /run/flowbus }
       containers:
         - name: worker
-          image: flowbus:0.5.0
+          image: flowbus:0.6.0
           command: [sh, -c, 'FLOWBUS_TOKEN=$(cat /run/flowbus/token) exec "$@"', sh]
           args: [flowbus, work, upper, --exec, tr a-z A-Z]
           env:

@@ -22,7 +22,7 @@ export interface Release {
 const builds = (): string => process.env.TEST_RUN_DIR ?? tempDir('releases');
 const BUILD_LIMIT = 600_000;
 
-export const LAST_VERSION = '0.4.0';
+export const LAST_VERSION = '0.5.0';
 
 /** Builds it before the calling suite, and fills in its paths. Skips the suite in a shallow clone. */
 export function lastRelease(): Release {

@@ -1,4 +1,4 @@
 apiVersion: v2
 name: flowbus
 description: A cluster of flowbus nodes, each a pod with a volume.
-version: 0.5.0
+version: 0.6.0

@@ -1,5 +1,5 @@
 # Build the image from ops/docker/Dockerfile, and push it to a registry that the cluster can reach.
-image: flowbus:0.5.0
+image: flowbus:0.6.0
 imagePullSecrets: []
 
 # The least number of nodes. "helm upgrade" keeps any further ones, because a node must retire before it goes.
