@@ -90,14 +90,9 @@ export function gateFlags(): Option[] {
   ];
 }
 
-/** A build has a feature if its bench has the scenario for it. */
-export function hasScenario(checkout: string, name: string): boolean {
-  return existsSync(join(checkout, 'dist', 'bench', 'scenarios', `${name}.js`));
-}
-
 export function baseFlag(): Option {
   return new Option('--base <folder>', 'another built checkout to compare with').argParser((path) => {
-    if (hasScenario(path, 'tasks')) return resolve(path);
+    if (existsSync(join(path, 'dist/bench/scenarios/tasks.js'))) return resolve(path);
     throw new InvalidArgumentError('It must be a built checkout of flowbus that has tasks.');
   });
 }

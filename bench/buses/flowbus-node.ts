@@ -41,8 +41,7 @@ export async function start({
   minShards,
   links,
   data,
-  // Both sides of the gate must flush alike, whatever their defaults.
-  fsync = 'always',
+  fsync,
   cluster,
   secured,
   tlsFile,
@@ -52,7 +51,7 @@ export async function start({
     logLevel: 'warn',
     drainTimeout: DRAIN_TIMEOUT,
     links,
-    fsync,
+    ...(fsync && { fsync }),
     ...(shards === null ? {} : { shards }),
     ...(minShards === null ? {} : { minShards }),
     ...(data === null

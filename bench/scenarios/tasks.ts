@@ -13,7 +13,7 @@ import {
   withBase,
 } from '../beside.js';
 import { longestWay } from '../buses/task-queues.js';
-import { baseFlag, hasScenario, integer, integers, payloadFlag } from '../flags.js';
+import { baseFlag, integer, integers, payloadFlag } from '../flags.js';
 import { alternate, type Burst, type Contestant, roundsIn } from '../paired.js';
 import type { TaskerOperations } from '../roles/tasker.js';
 import {
@@ -175,9 +175,8 @@ export function runTasks(
   buses: readonly Entrant[],
   log: (line: string) => void,
 ): Promise<Result[]> {
-  const { base, durable, nodes, runs } = load;
-  const isBaseTooOld = durable && base !== undefined && !hasScenario(base, 'durable');
-  const entrants = onNodes(nodes, isBaseTooOld ? buses : withBase(buses, base));
+  const { base, nodes, runs } = load;
+  const entrants = onNodes(nodes, withBase(buses, base));
   if (nodes > 1) entrants.push({ ...buses[0], label: 'one node' });
   return runBeside(scenario, caseOf(load), entrants, runs, log);
 }
