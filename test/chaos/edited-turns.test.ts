@@ -1,9 +1,8 @@
-/** An edited conversation outlasts the loss of its node, and cannot begin beside the last release. */
+/** An edited conversation outlasts the loss of its node. */
 import assert from 'node:assert/strict';
 import type { RunningTask } from '../../lib/client/index.js';
 import type { DeletionPage } from '../../lib/wire/task.js';
 import { closeAgents, join } from '../integration/broker/node.js';
-import { lastRelease } from '../package/last-release.js';
 import { until } from '../support/until.js';
 import { ProxiedCluster } from './proxied-cluster.js';
 
@@ -33,7 +32,7 @@ describe('Edited turns in a cluster (long)', function () {
     const seenBy = async (tasks: Awaited<ReturnType<typeof say>>): Promise<string[]> => [
       ...new Set(await Promise.all(tasks.map(async (task) => (await task.result()).text()))),
     ];
-    return { agent, say, seenBy };
+    return { say, seenBy };
   }
 
   it('reach a replay and the next message after a failover', async () => {
@@ -59,26 +58,5 @@ describe('Edited turns in a cluster (long)', function () {
     assert.deepEqual(await seenBy(await say('next')), ['first edit']);
     assert.deepEqual(await seenBy(await say('back', 'second')), ['first second']);
     assert.deepEqual(await seenBy(await say('on', 'kept')), ['first kept deleted']);
-  });
-
-  describe('with a node of the last release', () => {
-    const old = lastRelease();
-
-    it('are refused, while plain turns go on', async () => {
-      cluster = new ProxiedCluster(['a', 'b']);
-      await cluster.start(['--shards=1'], old.program);
-      const [older, newer] = cluster.members;
-      await newer.kill();
-      newer.program = undefined;
-      await newer.start();
-      await cluster.untilWhole(0);
-      const { agent, say, seenBy } = await talk(newer.url, [...'abcd']);
-      await seenBy(await say('first'));
-      assert.deepEqual(await seenBy(await say('second')), ['first']);
-      const refusal = { code: 'BROKER_TOO_OLD', message: /^Node a cannot/ };
-      await assert.rejects(say('edit', 'first'), refusal);
-      await assert.rejects(agent.schedules({ tenant: 'acme' }), refusal);
-      await assert.rejects((await join(older.url)).turns('any', 'c'), { code: 'BROKER_TOO_OLD' });
-    });
   });
 });

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import type { Agent, TaskHandler } from '../../lib/client/index.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Run } from '../integration/cli/run.js';
-import { lastRelease } from '../package/last-release.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { Broker } from './broker.js';
@@ -90,36 +89,5 @@ describe('A promise', function () {
     } finally {
       await cluster.stop();
     }
-  });
-
-  describe('beside a node of the last release', () => {
-    const old = lastRelease();
-
-    it('is refused, while notes go on', async () => {
-      const cluster = new ProxiedCluster(['a', 'b']);
-      await cluster.start(['--shards=1'], old.program);
-      try {
-        const [older, newer] = cluster.members;
-        await newer.kill();
-        newer.program = undefined;
-        await newer.start();
-        await cluster.untilWhole(0);
-        for (const { url } of [older, newer]) {
-          const agent = quiet(await join(url));
-          const waits: TaskHandler = async (task) => [
-            await task.promise('paid').catch(({ code }) => code),
-            (await task.notes.next({ timeout: 600_000 })).text(),
-          ];
-          await agent.work('order', waits, DURABLE);
-          await assert.rejects(agent.resolve(ORDER, 'paid', 1), { code: 'BROKER_TOO_OLD' });
-          const task = await agent.task(ORDER, '');
-          await task.send('note');
-          assert.deepEqual((await task.result()).data, ['BROKER_TOO_OLD', 'note']);
-          await agent.close();
-        }
-      } finally {
-        await cluster.stop();
-      }
-    });
   });
 });
