@@ -1,4 +1,4 @@
 import { fileURLToPath } from 'node:url';
 
-/** The bundle of mesh-worker.ts, see build-programs.js. */
+/** The bundle of mesh-worker.ts, see build/programs.ts. */
 export const MESH_WORKER = fileURLToPath(new URL('../programs/mesh-worker/main.js', import.meta.url));

@@ -1,4 +1,4 @@
-/** ops/dashboard/build.js writes this module from the sources in page/ and link/. */
+/** ops/build/dashboard.ts writes this module from the sources in page/ and link/. */
 export interface Bundle {
   readonly script: string;
   readonly style: string;

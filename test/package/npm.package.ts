@@ -1,6 +1,6 @@
 /** The commands that install flowbus, read from the README and the manual, under each version of npm. */
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { Project, program, ROOT } from './project.js';
 import { toolchain } from './toolchains.js';
@@ -60,10 +60,13 @@ for (const major of MAJORS) {
       assert.deepEqual(found, new Set(Object.entries(dependencies).map((pair) => pair.join('@'))));
     }
 
-    it("runs the bus with the README's first command in a fresh clone, and changes no file", async () => {
+    it("runs the bus with the README's first command in a fresh clone, builds once, and changes no file", async () => {
       const [install, start] = START.split(' && ');
       checkout.shell(install);
+      const builtAt = () => statSync(join(checkout.path, 'dist/stamp')).mtimeMs;
+      const first = builtAt();
       const url = await checkout.serve(`${start} --`);
+      assert.equal(builtAt(), first);
       checkout.write('dist/main.mjs', program("import * as sdk from 'flowbus';"));
       checkout.assertExchanges('dist/main.mjs', url);
       assert.equal(checkout.run('git', 'status', '--porcelain'), '');

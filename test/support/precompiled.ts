@@ -30,7 +30,7 @@ const asScript: Plugin = {
     }));
     onLoad({ filter: /\/dist\/(bench|discovery|lib|ops|programs|shards|test)\/.*\.js$/ }, ({ path }) => ({
       contents: readFileSync(path, 'utf8')
-        // ops/build-programs.js gives each file of a bundle its own `require`.
+        // ops/build/programs.ts gives each file of a bundle its own `require`.
         .replace(/^import \{ createRequire as requireAt .*/m, '')
         .replace(/\b__require\((?=\s*")/g, 'require(')
         .replace(/\bimport\((?!\s*['"])/g, 'importModule(')

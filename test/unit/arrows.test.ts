@@ -71,7 +71,7 @@ function importsOfFile(file: string): string[] {
 
 /** The file of the checkout that a relative import in `file` names. */
 function target(file: string, specifier: string): string {
-  const name = relative(ROOT, resolve(ROOT, dirname(file), specifier)).replace(/\.js$/, '');
+  const name = relative(ROOT, resolve(ROOT, dirname(file), specifier)).replace(/\.[jt]s$/, '');
   // A module that the build writes has only a declaration.
   return existsSync(join(ROOT, `${name}.d.ts`)) ? `${name}.d.ts` : `${name}.ts`;
 }

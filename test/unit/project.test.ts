@@ -1,10 +1,6 @@
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { readdirSync, readFileSync } from 'node:fs';
 import { parse } from 'yaml';
-import { tempDir } from '../support/temp-dir.js';
 
 /** Reads a file of the checkout. This test runs from dist/test/unit/. */
 const text = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
@@ -12,9 +8,7 @@ const filesBelow = (folder: string) =>
   readdirSync(new URL(`../../../${folder}`, import.meta.url), { recursive: true, encoding: 'utf8' });
 
 describe('the project', () => {
-  const manifest = JSON.parse(text('package.json')) as Record<string, unknown> & {
-    scripts: Record<string, string>;
-  };
+  const manifest = JSON.parse(text('package.json')) as Record<string, unknown>;
 
   it('names the version of package.json wherever a file must repeat it', () => {
     const lock = JSON.parse(text('package-lock.json'));
@@ -57,19 +51,5 @@ describe('the project', () => {
 
   it('has a lock file that names no registry', () => {
     assert.ok(!text('package-lock.json').includes('"resolved"'));
-  });
-
-  it('removes files from dist/ when their source is deleted', () => {
-    assert.match(manifest.scripts.build, / && node ops\/after-build\.js /);
-    const dir = tempDir('build');
-    for (const folder of ['ops/cli', 'dist/ops/cli']) mkdirSync(join(dir, folder), { recursive: true });
-    for (const file of ['ops/cli/main.ts', 'dist/.tsbuildinfo']) writeFileSync(join(dir, file), '');
-    for (const name of ['main', 'moved'])
-      for (const end of ['js', 'js.map', 'd.ts']) writeFileSync(join(dir, `dist/ops/cli/${name}.${end}`), '');
-    const script = fileURLToPath(new URL('../../../ops/after-build.js', import.meta.url));
-    execFileSync(process.execPath, [script], { cwd: dir });
-    assert.deepEqual(readdirSync(join(dir, 'dist')).sort(), ['.tsbuildinfo', 'ops']);
-    assert.deepEqual(readdirSync(join(dir, 'dist/ops/cli')).sort(), ['main.d.ts', 'main.js', 'main.js.map']);
-    assert.equal(statSync(join(dir, 'dist/ops/cli/main.js')).mode & 0o777, 0o755);
   });
 });

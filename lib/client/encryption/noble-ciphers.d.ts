@@ -1,4 +1,4 @@
-/** `ops/build-sdk.js` bundles these parts of @noble/ciphers and @noble/hashes into dist/. */
+/** `ops/build/embedded.ts` bundles these parts of @noble/ciphers and @noble/hashes into dist/. */
 export declare function gcm(
   key: Uint8Array,
   nonce: Uint8Array,

@@ -1,5 +1,5 @@
 /**
- * `ops/build-sdk.js` bundles this part of @noble/curves into dist/. So the SDK needs no further package, and
+ * `ops/build/embedded.ts` bundles this part of @noble/curves into dist/. So the SDK needs no further package, and
  * a page can load it without a bundler.
  */
 export declare const ed25519: {

@@ -1,5 +1,5 @@
 /**
- * ops/build-codecs.js writes this module from tasks.ts and layouts.ts. A loop over the rows would look up each field by
+ * ops/build/codecs.ts writes this module from tasks.ts and layouts.ts. A loop over the rows would look up each field by
  * its name, which is several times slower, and a page may forbid code that is made at run time.
  */
 import type { Writable } from '../fields.js';

@@ -10,7 +10,7 @@ import { tempDir } from '../../../support/temp-dir.js';
 const ROOT = fileURLToPath(new URL('../../../../../', import.meta.url));
 
 const PROGRAM = `
-import { type Agent, type CapabilityTarget, connect, type ConnectOptions, type Payload, type WorkOptions } from '${ROOT}dist/lib/client/index.js';
+import { type Agent, type CapabilityTarget, connect, type ConnectOptions, type Payload, type WorkOptions } from '${ROOT}dist/cjs/lib/client/index.js';
 
 interface Task { page: number; parts?: readonly string[] }
 class Job { id = 1; run(): void {} }
@@ -86,7 +86,7 @@ export async function use(maybe: { n?: number; text?: string; token?: () => Prom
 
 const DECLARED = `
 import { z } from '${ROOT}node_modules/zod/index.js';
-import { capability, connect, FlowbusError, type RunningTask, type TaskHandler } from '${ROOT}dist/lib/client/index.js';
+import { capability, connect, FlowbusError, type RunningTask, type TaskHandler } from '${ROOT}dist/cjs/lib/client/index.js';
 
 const add = capability('add', { input: z.object({ a: z.number(), b: z.number().default(1) }), result: z.object({ sum: z.number() }) });
 const chat = capability<string, 'yes' | 'no'>('chat');

@@ -1,14 +1,15 @@
 /**
- * Runs after tsc, and bundles each program of a node into a folder of dist/programs/, and the SDK into dist/sdk/. Node
+ * Bundles each program of a node into a folder of dist/programs/, and the SDK into dist/sdk/. Node
  * spends about a millisecond on each module that it loads, and a shard has 270. Bundled, it starts in 60 % of the time.
  *
  * The package's dependencies stay outside the bundles, so that users can update them. The libraries of the doors
  * go inside, because they would add 25 MB to every install.
  */
-import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
-import { build } from 'esbuild';
-import { replaceFile } from './replace-file.js';
+import { build, type Plugin } from 'esbuild';
+import { FOR_NODE, licenceIn } from './bundle.ts';
+import { write } from './dist.ts';
 
 const PROGRAMS = {
   shard: 'dist/shards/worker.js',
@@ -26,7 +27,7 @@ const SDK = {
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
 
 /** Modules find other files through import.meta.url. In a bundle, each module keeps the URL of its own file. */
-const keepModuleUrls = (folder) => ({
+const keepModuleUrls = (folder: string): Plugin => ({
   name: 'keep-module-urls',
   setup: ({ onLoad }) =>
     onLoad({ filter: /\.js$/ }, ({ path }) => {
@@ -45,7 +46,7 @@ const REQUIRE =
  * Turns imports of COMMON_JS into calls of `require`. For an import, Node first lists the exports: it parses
  * a package twice, and loads all the lazy parts of its own modules. That takes a tenth of a shard's start.
  */
-const requireCommonJs = {
+const requireCommonJs: Plugin = {
   name: 'require-common-js',
   setup: ({ onResolve, onLoad }) => {
     onResolve({ filter: COMMON_JS }, ({ path, kind }) =>
@@ -58,7 +59,7 @@ const requireCommonJs = {
 };
 
 /** The same for the SDK's imports of Node's own modules. Users bundle the SDK again, so it cannot use `createRequire`. */
-const getBuiltins = {
+const getBuiltins: Plugin = {
   name: 'get-builtins',
   setup: ({ onResolve, onLoad }) => {
     onResolve({ filter: /^node:/ }, ({ path }) => ({ path, namespace: 'builtin' }));
@@ -69,18 +70,15 @@ const getBuiltins = {
 };
 
 /** The licence of each package that has a file among `inputs`. */
-function licences(inputs) {
+function licences(inputs: string[]): string[] {
   const packages = new Set(
     inputs.flatMap((file) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(file)?.[0] ?? []),
   );
-  return [...packages].map((folder) => {
-    const file = readdirSync(folder).find((name) => /^licen[cs]e/i.test(name));
-    return `${folder.split('node_modules/').at(-1)}\n\n${readFileSync(join(folder, file), 'utf8')}`;
-  });
+  return [...packages].map((folder) => `${folder.split('node_modules/').at(-1)}\n\n${licenceIn(folder)}`);
 }
 
 /** esbuild calls a class `_Name` if it refers to itself, and `console.log` would show that. A class of a CommonJS module is out of reach. */
-function withClassNames(text) {
+function withClassNames(text: string): string {
   const renames = text
     .matchAll(/\b(\w+)=\s*class _\1\b/g)
     .map(
@@ -90,13 +88,17 @@ function withClassNames(text) {
   return text.replace(/^(?=\/\/# sourceMappingURL=)/m, [...renames].join(''));
 }
 
-async function bundle(path, entryPoints, plugin, banner = '') {
+async function bundle(
+  path: string,
+  entryPoints: Record<string, string>,
+  plugin: Plugin,
+  banner = '',
+): Promise<void> {
   const folder = resolve(path);
   const { outputFiles, metafile } = await build({
+    ...FOR_NODE,
     entryPoints,
     outdir: folder,
-    platform: 'node',
-    target: 'node26',
     format: 'esm',
     bundle: true,
     // A module that is loaded on demand stays in a file of its own.
@@ -107,27 +109,25 @@ async function bundle(path, entryPoints, plugin, banner = '') {
     minifyWhitespace: true,
     lineLimit: 200,
     sourcemap: true,
+    sourcesContent: false,
     write: false,
     metafile: true,
     banner: { js: banner },
     plugins: [plugin, keepModuleUrls(folder)],
   });
   // The entries come last, so that a process that starts meanwhile finds its chunks.
-  const isEntry = (file) => Number(basename(file.path, '.js') in entryPoints);
+  const isEntry = (file: { path: string }): number => Number(basename(file.path, '.js') in entryPoints);
   for (const file of outputFiles.sort((a, b) => isEntry(a) - isEntry(b)))
-    replaceFile(file.path, file.path.endsWith('.js') ? withClassNames(file.text) : file.text);
+    write(file.path, file.path.endsWith('.js') ? withClassNames(file.text) : file.text);
   const texts = licences(Object.keys(metafile.inputs));
-  if (texts.length > 0) replaceFile(join(folder, 'LICENSES.txt'), texts.join('\n\n'));
-  // Chunks have hashes in their names, so those of earlier builds would pile up.
-  const current = new Set(outputFiles.map(({ path }) => path));
-  for (const file of readdirSync(folder))
-    if (/\.(js|map)$/.test(file) && !current.has(join(folder, file)))
-      rmSync(join(folder, file), { force: true });
+  if (texts.length > 0) write(join(folder, 'LICENSES.txt'), texts.join('\n\n'));
 }
 
-await Promise.all([
-  ...Object.entries(PROGRAMS).map(([name, main]) =>
-    bundle(`dist/programs/${name}`, { main }, requireCommonJs, REQUIRE),
-  ),
-  bundle('dist/sdk', SDK, getBuiltins),
-]);
+export async function bundlePrograms(): Promise<void> {
+  await Promise.all([
+    ...Object.entries(PROGRAMS).map(([name, main]) =>
+      bundle(`dist/programs/${name}`, { main }, requireCommonJs, REQUIRE),
+    ),
+    bundle('dist/sdk', SDK, getBuiltins),
+  ]);
+}
