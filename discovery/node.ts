@@ -1,4 +1,5 @@
 /** This node in the mesh. It wires connections, links, gossip, the directory and the dialer together. */
+import { FlowbusError } from '../lib/errors.js';
 import { type ClusterNode, MAX_NODE_RECORD, type MeshGateway } from '../lib/mesh.js';
 import { sleep } from '../lib/repeating.js';
 import { tooOld } from '../lib/wire/protocol.js';
@@ -108,7 +109,7 @@ export class MeshNode implements RunningMesh {
     this.#dialer = new Dialer(this.peerId, this, timing.dialer);
     this.#admission = new Admission(this.#dialer, log, clock());
     host.listeners.onInbound = () => this.#admission.visited(clock());
-    host.listeners.onTooOld = (address) => this.#onOldVisitor(address);
+    host.listeners.onTooOld = (address) => this.#refuseAsTooOld(`a node at ${hostAndPort(address).host}`);
     host.listeners.onTwin = () => this.onTwins(this.peerId);
   }
 
@@ -280,6 +281,9 @@ export class MeshNode implements RunningMesh {
 
   onDetached(node: string, peer: string, reason: Error | null): void {
     this.#log.debug({ other: node, peer, reason: reason?.message }, 'mesh: stream lost');
+    if (!(reason instanceof FlowbusError) || reason.code !== 'NODE_TOO_OLD') return;
+    this.#connections.refuseAsTooOld(peer, node);
+    this.#links.giveUp(node);
   }
 
   onDirectory(node: string, bytes: Uint8Array): void {
@@ -310,11 +314,14 @@ export class MeshNode implements RunningMesh {
     this.#logOnce({ code: 'MESH_KEY_SHARED', peer, other }, message);
   }
 
-  /** The first node of a cluster may know no address. Then only the dials of the others show what they run. */
-  #onOldVisitor(address: string): void {
-    const reason = tooOld(`a node at ${hostAndPort(address).host}`);
-    this.#admission.told(reason, false, clock());
-    this.#logOnce({ code: 'NODE_TOO_OLD' }, `mesh: ${reason}`);
+  onTooOld(node: string): void {
+    this.#refuseAsTooOld(`the node ${node}`);
+  }
+
+  /** The first node of a cluster may know no address. So the dials of the others count too. */
+  #refuseAsTooOld(who: string): void {
+    this.#admission.told(tooOld(who), false, clock());
+    this.#logOnce({ code: 'NODE_TOO_OLD' }, `mesh: ${tooOld(who)}`);
   }
 
   onDisconnected(peer: string): void {
@@ -324,7 +331,7 @@ export class MeshNode implements RunningMesh {
   // The dialer's network.
 
   dial(address: string): Promise<string> {
-    return dial(this.#host, address, (peer) => this.#connections.has(peer));
+    return dial(this.#host, address, this.#connections);
   }
 
   isConnected(peer: string): boolean {

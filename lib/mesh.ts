@@ -235,7 +235,7 @@ export interface MeshGateway {
   onConnectionLost(link: NodeConnection, unacknowledged: readonly Uint8Array[]): void;
   /** `unsent` of the link has gone down. */
   onRoom(link: NodeConnection): void;
-  /** A batch from the other side. `bytes` are valid during the call only. */
+  /** A batch from the other side. `bytes` are valid during the call only. Throws NODE_TOO_OLD to refuse the node. */
   onBatch(link: NodeConnection, bytes: Uint8Array): void;
   /** A record of another node's part of the directory came, changed, or went (null). `value` stays valid. */
   onRecord(node: string, key: string, value: Uint8Array | null): void;

@@ -12,6 +12,8 @@ import { Twins } from './twins.js';
 
 /** How long a refused copy has to read its refusal (ms). */
 const REFUSAL_PATIENCE = 1000;
+/** The limit on processes that are remembered as too old. Beyond it, each gets one more link. */
+const MAX_TOO_OLD = 1024;
 
 interface Known {
   readonly connection: Connection;
@@ -25,6 +27,8 @@ export interface ConnectionsObserver {
   onDisconnected(peer: string): void;
   /** Two running processes have the key of this peer. The later one is refused. */
   onTwins(peer: string): void;
+  /** The process of this node is too old, and was refused. */
+  onTooOld(node: string): void;
 }
 
 export class PeerConnections {
@@ -35,6 +39,8 @@ export class PeerConnections {
   readonly #clock: () => number;
   readonly #known = new Map<string, Known>();
   readonly #twins = new Twins();
+  /** The names of the nodes that are too old, by process. An upgraded node has another process. */
+  readonly #tooOld = new Map<string, string>();
 
   constructor(host: Host, links: MeshLinks, observer: ConnectionsObserver, clock: () => number) {
     this.#host = host;
@@ -79,11 +85,28 @@ export class PeerConnections {
     this.#known.get(peer)?.connection.abort(reason);
   }
 
+  /** Gives the peer's process no further link. Otherwise its cluster would see this node come and go for ever. */
+  refuseAsTooOld(peer: string, node: string): void {
+    if (this.#tooOld.size >= MAX_TOO_OLD) this.#tooOld.clear();
+    this.#tooOld.set(this.#known.get(peer)!.process, node);
+    this.#observer.onTooOld(node);
+  }
+
+  isTooOld(process: string): boolean {
+    return this.#tooOld.has(process);
+  }
+
   #opened(connection: Connection): void {
     if (connection.status !== 'open') return;
     const peer = connection.remotePeer.toString();
     const stream = new LinkStream(connection);
     const { process } = stream;
+    const oldNode = this.#tooOld.get(process);
+    if (oldNode !== undefined) {
+      this.#observer.onTooOld(oldNode);
+      connection.abort(new Error('The node is too old.'));
+      return;
+    }
     const now = this.#clock();
     this.#twins.heard(peer, process, now);
     if (this.#twins.isCopy(peer, process, now)) {

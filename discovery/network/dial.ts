@@ -8,6 +8,7 @@ import { sleep } from '../../lib/repeating.js';
 import { tooOld } from '../../lib/wire/protocol.js';
 import { hostAndPort } from './address.js';
 import { GREETING, NONCE_BYTES, SECRET_ACCEPTED } from './cluster-secrets.js';
+import type { PeerConnections } from './connections.js';
 import { DialRefusal } from './dialer.js';
 import { HANDSHAKE_DONE, TOO_OLD } from './handshake.js';
 import type { Host } from './host.js';
@@ -36,7 +37,7 @@ interface Progress {
 export async function dial(
   host: Host,
   address: string,
-  isConnected: (peer: string) => boolean,
+  connections: Pick<PeerConnections, 'has' | 'isTooOld'>,
 ): Promise<string> {
   const progress: Progress = {
     isSecretAccepted: false,
@@ -48,7 +49,8 @@ export async function dial(
   const { connection } = progress;
   const { host: name, port } = hostAndPort(address);
   const other = `the node at ${name.includes(':') ? `[${name}]` : name}:${port}`;
-  if (progress.isTooOld) throw new DialRefusal('NODE_TOO_OLD', tooOld(other), true);
+  if (progress.isTooOld || (connection !== null && connections.isTooOld(connection.remote.process)))
+    throw new DialRefusal('NODE_TOO_OLD', tooOld(other), true);
   if (connection === null) {
     if (error === null) throw new Error('There was no handshake.');
     if (isUnreachable(error) || progress.isSecretAccepted) throw error;
@@ -73,7 +75,7 @@ export async function dial(
     );
   // A node looks at its meshAllow after the handshake, and then greets or hangs up.
   while (error === null && !connection.hasSpoken && connection.status === 'open') await sleep(POLL_INTERVAL);
-  if (connection.hasSpoken || isConnected(peer)) return peer;
+  if (connection.hasSpoken || connections.has(peer)) return peer;
   throw new DialRefusal(
     'MESH_REFUSED',
     `${other} hangs up after the handshake: add ${own} to its meshAllow`,

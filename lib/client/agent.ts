@@ -127,7 +127,7 @@ export class Agent {
     return this.session.line.node;
   }
 
-  /** The protocol number of that node. It rises with each release that adds to the wire, and is 1 for 0.4.0. */
+  /** The protocol number of that node. It rises with each release that adds to the wire. */
   get protocol(): number {
     return this.session.line.protocol;
   }

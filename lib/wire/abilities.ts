@@ -41,20 +41,19 @@ export const Ability = {
   compactTasks: 1_073_741_824,
 } as const;
 
-/** The bits that a broker and a node of 0.4.0 announce. Clients and nodes of that release test some of them. */
+/** A broker always sends these bits. The SDK of 0.5.0 refuses a broker without the highest one. */
 export const BROKER_BITS = 0xf5f7_434b;
-export const NODE_BITS = 0xff4b_b40d;
 
-/** Brokers and nodes announce this bit since 0.4.0. */
-const SINCE_0_4 = 0x8000_0000;
-/** The bits of an SDK before 0.3.0, which may also have `payloads` and `addresses`. */
+/** Every SDK before 0.5.0 has these bits, and no others but `LATER_SDK_BITS`. */
 const OLD_SDK_BITS = 0x4af9;
+const LATER_SDK_BITS = Ability.payloads | Ability.addresses | Ability.compactTasks;
 
 export interface Abilities {
   readonly bits: number;
   /** These two are 0 unless a broker has sent them. */
   readonly maxMessage: number;
   readonly replicas: number;
+  /** 0 if the side has sent none. */
   readonly protocol: number;
 }
 
@@ -71,21 +70,16 @@ export function abilitiesFrame(...words: Parameters<typeof abilitiesPayload>): U
 /** Reads the payload `b[start, end)`. */
 export function readAbilities(b: Uint8Array, start: number, end: number): Abilities {
   const word = (i: number): number => (start + 4 * i + 4 <= end ? readU32(b, start + 4 * i) : 0);
-  return { bits: word(0), maxMessage: word(1), replicas: word(2), protocol: word(3) || OLDEST_PROTOCOL };
+  return { bits: word(0), maxMessage: word(1), replicas: word(2), protocol: word(3) };
 }
 
-/** The abilities in a broker's frame at `at`. Null if that is no `abilities` frame, or if the broker is too old. */
+/** The abilities in the frame at `at`. Null if that is no `abilities` frame. */
 export function abilitiesAt(b: Uint8Array, at: number): Abilities | null {
   if (b.length < at + HEADER_SIZE || b[at + OFFSET_TYPE] !== FrameType.abilities) return null;
-  const abilities = readAbilities(
-    b,
-    at + HEADER_SIZE,
-    Math.min(b.length, at + readU32(b, at + OFFSET_TOTAL)),
-  );
-  return (abilities.bits & SINCE_0_4) === 0 ? null : abilities;
+  return readAbilities(b, at + HEADER_SIZE, Math.min(b.length, at + readU32(b, at + OFFSET_TOTAL)));
 }
 
-/** Such an SDK cannot read the marks of tasks, and would ack a task without running it. */
-export function isOldSdk(bits: number): boolean {
-  return (bits & ~(Ability.payloads | Ability.addresses)) === OLD_SDK_BITS;
+/** A hand-written client may omit the protocol number too, so only the bits tell that the client is an SDK. */
+export function isOldSdk({ bits, protocol }: Abilities): boolean {
+  return protocol < OLDEST_PROTOCOL && (bits & ~LATER_SDK_BITS) === OLD_SDK_BITS;
 }

@@ -179,18 +179,6 @@ export type JsonOp =
   | { op: 'everywhere'; ref: number }
   | { op: 'ping'; ref: number; hung?: { topic: string; ms: number } };
 
-/** Clients of 0.4.0 test for these. A new feature raises the protocol number instead. */
-export const JSON_ABILITIES = [
-  'tasks',
-  'payloads',
-  'last',
-  'keepJobs',
-  'liveTasks',
-  'durableTasks',
-  'onCancel',
-  'onBehalf',
-] as const;
-
 export interface JsonWelcome {
   op: 'welcome';
   ref?: number;
@@ -205,7 +193,6 @@ export interface JsonWelcome {
   replicas?: number | undefined;
   heartbeatInterval: number;
   protocol: number;
-  abilities: typeof JSON_ABILITIES;
 }
 
 interface ExpiryWarning {

@@ -5,10 +5,10 @@
  */
 export const PROTOCOL = 2;
 
-/** Release 0.4.0 announces no number, and counts as this one. */
-export const OLDEST_PROTOCOL = 1;
+/** The number of release 0.5.0. Earlier releases send none. */
+export const OLDEST_PROTOCOL = 2;
 
 /** The refusal of a broker, a node or an SDK below OLDEST_PROTOCOL. */
 export function tooOld(who: string): string {
-  return `${who} runs a release before 0.4.0. Upgrade it to 0.4.0 first.`;
+  return `${who} runs a release before 0.5.0. Upgrade it to 0.5.0 first.`;
 }

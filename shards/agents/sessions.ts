@@ -44,6 +44,7 @@ export interface SessionSettings {
 /** The reasons for which the broker itself ends a session. */
 export type GoawayCode =
   | 'AGENT_REPLACED'
+  | 'CLIENT_TOO_OLD'
   | 'CONNECTION_RESET'
   | 'DISCONNECTED'
   | 'HEARTBEAT_TIMEOUT'
@@ -52,6 +53,9 @@ export type GoawayCode =
   | 'SLOW_READER'
   | 'TOKEN_EXPIRED'
   | 'TOKEN_REVOKED';
+
+/** After these, the client must not reconnect. */
+const FINAL: ReadonlySet<GoawayCode | null> = new Set(['AGENT_REPLACED', 'CLIENT_TOO_OLD', 'TOKEN_REVOKED']);
 
 /** After this many silent heartbeat intervals an agent is probed, is suspect, or counts as dead. */
 const PROBE_AFTER = 1;
@@ -65,6 +69,7 @@ const STALL = 1000;
 /** The drop reason for messages that are still queued when a session ends. */
 const DROPPED_BY: Readonly<Record<GoawayCode | 'gone', Reason>> = {
   AGENT_REPLACED: Reason.notResumed,
+  CLIENT_TOO_OLD: Reason.notResumed,
   CONNECTION_RESET: Reason.notResumed,
   DISCONNECTED: Reason.shardDown,
   HEARTBEAT_TIMEOUT: Reason.notResumed,
@@ -79,6 +84,7 @@ const DROPPED_BY: Readonly<Record<GoawayCode | 'gone', Reason>> = {
 /** Unless its machine is dead, an agent reconnects, perhaps to another node. */
 const LEAVES: Readonly<Record<GoawayCode, Leaving>> = {
   AGENT_REPLACED: SEVERED,
+  CLIENT_TOO_OLD: GOODBYE,
   CONNECTION_RESET: ADRIFT,
   DISCONNECTED: ADRIFT,
   HEARTBEAT_TIMEOUT: SILENT,
@@ -339,7 +345,7 @@ export class Sessions {
     session.ended = true;
     const sink = session.sink;
     session.sink = null;
-    sink?.close(code, message, code !== 'AGENT_REPLACED' && code !== 'TOKEN_REVOKED');
+    sink?.close(code, message, !FINAL.has(code));
     if (code !== null) this.#exchange.leave(session, LEAVES[code]);
     else
       this.#exchange.leave(

@@ -24,8 +24,6 @@ export interface RecallParts extends CopyingParts {
   askAboutTasks(node: string, query: Query<'archive-find'>): Promise<Answer<'archive-find'>>;
 }
 
-/** The first protocol with these queries. */
-const RECALL_PROTOCOL = 2;
 /** The pause between two questions to the nodes (ms). */
 const PAUSE = 500;
 /** A mailbox with a gap waits this long (ms) for a node that is away. After that, open work must go on. */
@@ -235,6 +233,7 @@ export class ArchiveRecall {
   }
 }
 
+/** A node has a protocol number once its link has carried a batch. */
 export function canAnswer({ state, protocol = 0 }: ClusterNode): boolean {
-  return state === 'alive' && protocol >= RECALL_PROTOCOL;
+  return state === 'alive' && protocol !== 0;
 }

@@ -6,7 +6,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { ArchiveLoss, NodeRights, NodeStatus } from '../../lib/mesh.js';
 import type { Logger } from '../../lib/telemetry/log.js';
-import { NEWER_CALLS_PROTOCOL } from '../../lib/wire/newer-calls.js';
 import {
   type ControlMessage,
   encodeControlMessage,
@@ -29,8 +28,6 @@ import type { ReplaceFile } from './voting/stamps.js';
 
 /** The time of day is told this often (ms), so a reading that was held up on its way is soon replaced. */
 const CLOCK_INTERVAL = 2000;
-/** The first protocol with the message `clock`. */
-const CLOCK_PROTOCOL = 2;
 
 export interface StatusSettings {
   readonly version: string;
@@ -233,7 +230,6 @@ export class OwnStatus {
     const bytes = encodeControlMessage({
       t: 'connected-nodes',
       nodes: introduced.map(({ name }) => name),
-      olderNode: introduced.find(({ protocol }) => protocol < NEWER_CALLS_PROTOCOL)?.name ?? null,
       replicas: Math.max(
         this.#told.replicas,
         ...[...this.#connected.values()].map(({ status }) => status?.replicas ?? 1),
@@ -298,8 +294,7 @@ export class OwnStatus {
   /** `flowbus cluster check` compares the clocks. A suspect node gets no readings, because they would pile up. */
   #tellTime(clock: number): void {
     for (const node of this.#connected.values()) {
-      if (clock - node.toldTimeAt < CLOCK_INTERVAL || node.protocol < CLOCK_PROTOCOL || node.isSuspect)
-        continue;
+      if (clock - node.toldTimeAt < CLOCK_INTERVAL || node.protocol === 0 || node.isSuspect) continue;
       node.toldTimeAt = clock;
       this.#parts.tell(node, { t: 'clock', time: Date.now() });
     }

@@ -7,7 +7,6 @@ import { BUDGETS_MAILBOX, type BudgetOutcome, type BudgetRequest } from '../cont
 import { unavailable } from '../mailboxes/errors.js';
 import type { ConnectionContext } from './context.js';
 import { createMailbox } from './empty-mailboxes.js';
-import { checkNodes } from './older-nodes.js';
 import type { TaskClient } from './task-calls.js';
 
 /** The first limit creates the mailbox. */
@@ -47,7 +46,6 @@ export async function readBudget(
   { name, owner = client.name }: BudgetCall,
 ): Promise<BudgetAnswer> {
   const { admin } = client;
-  checkNodes(context, 'share a budget');
   // A budget spans capabilities, so an admin of some topics may not read it.
   if (
     owner !== client.name &&

@@ -9,7 +9,6 @@ import { expectAnswer } from '../admin/answers.js';
 import { neverServed, unavailable } from '../mailboxes/errors.js';
 import type { ConnectionContext } from './context.js';
 import { createMailbox, mayExist } from './empty-mailboxes.js';
-import { checkNodes } from './older-nodes.js';
 import type { ScheduleClient } from './schedule-calls.js';
 import { adminOf, pay } from './task-calls.js';
 
@@ -27,7 +26,6 @@ export async function resolvePromise(
       'PAYLOAD_TOO_LARGE',
       `The value of a promise may have ${maxPayload - TASK_MARGIN} bytes, and cannot be compressed. Let the task fetch larger data.`,
     );
-  checkNodes(context, 'keep promises');
   pay(context, client, { body });
   if (waitForWorker) await createMailbox(context, to, client.session ?? client.rights);
   const home = table.named(to);

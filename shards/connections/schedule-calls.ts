@@ -19,7 +19,6 @@ import type { Declaration, Template } from '../control/queries/schedules.js';
 import { neverServed, unavailable } from '../mailboxes/errors.js';
 import type { ConnectionContext } from './context.js';
 import { createMailbox, mayExist } from './empty-mailboxes.js';
-import { checkNodesFor } from './older-nodes.js';
 import {
   adminOf,
   callTaskOnce,
@@ -43,7 +42,6 @@ export async function callSchedule(
 ): Promise<ScheduleAnswer> {
   const { to, name } = call;
   const owner = (call.action !== 'set' && call.owner) || client.name;
-  checkNodesFor(context, call);
   pay(context, client, call);
   const isAdmin = adminOf(client, to) === 'change';
   if (call.action === 'set' || (!isAdmin && (call.action === 'run' || call.action === 'resume')))
@@ -98,7 +96,6 @@ export async function listSchedules(
   client: ScheduleClient,
   call: SchedulesCall & OnBehalf,
 ): Promise<SchedulePage> {
-  checkNodesFor(context, call);
   const { call: _call, as: _as, ...filter } = call;
   const { admin, name } = client;
   const isAdmin = admin?.refusal('topics', 'read') === null && filter.owner !== name;

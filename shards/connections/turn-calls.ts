@@ -173,8 +173,7 @@ async function removedBetween(
   const mailbox = context.table.named(to);
   const maySee =
     asker === client.name ? !isOfNamesake(context, client, to) : adminOf(client, to) !== undefined;
-  // A node of 0.4.0 does not know this query.
-  if (!mailbox || !maySee || context.cluster.olderNode !== null) return { links: [], rest, missing: [] };
+  if (!mailbox || !maySee) return { links: [], rest, missing: [] };
   const asked = context.queries.home(mailbox, {
     op: 'removed-turns',
     mailbox: to,

@@ -44,10 +44,7 @@ export class PayloadReads {
     if (this.isHere(place)) return this.readHere(place, range, onPart);
     const home = place.mailbox === undefined ? undefined : this.#host.table.named(place.mailbox);
     if (home === undefined) return this.#askForEach(place, range, onPart);
-    return this.#host.taskRouter.fetch(home, range, onPart).catch((error: FlowbusError) => {
-      if (error.code !== 'BROKER_TOO_OLD') throw error;
-      return this.#askForEach(place, range, onPart);
-    });
+    return this.#host.taskRouter.fetch(home, range, onPart);
   }
 
   isHere(place: Place): boolean {
@@ -98,7 +95,7 @@ export class PayloadReads {
     throw new FlowbusError(isMoving ? 'MAILBOX_UNAVAILABLE' : 'PAYLOAD_GONE');
   }
 
-  /** A query ends when its node is lost, which a read in a pool needs. Nodes of 0.4.0 know no other way. */
+  /** A query ends when its node is lost, which a read in a pool needs. */
   async #askForEach(place: Place, { offset, length, partSize }: PartRange, onPart: OnPart): Promise<void> {
     const answers = new Map<number, Promise<Part>>();
     for (let at = offset; at < offset + length; at += partSize) {

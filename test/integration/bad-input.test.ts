@@ -448,7 +448,6 @@ describe('bad input', function () {
     // These codes need tokens, a journal or a history. See security/, doors/, broker/mailboxes.test.ts,
     // broker/history.test.ts, tasks/, unit/shards/mailboxes/, and chaos/.
     const elsewhere: ErrorCode[] = [
-      'CLIENT_TOO_OLD',
       'TOKEN_REVOKED',
       'AGENT_ID_TAKEN',
       'FORBIDDEN',

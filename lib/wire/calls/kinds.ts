@@ -20,9 +20,8 @@ export interface Row<T> {
   readonly isNullable?: true;
   readonly isInternal?: true;
   readonly fallback?: T;
-  /** The functions `on` and `newer` explain these two. */
+  /** See the function `on`. */
   readonly on?: readonly string[];
-  readonly newer?: string;
 }
 
 export type Optional<T> = Row<T | undefined>;
@@ -170,14 +169,6 @@ export function on<T>(kinds: readonly string[], row: Row<T>): Optional<T> {
   return { ...row, on: kinds };
 }
 
-/**
- * Brokers and nodes of 0.4.0 would drop the field, so a call that has it gets BROKER_TOO_OLD while there is one. `what`
- * completes the sentence "Node a cannot".
- */
-export function newer<T>(what: string, row: Row<T>): Row<T> {
-  return { ...row, newer: what };
-}
-
 // What follows from a table.
 
 /** The parser of a table. It adds the checked fields to `into`. With a `kind`, it reads the rows of that kind of step. */
@@ -237,15 +228,4 @@ export function parametersOf(rows: Rows, owner?: string): string[] {
     const parameter = parameterOf(name, row, owner);
     return [...(row.url ? [parameter] : []), ...parametersOf(row.fields ?? {}, parameter)];
   });
-}
-
-/** Finds the first field of `values` whose row is `newer`, and returns that row's text. */
-export function newerIn(rows: Rows, values: object): string | undefined {
-  for (const [name, row] of Object.entries(rows)) {
-    const value = (values as Record<string, unknown>)[name];
-    if (value === undefined || value === false) continue;
-    const what = row.newer ?? (row.fields && isObject(value) ? newerIn(row.fields, value) : undefined);
-    if (what !== undefined) return what;
-  }
-  return undefined;
 }

@@ -49,7 +49,6 @@ import {
   internal,
   isObject,
   isText,
-  newer,
   nullable,
   type Optional,
   on,
@@ -73,7 +72,7 @@ const isAddress = (value: unknown): boolean => isText(value) && mailboxOfTask(va
 /** A budget that sets no limit counts as absent. */
 export const BUDGET: Optional<Budget> = refined(
   closedRecord<Budget>({
-    name: newer('share a budget', name(MAX_BUDGET_NAME)),
+    name: name(MAX_BUDGET_NAME),
     tokens: count(),
     tasks: count(0, MAX_TREE),
   }),
@@ -134,14 +133,11 @@ export const SHARED_OPTIONS = {
   delay: refined(count(0, MAX_DELAY), (ms) => ms || undefined),
   /** Milliseconds from now. */
   deadline: count(1, MAX_DEADLINE),
-  replace: newer(
-    'replace tasks',
-    orTrue(closedRecord<Replace>({ order: count(), within: count(1, MAX_DELAY) })),
-  ),
+  replace: orTrue(closedRecord<Replace>({ order: count(), within: count(1, MAX_DELAY) })),
   conversation: name(MAX_CONVERSATION),
   labels: LABELS,
   tenant: name(MAX_TENANT),
-  tenantConcurrency: newer('limit a tenant', count(1, MAX_TENANT_CONCURRENCY)),
+  tenantConcurrency: count(1, MAX_TENANT_CONCURRENCY),
   budget: BUDGET,
   headers: HEADERS,
   /** HTTP has a header for it. */
@@ -158,7 +154,7 @@ export const SHARED_OPTIONS = {
 /** The options that a task has, but no schedule. */
 export const OWN_OPTIONS = {
   id: required(text(taskIdFrom)),
-  after: newer('edit a turn', nullable(name())),
+  after: nullable(name()),
 };
 
 /** The fields that a schedule shares with an ask. */
@@ -221,7 +217,7 @@ const READ = {
   /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No steps come. */
   spends: flag,
   /** With `run`, for a named budget: reserves the estimate of that call, and frees those of calls that have ended. */
-  reserve: newer('share a budget', RESERVATION),
+  reserve: RESERVATION,
   /** Picks one of the tasks that have had this address. Without it, the newest is read. */
   createdAt: count(),
 };
@@ -231,7 +227,7 @@ export const RETRY_OPTIONS = {
   /** The handler shall ignore the checkpoints and answers so far. */
   fresh: on(['retry'], flag),
   /** The handler shall run all failed steps again, also those whose errors it has caught. */
-  failedSteps: on(['retry'], newer('retry failed steps', flag)),
+  failedSteps: on(['retry'], flag),
   /** Replaces these limits. What the task has used so far still counts. */
   budget: on(['retry'], BUDGET),
 };

@@ -93,11 +93,9 @@ function othersOf({ query, admin }: RouteCall, { filter }: ListCall): ('budgets'
 /** `missing` has the silent nodes and shards. */
 async function deleteValues(
   { admin }: RouteCall,
-  { queries, cluster }: ConnectionContext,
+  { queries }: ConnectionContext,
   { filter: { tenant, to } }: ListCall,
 ): Promise<{ count: number; missing: readonly string[] }> {
-  // A cluster takes no values until its last node of 0.4.0 has gone.
-  if (cluster.olderNode !== null) return { count: 0, missing: [] };
   const answer = await queries.all({
     op: 'promise-delete',
     tenant: tenant!,

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
-import { abilitiesFrame, abilitiesPayload, readAbilities } from '../../../lib/wire/abilities.js';
+import { once } from 'node:events';
+import { Ability } from '../../../lib/wire/abilities.js';
 import { PROTOCOL } from '../../../lib/wire/protocol.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
+import { unnumberedAbilities } from '../../support/unnumbered.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, startBroker } from './node.js';
 import { RawAgent } from './raw-agent.js';
@@ -22,15 +24,23 @@ describe('the protocol number', () => {
     assert.equal((await json.ask({ op: 'hello' }, 'welcome')).protocol, PROTOCOL);
   });
 
-  it('is 1 for a side that omits it, as 0.4.0 does', () => {
-    const payload = abilitiesPayload(1, 1000, 2);
-    assert.deepEqual(readAbilities(payload, 0, 8), { bits: 1, maxMessage: 1000, replicas: 0, protocol: 1 });
-  });
+  for (const [release, bits] of [
+    ['0.2.0', 0x0c00_4af9],
+    ['0.4.0', 0x4c00_4af9],
+    ['0.4.0 that never reconnects', 0x4400_4af9],
+  ] as const)
+    it(`is missing in an SDK of ${release}, which is refused`, async () => {
+      const old = await RawAgent.join(node.url, { agentId: `old-${bits}` });
+      old.socket.send(unnumberedAbilities(bits));
+      await until('the end of the connection', () => old.closed !== null);
+      assert.deepEqual([old.goaway?.code, old.goaway?.reconnect], ['CLIENT_TOO_OLD', false]);
+    });
 
-  it('leaves the SDK of 0.2.0 out', async () => {
-    const old = await RawAgent.join(node.url, { agentId: 'old' });
-    old.socket.send(abilitiesFrame(0x0c00_4af9));
-    await until('the end of the connection', () => old.closed !== null);
-    assert.deepEqual(old.errors, ['CLIENT_TOO_OLD']);
+  it('may be missing in a hand-written client', async () => {
+    const own = await RawAgent.join(node.url, { agentId: 'own' });
+    own.socket.send(unnumberedAbilities(Ability.topicHolds | Ability.payloads | Ability.compactTasks));
+    own.socket.ping();
+    await once(own.socket, 'pong');
+    assert.deepEqual([own.errors, own.closed], [[], null]);
   });
 });

@@ -1,14 +1,48 @@
-/** A node beside nodes before 0.4.0. A bare libp2p host that offers only their wire stands in for them. */
 import assert from 'node:assert/strict';
 import { noise } from '@libp2p/noise';
 import { tcp } from '@libp2p/tcp';
 import { multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
+import { MESH_WORKER } from '../../../ops/programs.js';
+import type { RunningNode } from '../../../shards/processes/primary.js';
+import { tempDir } from '../../support/temp-dir.js';
+import { unnumberedAbilities } from '../../support/unnumbered.js';
 import { until } from '../../support/until.js';
-import { isWhole, startMember, stopMembers } from './member.js';
+import { fetchPage, startBroker } from '../broker/node.js';
+import { freePorts, isWhole, startMember, stopMember, stopMembers } from './member.js';
 
-const REFUSAL = /runs a release before 0\.4\.0\. Upgrade it to 0\.4\.0 first/;
+const REFUSAL = /runs a release before 0\.5\.0\. Upgrade it to 0\.5\.0 first/;
 
+// A mesh without a broker stands in for the old node.
+describe('a node that meets a node of 0.4.0', () => {
+  let node: RunningNode;
+  afterEach(() => Promise.all([stopMembers(), node.stop()]));
+
+  it('is not ready and links only once, until that node is upgraded', async () => {
+    const [[port], identityDir] = [await freePorts(1), tempDir('too-old')];
+    let dials = 0;
+    const old = await startMember('old', { port, identityDir, admits: () => ++dials > 0 });
+    const starting = startBroker(
+      { node: 'new', shards: 1, meshPort: 0, join: [`127.0.0.1:${port}`] },
+      { mesh: MESH_WORKER },
+    );
+    await until('a link', () => old.gateway.life('new') !== null);
+    const batch = unnumberedAbilities(0xff4b_b40d);
+    old.gateway.life('new')!.link!.send(batch, 0, batch.length);
+    node = await starting;
+    await until('the refusal', async () => REFUSAL.test((await fetchPage(node, '/readyz')).body));
+    assert.equal((await fetchPage(node, '/readyz')).status, 503);
+    await until('further dials', () => dials > 2);
+    assert.equal(old.gateway.lives.get('new')!.length, 1);
+
+    await stopMember(old);
+    const upgraded = await startMember('old', { port, identityDir });
+    await until('a link', () => upgraded.gateway.life('new') !== null);
+    await until('the end of the refusal', async () => !REFUSAL.test((await fetchPage(node, '/readyz')).body));
+  });
+});
+
+// A bare libp2p host that offers only their wire stands in for the old nodes.
 describe('a node that meets a node before 0.4.0', () => {
   let old: Awaited<ReturnType<typeof createLibp2p>>;
   let address: string;

@@ -183,7 +183,7 @@ export class FakeConnection implements Transport {
 
   welcome(changes: Partial<Welcome> = {}): void {
     const { welcome, abilities } = this.broker;
-    const announced = abilities === null ? [] : [abilitiesFrame(abilities)];
+    const announced = abilities === null ? [] : [abilities];
     this.push(encodeControl(jsonControl, 'welcome', 1, { ...welcome, ...changes }), ...announced);
     this.said = 0;
   }
@@ -392,8 +392,8 @@ export class FakeBroker {
   opens = true;
   greets = true;
   answers = true;
-  /** The bits that follow the welcome. Null sends no such frame. */
-  abilities: number | null = BROKER_BITS;
+  /** The frame that follows the welcome. */
+  abilities: Uint8Array | null = abilitiesFrame(BROKER_BITS);
   /** The numbers of the mailboxes of capabilities. */
   mailboxes: Record<string, number> = {};
   readonly open: OpenTransport;

@@ -5,8 +5,6 @@ import {
   count,
   flag,
   internal,
-  newer,
-  newerIn,
   nullable,
   on,
   orTrue,
@@ -18,18 +16,14 @@ import { LAYOUTS } from '../../../../lib/wire/calls/layouts.js';
 import { TABLES, type TaskCall } from '../../../../lib/wire/calls/tasks.js';
 import { packCall, unpackCall } from '../../../../lib/wire/compact-calls.js';
 import { Fields } from '../../../../lib/wire/fields.js';
-import { refusalOfOlder } from '../../../../lib/wire/newer-calls.js';
 import { Packer, Unpacker } from '../../../../lib/wire/packing.js';
 import type { HttpCall } from '../../../../shards/connections/http/answer.js';
 import { valuesOf } from '../../../../shards/connections/http/task-query.js';
-import { checkNodesFor } from '../../../../shards/connections/older-nodes.js';
 
 const ROWS = {
   size: required(count(1, 9), 5),
   last: nullable(count()),
-  pace: orTrue(
-    closedRecord<{ least?: number; most?: number }>({ least: count(), most: newer('pace', count()) }),
-  ),
+  pace: orTrue(closedRecord<{ least?: number; most?: number }>({ least: count(), most: count() })),
   loud: on(['text'], required(flag)),
   tag: internal(flag),
 };
@@ -76,18 +70,5 @@ describe('the table of a call', () => {
         packCall(out, { call, [name]: null } as unknown as TaskCall);
         assert.equal(Reflect.get(unpackCall(new Unpacker().open(out.bytes, 0, out.at)), name), null, name);
       }
-  });
-
-  it('names the fields that an older broker or node would drop', () => {
-    assert.equal(newerIn(ROWS, { size: 1, pace: { least: 1 } }), undefined);
-    assert.equal(newerIn(ROWS, { pace: { most: 0 } }), 'pace');
-    const call = { call: 'step', failedSteps: true };
-    assert.equal(refusalOfOlder('The broker', call)?.code, 'BROKER_TOO_OLD');
-    assert.throws(() => checkNodesFor({ cluster: { olderNode: 'a' } }, call), /Node a cannot retry failed/);
-    for (const option of [{ tenantConcurrency: 1 }, { replace: {} }])
-      for (const kind of ['ask', 'schedule'])
-        assert.equal(refusalOfOlder('The broker', { call: kind, ...option })?.code, 'BROKER_TOO_OLD');
-    checkNodesFor({ cluster: { olderNode: null } }, call);
-    checkNodesFor({ cluster: { olderNode: 'a' } }, { call: 'step' });
   });
 });

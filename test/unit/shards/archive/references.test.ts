@@ -80,9 +80,9 @@ describe('new rows that travel with references to their frames', () => {
     assert.deepEqual(idsOf(await send()), ['t0']);
   });
 
-  it('must go whole to a node of 0.4.0, and if one piece holds them all', async () => {
+  it('must go whole to a node that has not introduced itself, and if one piece holds them all', async () => {
     for (const { rows, sent, send } of [
-      nodesWith(rowsOf(4, 20_000), { protocol: 1 }),
+      nodesWith(rowsOf(4, 20_000), { protocol: 0 }),
       nodesWith(rowsOf(2, 20_000)),
     ])
       assert.deepEqual([await send(), sent], [rows, []]);

@@ -86,15 +86,13 @@ describe('a payload between two nodes', () => {
     assert.equal(home.table.named(MAILBOX)!.home!.payloads!.has({ ...INFO, address }), false);
   });
 
-  it('travels in queries if the home runs 0.4.0', async () => {
+  it('needs no query either if the nodes have the oldest protocol', async () => {
     const arrivals = mock.method(TaskRelay.prototype, 'arrived');
     await answered(ask('first', false));
     for (const one of arrivals.mock.calls) one.arguments[0].protocol = OLDEST_PROTOCOL;
-    const carried = mock.method(home.payloads.carried, 'add');
     await answered(ask('one'));
-    assert.deepEqual([carried.mock.callCount(), queries()], [0, 4]);
     assert.ok(BYTES.equals(await read()));
-    assert.ok(queries() >= 8);
+    assert.equal(queries(), 0);
   });
 });
 

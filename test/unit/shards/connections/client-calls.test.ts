@@ -27,7 +27,6 @@ class Bench {
       this.#homes.push(() => reply.answer({ task: {} as TaskRecord, steps: [], after: 0 }));
     const context = {
       maxPayload: 65_536,
-      cluster: { olderNode: null },
       exchange: { turn: { open() {} } },
       taskRouter: { call },
     };
