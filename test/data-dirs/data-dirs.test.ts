@@ -24,6 +24,7 @@ import {
   startNodes,
   WRITTEN_AT,
 } from './releases.js';
+import { Shop } from './shop.js';
 import { TaskStock } from './task-stock.js';
 
 /** By then the short delays and sleeps are over, and no deadline has passed. */
@@ -63,7 +64,9 @@ describe('the stored data', function () {
           const { revocations } = await call<RevocationPage>(nodes[0], '/v1/revocations');
           assert.deepEqual(revocations, notes.revocations);
           await stock?.assertUnchanged(nodes[0], asker, 'lost');
-          return { node: nodes[0], asker };
+          const shop = new Shop(server.account(), await agents.join(TODAY, nodes, 'shop'));
+          if (notes.shop) await shop.assertUnchanged(notes.shop);
+          return { node: nodes[0], asker, shop };
         };
 
         // Two shards have written each directory. The second start also reads what the first has made of it.
@@ -74,7 +77,7 @@ describe('the stored data', function () {
           await agents.close();
           await endAll(runs);
         }
-        const { node, asker } = await open(1);
+        const { node, asker, shop } = await open(1);
         await finishJobs(node, name);
         if (stock) {
           const worker = await agents.join(TODAY, [node], 'newcomer');
@@ -85,5 +88,6 @@ describe('the stored data', function () {
           const desk = new Desk(name, server.account(), await agents.join(TODAY, [node], 'desk'));
           await desk.finish(node, notes.link);
         }
+        if (notes.shop) await shop.finish(notes.shop);
       });
 });

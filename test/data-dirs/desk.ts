@@ -8,7 +8,7 @@ import { until } from '../support/until.js';
 import { isAtLeast, type ReleaseName } from './releases.js';
 
 /** The origin is part of a stored request, so it cannot be that of the mock, whose port changes. */
-const MODEL_URL = 'http://model.invalid/v1/chat/completions';
+export const MODEL_URL = 'http://model.invalid/v1/chat/completions';
 const STORED = 'You work at the support desk of a shop. Refund broken goods, and be brief.';
 const EDITED = STORED.replace('brief', 'polite');
 const REPORT = { capability: 'report' };
@@ -130,5 +130,5 @@ export class Desk {
   }
 }
 
-const untilSuspended = (task: Task): Promise<void> =>
+export const untilSuspended = (task: Task): Promise<void> =>
   until(`the suspension of ${task.id}`, async () => (await task.refresh()).suspended !== undefined);

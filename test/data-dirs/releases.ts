@@ -6,6 +6,7 @@ import type { RevocationSummary } from '../../lib/security/revocations.js';
 import type { Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
+import type { ShopNotes } from './shop.js';
 import type { StockNotes } from './task-stock.js';
 
 /** The oldest comes first. All builds before 0.2.0 call themselves 0.1.0. */
@@ -16,6 +17,7 @@ export const RELEASES = [
   { name: '0.2.0', commit: '77f58161', format: 3, nodes: [1, 3] },
   { name: '0.3.0', commit: '41d25c27', format: 4, nodes: [1] },
   { name: '0.4.0', commit: '4b24b7b8', format: 4, nodes: [1, 3] },
+  { name: '0.5.0', commit: 'fe3e9a8d', format: 5, nodes: [1, 3] },
 ] as const;
 
 /** The newest format that the last release reads. */
@@ -42,6 +44,7 @@ export interface Notes {
   letters: object[];
   tasks?: StockNotes;
   link?: string;
+  shop?: ShopNotes;
 }
 
 export const STOCK = { plain: 'render', durable: 'review', idle: 'print' };

@@ -28,6 +28,7 @@ import {
   startNodes,
   WRITTEN_AT,
 } from './releases.js';
+import { Shop } from './shop.js';
 import { type StockNotes, TaskStock } from './task-stock.js';
 
 const release = RELEASES.find(({ name }) => name === process.argv[2]) ?? assert.fail('unknown release');
@@ -45,7 +46,12 @@ Error.prepareStackTrace = (error) => `${error}\n    at handle (worker.js:1:1)`;
 async function revoke(dir: string): Promise<Notes['revocations']> {
   const secret = 's'.repeat(32);
   const [node] = await startNodes(dir, runs, 1, ['--shards=2', `--auth-secret=${secret}`], program);
-  const token = new Run(['token', 'admin'], { FLOWBUS_AUTH_SECRET: secret }, dir, program);
+  const token = new Run(
+    ['token', 'admin', ...(isAtLeast(name, '0.5.0') ? ['--admin'] : [])],
+    { FLOWBUS_AUTH_SECRET: secret },
+    dir,
+    program,
+  );
   assert.equal(await token.exit(), 0, token.err);
   const url = `${node.url.replace('ws', 'http')}/v1/revocations`;
   const headers = { authorization: `Bearer ${token.out.trim()}` };
@@ -82,6 +88,8 @@ async function write(count: number): Promise<void> {
   const notes: Notes = { revocations, letters: await lettersOf(nodes[0]) };
   if (isAtLeast(name, '0.2.0'))
     notes.link = await new Desk(name, server.account(), await agents.join(old, nodes, 'desk')).store();
+  if (isAtLeast(name, '0.5.0'))
+    notes.shop = await new Shop(server.account(), await agents.join(old, nodes, 'shop')).store(nodes[0]);
   if (isAtLeast(name, '0.1.0')) notes.tasks = await storeTasks(nodes);
   if (count > 1)
     await until('all copies', async () => (await nodes[0].nodes()).every(({ uncopied }) => !uncopied));
