@@ -2,13 +2,9 @@
  * Renders the telemetry blocks of all workers in the text format of Prometheus. Any process of the node can
  * do this without help from the others.
  */
-import type { Metric } from 'prom-client';
-// Import only the registry. The whole package loads HTTP and OpenTelemetry clients, which cost a seventh of a
-// shard's startup.
-import Registry from 'prom-client/lib/registry.js';
 import { type SlowAgent, worstOf } from '../../lib/telemetry/slow-agents.js';
 import { type ModelUsage, NO_USAGE } from '../../lib/wire/usage.js';
-import { Chores } from '../queues/chores.js';
+import { Chores, LONG_STEP, type Steps } from '../queues/chores.js';
 import {
   ERROR_CODES,
   HISTOGRAM_NAMES,
@@ -30,8 +26,9 @@ import {
 } from './usage.js';
 
 const MICROS = 1e6;
-/** Lines of the page that are written in one turn. */
-const LINES_PER_TURN = 100;
+const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
+/** Lines of the page that are written without a pause. */
+const LINES_PER_STEP = 100;
 
 /**
  * Upper bounds in microseconds. Each is 125 × 2^n or below 128, so it lies on the edge of a cell. The counts
@@ -68,52 +65,42 @@ interface AttachedBlock {
 }
 
 interface Sample {
-  readonly metricName: string;
+  /** Follows the name of a histogram. */
+  readonly suffix?: string;
   readonly labels: Readonly<Record<string, string | number>>;
   readonly value: number;
 }
 
-/**
- * The minimum that a registry needs from a metric, with samples read straight from the blocks. prom-client's
- * own classes cost five times as much. They must be filled one label set at a time, and histograms one value
- * at a time.
- */
-class BlockMetric {
-  readonly aggregator = 'sum';
+interface Metric {
   readonly name: string;
   readonly help: string;
   readonly type: 'counter' | 'gauge' | 'histogram';
   readonly read: () => Iterable<Sample>;
-  /** The samples that the registry writes next. */
-  values: Sample[] = [];
-
-  constructor(name: string, help: string, type: BlockMetric['type'], read: BlockMetric['read']) {
-    this.name = name;
-    this.help = help;
-    this.type = type;
-    this.read = read;
-  }
-
-  async get(): Promise<object> {
-    const { name, help, type, aggregator, values } = this;
-    return { name, help, type, aggregator, values };
-  }
-
-  /** Does nothing, because the blocks hold the values. */
-  reset(): void {}
 }
 
-function bucketSamples(name: string, worker: string, cells: Float64Array): Sample[] {
+function escaped(text: string): string {
+  return text.replaceAll('\\', '\\\\').replaceAll('\n', '\\n');
+}
+
+function lineOf(name: string, { suffix = '', labels, value }: Sample): string {
+  const pairs = Object.entries(labels).map(
+    ([label, text]) => `${label}="${escaped(`${text}`).replaceAll('"', '\\"')}"`,
+  );
+  const number = Math.abs(value) === Number.POSITIVE_INFINITY ? `${value < 0 ? '-' : '+'}Inf` : value;
+  return `${name}${suffix}{${pairs}} ${number}\n`;
+}
+
+function bucketSamples(worker: string, cells: Float64Array): Sample[] {
   // Copy the cells, because the worker keeps counting and the buckets must add up.
   const histogram = new Histogram(cells.slice());
   const samples: Sample[] = BUCKET_BOUNDS.map((bound) => ({
-    metricName: `${name}_bucket`,
+    suffix: '_bucket',
     labels: { le: bound / MICROS, worker },
     value: histogram.below(bound),
   }));
-  samples.push({ metricName: `${name}_bucket`, labels: { le: '+Inf', worker }, value: histogram.count });
-  samples.push({ metricName: `${name}_sum`, labels: { worker }, value: histogram.sum / MICROS });
-  samples.push({ metricName: `${name}_count`, labels: { worker }, value: histogram.count });
+  samples.push({ suffix: '_bucket', labels: { le: '+Inf', worker }, value: histogram.count });
+  samples.push({ suffix: '_sum', labels: { worker }, value: histogram.sum / MICROS });
+  samples.push({ suffix: '_count', labels: { worker }, value: histogram.count });
   return samples;
 }
 
@@ -191,10 +178,9 @@ export interface RenderedMetrics {
 
 /** The page has about 5 KB per worker, plus one line for each root and reason of the drop ledger. */
 export class MetricsPage {
-  readonly #registry = new Registry();
   readonly #reader: TelemetryReader;
   readonly #chores: Chores;
-  readonly #metrics: BlockMetric[] = [];
+  readonly #metrics: Metric[] = [];
   #ledgers: LedgerRow[][] = [];
   #attached: AttachedBlock[] = [];
   #slow: SlowAgent[] = [];
@@ -205,11 +191,11 @@ export class MetricsPage {
     this.#reader = reader;
     for (const [metric, names] of namesByMetric()) {
       const { help, kind } = METRICS[names[0]];
-      this.#add(metric, help, kind, () => this.#counters(metric, names));
+      this.#add(metric, help, kind, () => this.#counters(names));
     }
     for (const name of HISTOGRAM_NAMES) {
       const { name: metric, help } = HISTOGRAM_METRICS[name];
-      this.#add(metric, help, 'histogram', () => this.#buckets(metric, name));
+      this.#add(metric, help, 'histogram', () => this.#buckets(name));
     }
     this.#add('flowbus_errors_total', 'Errors reported to clients, by code.', 'counter', () =>
       this.#errors(),
@@ -251,20 +237,20 @@ export class MetricsPage {
       () => this.#missingTasks(),
     );
     for (const [field, metric, help] of MODEL_METRICS)
-      this.#add(metric, help, 'counter', () => this.#models(metric, field));
+      this.#add(metric, help, 'counter', () => this.#models(field));
     for (const [metric, help, read] of QUOTA_METRICS)
-      this.#add(metric, help, 'gauge', () => this.#quotas(metric, read));
+      this.#add(metric, help, 'gauge', () => this.#quotas(read));
   }
 
   /** Renders the current values. Concurrent callers share one rendering. Rejects if the reader throws. */
   render(): Promise<RenderedMetrics> {
-    this.#rendering ??= this.#render().finally(() => {
+    this.#rendering ??= this.#chores.run('the metrics page', this.#render()).finally(() => {
       this.#rendering = null;
     });
     return this.#rendering;
   }
 
-  async #render(): Promise<RenderedMetrics> {
+  *#render(): Steps<RenderedMetrics> {
     this.#attached = this.#reader.blocks().flatMap((region) => {
       const block = readBlock(region);
       if (block === null) return [];
@@ -273,56 +259,38 @@ export class MetricsPage {
     });
     this.#slow = worstOf(this.#attached.flatMap(({ block }) => block.slow.read()));
     for (const { block } of this.#attached) {
-      await this.#nextSlice();
+      yield LONG_STEP;
       this.#ledgers.push(block.ledger.read());
     }
-    const parts: string[] = [];
-    for (const metric of this.#metrics) parts.push(await this.#text(metric));
-    return { contentType: this.#registry.contentType, body: `${parts.join('\n\n')}\n` };
+    const sections: string[] = [];
+    let lines = 0;
+    for (const { name, help, type, read } of this.#metrics) {
+      let text = `# HELP ${name} ${escaped(help)}\n# TYPE ${name} ${type}\n`;
+      for (const sample of read()) {
+        text += lineOf(name, sample);
+        if (++lines % LINES_PER_STEP === 0) yield LONG_STEP;
+      }
+      sections.push(text);
+    }
+    return { contentType: CONTENT_TYPE, body: sections.join('\n') };
   }
 
-  /** The registry answers with promises, so the page cannot be one generator. */
-  #nextSlice(): Promise<void> {
-    return this.#chores.nextSlice('the metrics page');
+  #add(name: string, help: string, type: Metric['type'], read: Metric['read']): void {
+    this.#metrics.push({ name, help, type, read });
   }
 
-  async #text(metric: BlockMetric): Promise<string> {
-    const head = await this.#registry.getSingleMetricAsString(metric.name);
-    let text = head;
-    const write = async (): Promise<void> => {
-      text += (await this.#registry.getSingleMetricAsString(metric.name)).slice(head.length);
-      metric.values = [];
-      await this.#nextSlice();
-    };
-    for (const sample of metric.read()) if (metric.values.push(sample) === LINES_PER_TURN) await write();
-    await write();
-    return text;
+  *#buckets(name: HistogramName): Generator<Sample> {
+    for (const { worker, histogram } of this.#attached) yield* bucketSamples(worker, histogram(name));
   }
 
-  #add(name: string, help: string, type: BlockMetric['type'], read: BlockMetric['read']): void {
-    const metric = new BlockMetric(name, help, type, read);
-    this.#metrics.push(metric);
-    // The registry's type allows only its own classes, but it calls nothing except get() and reset().
-    this.#registry.registerMetric(metric as unknown as Metric);
-  }
-
-  *#buckets(metric: string, name: HistogramName): Generator<Sample> {
-    for (const { worker, histogram } of this.#attached) yield* bucketSamples(metric, worker, histogram(name));
-  }
-
-  #counters(metricName: string, names: readonly CounterName[]): Sample[] {
+  #counters(names: readonly CounterName[]): Sample[] {
     return this.#attached.flatMap(({ worker, block }) =>
-      names.map((name) => ({
-        metricName,
-        labels: { ...METRICS[name].labels, worker },
-        value: block.counters[C[name]],
-      })),
+      names.map((name) => ({ labels: { ...METRICS[name].labels, worker }, value: block.counters[C[name]] })),
     );
   }
 
   #errors(): Sample[] {
     return ERROR_CODES.map((code, cell) => ({
-      metricName: 'flowbus_errors_total',
       labels: { code },
       value: this.#attached.reduce((sum, { block }) => sum + block.errors[cell], 0),
     }));
@@ -333,67 +301,50 @@ export class MetricsPage {
    */
   #dropped(): Sample[] {
     return mergeLedgers(this.#ledgers.splice(0)).flatMap(({ root, counts }) =>
-      REASON_NAMES.map((reason, column) => ({
-        metricName: 'flowbus_dropped_total',
-        labels: { root, reason },
-        value: counts[column],
-      })),
+      REASON_NAMES.map((reason, column) => ({ labels: { root, reason }, value: counts[column] })),
     );
   }
 
   #needed(): Sample[] {
     return needsOf(this.#attached.flatMap(({ block }) => block.usage.read() ?? [])).map(
-      ({ name, needed }) => ({
-        metricName: 'flowbus_workers_needed',
-        labels: { capability: name },
-        value: needed,
-      }),
+      ({ name, needed }) => ({ labels: { capability: name }, value: needed }),
     );
   }
 
   #damagedMailboxes(): Sample[] {
     return this.#attached
       .flatMap(({ block }) => block.usage.read()?.damagedMailboxes ?? [])
-      .map((mailbox) => ({ metricName: 'flowbus_damaged_mailbox', labels: { mailbox }, value: 1 }));
+      .map((mailbox) => ({ labels: { mailbox }, value: 1 }));
   }
 
   #missingTasks(): Sample[] {
     return this.#attached
       .flatMap(({ block }) => block.usage.read()?.archiveLosses ?? [])
-      .map(({ mailbox, tasks }) => ({
-        metricName: 'flowbus_archive_missing_tasks',
-        labels: { mailbox },
-        value: tasks,
-      }));
+      .map(({ mailbox, tasks }) => ({ labels: { mailbox }, value: tasks }));
   }
 
-  #models(metricName: string, field: keyof ModelUsage): Sample[] {
+  #models(field: keyof ModelUsage): Sample[] {
     return this.#attached.flatMap(({ worker, block }) =>
       Object.entries({ other: NO_USAGE, ...block.usage.read()?.models }).map(([model, usage]) => ({
-        metricName,
         labels: { model, worker },
         value: usage[field],
       })),
     );
   }
 
-  *#quotas(metricName: string, read: (quota: QuotaUsage) => QuotaValue): Generator<Sample> {
+  *#quotas(read: (quota: QuotaUsage) => QuotaValue): Generator<Sample> {
     for (const usage of this.#attached.flatMap(({ block }) => block.usage.read()?.quotas ?? [])) {
       const [quota, values] = [usage.name, read(usage)];
-      if (typeof values === 'number') yield { metricName, labels: { quota }, value: values };
+      if (typeof values === 'number') yield { labels: { quota }, value: values };
       else
         for (const [limit, value] of Object.entries(values))
-          if (value !== null) yield { metricName, labels: { quota, limit }, value };
+          if (value !== null) yield { labels: { quota, limit }, value };
     }
   }
 
   #waiting(): Sample[] {
     return summed(
-      this.#slow.map(({ agentId: agent, state, waiting }) => ({
-        metricName: 'flowbus_slow_agent_bytes',
-        labels: { agent, state },
-        value: waiting,
-      })),
+      this.#slow.map(({ agentId: agent, state, waiting }) => ({ labels: { agent, state }, value: waiting })),
     );
   }
 
@@ -401,7 +352,6 @@ export class MetricsPage {
     return summed(
       this.#slow.flatMap(({ agentId: by, holds }) =>
         holds.map(({ agentId: agent, topics, moreTopics }) => ({
-          metricName: 'flowbus_held',
           labels: { agent, by },
           value: topics.length + moreTopics,
         })),

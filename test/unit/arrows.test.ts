@@ -223,17 +223,10 @@ describe('import arrows', () => {
       assert.deepEqual([...reached(entry, loadedBy).packages].filter(isLibp2p), [], entry);
   });
 
-  it('a shard starts with few packages: none for the configuration, for tokens that nobody asks for, for all of metrics', () => {
+  it('a shard starts with few packages: none for the configuration, for tokens that nobody asks for, for metrics', () => {
     const { packages } = reached('shards/worker.ts', loadedBy);
     const fromNpm = [...packages].filter((name) => !name.startsWith('node:')).sort();
-    assert.deepEqual(fromNpm, [
-      'avsc',
-      'damerau-levenshtein',
-      'hashring',
-      'pino',
-      'prom-client/lib/registry.js',
-      'ws',
-    ]);
+    assert.deepEqual(fromNpm, ['avsc', 'damerau-levenshtein', 'hashring', 'pino', 'ws']);
   });
 
   it('the command line begins with the parser and its suggestions alone: what a command needs is loaded for it', () => {

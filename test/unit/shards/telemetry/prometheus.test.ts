@@ -54,10 +54,10 @@ describe('metrics page', () => {
     const { blocks, page } = workersOf(2);
     blocks[0].ledger.count('agent', Reason.shed, 3);
     blocks[1].ledger.count('agent', Reason.shed, 4);
-    blocks[1].ledger.count('a"b\\', Reason.nodeDown, 1);
+    blocks[1].ledger.count('a"b\\\n', Reason.nodeDown, 1);
     const lines = await linesOf(page);
     assert.ok(lines.includes('flowbus_dropped_total{root="agent",reason="shed"} 7'));
-    assert.ok(lines.includes('flowbus_dropped_total{root="a\\"b\\\\",reason="node-down"} 1'));
+    assert.ok(lines.includes('flowbus_dropped_total{root="a\\"b\\\\\\n",reason="node-down"} 1'));
     assert.equal(lines.filter((line) => /^flowbus_dropped_total.* [1-9]/.test(line)).length, 2);
   });
 
