@@ -2,9 +2,11 @@
  * Copies a data directory while its node may run. The journals are cut first. Votes, archived tasks and the format all
  * reach the disk before a journal relies on them, so their copies may be newer than the cut, but never older.
  */
+import { once } from 'node:events';
 import { closeSync, existsSync, readdirSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { Worker } from 'node:worker_threads';
 import { FlowbusError } from '../../lib/errors.js';
 import { replaceFile } from '../../lib/flush.js';
 import { sleep } from '../../lib/repeating.js';
@@ -23,7 +25,6 @@ import { Draft, type Progress } from './draft.js';
  */
 const LEFT_OUT = /^(format|lock|inventory|probe|stamps|cluster-id|backup\.json)$|\.(contacts|new)$/;
 /** Milliseconds. */
-const BUSY_TIMEOUT = 10_000;
 const PROGRESS_INTERVAL = 100;
 const ERASURE_WAIT = 60_000;
 
@@ -113,22 +114,20 @@ function otherFiles(dataDir: string): string[] {
 }
 
 async function copyArchive(source: string, target: string, progress: Progress): Promise<void> {
-  const { default: Database } = await import('libsql/promise');
   const { mtimeMs } = statSync(source);
   // Without `immutable`, SQLite would create files beside a database that nobody has open.
   const isClosed = !existsSync(`${source}-wal`);
-  const database = new Database(`${pathToFileURL(source)}?mode=ro&immutable=${Number(isClosed)}`, {
-    timeout: BUSY_TIMEOUT,
+  const uri = `${pathToFileURL(source)}?mode=ro&immutable=${Number(isClosed)}`;
+  const thread = new Worker(new URL('./vacuum-thread.js', import.meta.url), {
+    workerData: { uri, target },
+    execArgv: [],
   });
   const { done } = progress;
   const timer = setInterval(() => {
     progress.done = done + statSync(target).size;
   }, PROGRESS_INTERVAL);
-  const [outcome] = await Promise.allSettled([
-    database.exec(`VACUUM INTO '${target.replaceAll("'", "''")}'`),
-  ]);
+  const [outcome] = await Promise.allSettled([once(thread, 'exit')]);
   clearInterval(timer);
-  database.close();
   if (isClosed && statSync(source).mtimeMs !== mtimeMs) {
     // A node has opened it meanwhile, so the copy may be torn.
     truncateSync(target);

@@ -16,7 +16,7 @@ import type { NodeLog } from '../../lib/telemetry/log.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';
 import type { Steps } from '../queues/chores.js';
-import { Database, hasDriver, isDamage, isOfSqlite } from './database.js';
+import { Database, isDamage, isOfSqlite } from './database.js';
 import { currentArchive, isArchiveLost, predecessorOf } from './files.js';
 import { gapFrom } from './ledger.js';
 import { type ArchivedMailbox, mailboxAfter, mailboxNamed } from './lookups.js';
@@ -31,8 +31,6 @@ const MISSING =
   'the archive is missing from the data directory, or its file is empty: the node begins a new one, and asks the other nodes for its finished tasks';
 const LOST =
   'finished tasks are lost, because the archive was damaged and no other node has them: their ids make new tasks. Check the disk';
-const NO_DRIVER =
-  'the package libsql has no binary for this machine, so finished tasks cannot be archived: install flowbus here again, without --omit=optional';
 
 interface Opened {
   readonly dataDir: string;
@@ -51,19 +49,19 @@ export class Archive {
   isLost = false;
   /** Whether any mailbox lacks rows that may still come back. See ledger.ts. */
   hasGaps = false;
+  /** Whether the thread has had a call. */
+  hasRun = false;
   /** The file before this one, while its rows are taken over. */
   damagedFile: DamagedFile | null = null;
   #isSettingAside = false;
   #opened: Opened | null = null;
   #reader: Database | null = null;
   #hasSchema = false;
-  #lastCall: Promise<unknown> | undefined;
   readonly #warnedAt = new Map<string, number>();
 
   /** Call this before the journal is read. */
   open(opened: Opened): void {
     this.#opened = opened;
-    if (!hasDriver()) this.warn(NO_DRIVER);
     try {
       this.isLost = isArchiveLost(opened.dataDir);
       if (this.isLost) this.warn(MISSING);
@@ -75,15 +73,6 @@ export class Archive {
 
   close(): void {
     this.#opened = null;
-  }
-
-  /** Resolves when the calls so far have ended. The driver aborts a process that exits in the middle of one. */
-  async idle(): Promise<void> {
-    await this.#lastCall;
-  }
-
-  get hasRun(): boolean {
-    return this.#lastCall !== undefined;
   }
 
   /** Undefined unless it is open. */
@@ -184,9 +173,8 @@ export class Archive {
     method: Method,
     ...args: Parameters<Store[Method]>
   ): Promise<ReturnType<Store[Method]>> {
-    const call = this.#opened?.runner([method, args]);
-    this.#lastCall = call ?? this.#lastCall;
-    const outcome = await call;
+    this.hasRun ||= this.#opened !== null;
+    const outcome = await this.#opened?.runner([method, args]);
     // The journal is closed too, so the caller must not go on.
     if (outcome === undefined || this.#opened === null)
       throw unavailable('The shard is stopping, and has closed its archive.');

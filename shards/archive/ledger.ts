@@ -6,7 +6,7 @@
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import type { ArchiveLoss } from '../../lib/mesh.js';
 import { lineOf, valueIn } from '../journal/checked-lines.js';
-import { asBytes, type Database } from './database.js';
+import type { Database, Text } from './database.js';
 import { ledgerPath } from './files.js';
 import { idOfArchive } from './lookups.js';
 import { TOMBSTONES } from './rows.js';
@@ -29,7 +29,7 @@ export function readLedger(dataDir: string): Ledger | null {
 }
 
 const COUNTS = `
-  SELECT ${asBytes('name')}, CAST(total(tasks) AS INT), CAST(max(first) AS INT) FROM (
+  SELECT name, CAST(total(tasks) AS INT), CAST(max(first) AS INT) FROM (
     SELECT name, tasks, (SELECT min(seq) FROM tasks INDEXED BY by_seq WHERE mailbox = m.id) AS first FROM mailboxes m
     UNION ALL SELECT name, tasks, 0 FROM gaps WHERE lost = 0)
   WHERE name != '${TOMBSTONES}' AND tasks > 0 GROUP BY name`;
@@ -40,7 +40,7 @@ export function lastOfArchive(db: Database): number {
 
 /** Call this within a transaction. The file needs no flush: an older ledger only makes a later gap less exact. */
 export function writeLedger(db: Database, dataDir: string): void {
-  const mailboxes = db.all<[Buffer, number, number]>(COUNTS).map(([name, ...rest]) => [`${name}`, ...rest]);
+  const mailboxes = db.all<[Text, number, number]>(COUNTS).map(([name, ...rest]) => [`${name}`, ...rest]);
   const path = ledgerPath(dataDir);
   writeFileSync(`${path}.new`, lineOf({ id: idOfArchive(db), last: lastOfArchive(db), mailboxes }), {
     mode: 0o600,
@@ -65,16 +65,16 @@ export function noteGaps(db: Database, ledger: Ledger): void {
 
 /** The first mailbox from this name on whose rows may still come back. */
 export function gapFrom(db: Database, name: string): { name: string; tasks: number } | null {
-  const sql = `SELECT ${asBytes('name')}, tasks FROM gaps WHERE name >= ? AND lost = 0 ORDER BY name LIMIT 1`;
-  const row = db.hasGapTable ? db.get<[Buffer, number]>(sql, [name]) : undefined;
+  const sql = 'SELECT name, tasks FROM gaps WHERE name >= ? AND lost = 0 ORDER BY name LIMIT 1';
+  const row = db.hasGapTable ? db.get<[Text, number]>(sql, [name]) : undefined;
   return row ? { name: row[0].toString(), tasks: row[1] } : null;
 }
 
 /** The losses since that time, the largest first. Beyond `most` mailboxes, the rest are summed up as `others`. */
 export function lossesSince(db: Database, since: number, most: number): ArchiveLoss[] {
   if (!db.hasGapTable) return [];
-  const rows = db.all<[Buffer, number, number]>(
-    `SELECT ${asBytes("iif(place <= ?2, name, 'others')")}, sum(tasks), max(lost) FROM (
+  const rows = db.all<[Text, number, number]>(
+    `SELECT iif(place <= ?2, name, 'others'), sum(tasks), max(lost) FROM (
        SELECT *, row_number() OVER (ORDER BY tasks DESC) AS place FROM gaps WHERE lost > ?1)
      GROUP BY 1 ORDER BY min(place)`,
     [since, most],

@@ -8,7 +8,7 @@ import { hash } from 'node:crypto';
 import { ADDRESS_DIGITS, type TaskFilter, type TaskRecord, type TurnGap } from '../../lib/wire/task.js';
 import type { Query } from '../control/query.js';
 import { addressOf } from '../control/task-address.js';
-import { asBytes, type Database } from './database.js';
+import type { Database, Text } from './database.js';
 
 type Place = Pick<TaskRecord, 'createdAt' | 'address'>;
 
@@ -73,9 +73,9 @@ export function removedTurnsIn(
   { conversation, after, upTo }: Query<'removed-turns'>,
 ): TurnLink[] {
   if (!db.hasGapTable) return [];
-  const sql = `SELECT ${asBytes('link')} FROM removed_turns
+  const sql = `SELECT link FROM removed_turns
     WHERE conversation = ? AND created > ? AND created <= ? ORDER BY created DESC LIMIT ${LINKS_AT_ONCE}`;
-  return db.all<[Buffer]>(sql, [conversation, after, upTo]).map(([link]) => JSON.parse(link.toString()));
+  return db.all<[Text]>(sql, [conversation, after, upTo]).map(([link]) => JSON.parse(link.toString()));
 }
 
 /** The last `rowid` of the links that may go: those that were added by the time `addedBy`, and those beyond their share of `limit` bytes. */

@@ -3,7 +3,7 @@
  * reports nothing, and the task seems not to exist. `PRAGMA integrity_check` would hold up the thread for minutes.
  */
 import { placeOfPart } from '../mailboxes/part-frames.js';
-import { asBytes, type Database, damage } from './database.js';
+import { blamingSchema, type Database, damage, type Text } from './database.js';
 import { intactRow } from './intact.js';
 import { mailboxNamed, rowOf } from './lookups.js';
 import { claimsIn, ERROR_TAG, framesIn, recordOfBytes, storedSizeOf, tagsOf } from './rows.js';
@@ -30,9 +30,10 @@ const IS_INDEXED = `SELECT ${isIn('by_key', 'key')} AND ${isIn('by_end', 'worth 
   AND (state = 'done' OR ${isIn('not_done', 'created ended state owner error', "state != 'done'")})
   FROM tasks t WHERE seq = ? AND parent IS ?`;
 const HAS_TAG = 'SELECT 1 FROM tags WHERE (mailbox, tag, created, seq) = (?, ?, ?, ?)';
-const HAS_PART = `SELECT 1 FROM parts INDEXED BY parts_by_secret WHERE secret = ? AND at = ? AND seq = ? AND claim IS ?`;
+const HAS_PART =
+  'SELECT 1 FROM parts INDEXED BY parts_by_secret WHERE secret = ? AND at = ? AND seq = ? AND claim IS ?';
 const NEXT_ROW = 'SELECT min(seq) FROM tasks INDEXED BY by_seq WHERE mailbox = ? AND seq > ?';
-const NEXT_MAILBOX = `SELECT id, ${asBytes('name')} FROM mailboxes WHERE id >= ? ORDER BY id LIMIT 1`;
+const NEXT_MAILBOX = 'SELECT id, name FROM mailboxes WHERE id >= ? ORDER BY id LIMIT 1';
 const ADDS_UP = `SELECT tasks = (SELECT count(*) FROM tasks INDEXED BY by_seq WHERE mailbox = m.id)
   AND tasks = (SELECT total(tasks) FROM tallies WHERE mailbox = m.id)
   AND last >= (SELECT coalesce(max(seq), 0) FROM tasks INDEXED BY by_seq WHERE mailbox = m.id)
@@ -40,19 +41,13 @@ const ADDS_UP = `SELECT tasks = (SELECT count(*) FROM tasks INDEXED BY by_seq WH
 
 /** Returns where to go on, or null at the end. Throws at any damage. Call this within a transaction. */
 export function scrub(db: Database, place: ScrubPlace): ScrubPlace | null {
-  try {
-    return step(db, place);
-  } catch (error) {
-    // A flipped bit in the schema renames a column or an index.
-    if ((error as NodeJS.ErrnoException).code === 'SQLITE_ERROR') throw damage((error as Error).message);
-    throw error;
-  }
+  return blamingSchema(() => step(db, place));
 }
 
 function step(db: Database, [from, after, upTo]: ScrubPlace): ScrubPlace | null {
   upTo ??= db.number('SELECT max(seq) FROM tasks');
   for (let left = STEP; left > 0; from++, after = 0) {
-    const [id, name] = db.get<[number, Buffer]>(NEXT_MAILBOX, [from]) ?? [];
+    const [id, name] = db.get<[number, Text]>(NEXT_MAILBOX, [from]) ?? [];
     if (id === undefined) return null;
     const mailbox = mailboxNamed(db, `${name}`);
     if (id !== from) [from, after] = [id, 0];

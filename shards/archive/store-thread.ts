@@ -15,8 +15,10 @@ export function inThread(settings: StoreSettings): Runner {
   /** Each user of the archive bounds its own calls. */
   const waiting = new Fifo<(outcome: Outcome) => void>();
   let thread: Worker | null = null;
+  // A thread that fails must not close the descriptor of stray-copies.ts.
+  const options = { workerData: settings, execArgv: [], trackUnmanagedFds: false };
   const start = (): Worker =>
-    new Worker(new URL('./thread.js', import.meta.url), { workerData: settings, execArgv: [] })
+    new Worker(new URL('./thread.js', import.meta.url), options)
       .on('message', (outcome: Outcome) => waiting.shift()?.(outcome))
       .on('error', ({ message }) => {
         thread = null;

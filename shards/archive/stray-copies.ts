@@ -1,8 +1,13 @@
 /**
  * Erases what `secure_delete` misses. When SQLite moves a row to another page of a tree, the old bytes stay in the gap
  * between that page's cell pointers and its cells. See https://www.sqlite.org/fileformat2.html, sections 1.6 and 1.8.
+ *
+ * No statement of Node's SQLite reaches these gaps, so this module writes to the file. It changes no byte that SQLite
+ * reads, so neither a reader nor a power cut can meet half of a change.
  */
+import { closeSync, fdatasyncSync, fstatSync, openSync, readSync, writeSync } from 'node:fs';
 import type { Database } from './database.js';
+import type { WriteAheadLog } from './write-ahead-log.js';
 
 /** A pointer map has an entry of this size for each page behind it. Its first byte says what the page is for. */
 const ENTRY = 5;
@@ -13,29 +18,72 @@ const LOCK_BYTE = 2 ** 30;
 /** A bit in the first byte of a tree's page. */
 const LEAF = 8;
 
-/** The pages with stray bytes among those from `first` to `last`, each with these bytes set to zero. */
-export function* cleanedPages(db: Database, first: number, last: number): Generator<[number, Buffer]> {
-  const { pageSize } = db;
-  const zeros = Buffer.alloc(pageSize);
-  const read = (page: number): Buffer =>
-    db.get<[Buffer]>('SELECT data FROM sqlite_dbpage WHERE pgno = ?', [page])![0];
-  const lockPage = LOCK_BYTE / pageSize + 1;
-  const pagesPerMap = Math.floor(pageSize / ENTRY) + 1;
-  const end = Math.min(last, db.number('PRAGMA page_count'));
-  let map: { page: number; bytes: Buffer } | undefined;
-  // The first page has only the schema.
-  for (let page = Math.max(2, first); page <= end; page++) {
-    let mapPage = page - ((page - 2) % pagesPerMap);
-    if (mapPage === lockPage) mapPage++;
-    if (page <= mapPage || page === lockPage) continue;
-    if (map?.page !== mapPage) map = { page: mapPage, bytes: read(mapPage) };
-    const use = map.bytes[ENTRY * (page - mapPage - 1)];
-    if (use !== ROOT_OF_TREE && use !== PART_OF_TREE) continue;
-    const bytes = read(page);
-    const pointersEnd = (bytes[0] & LEAF ? 8 : 12) + 2 * bytes.readUInt16BE(3);
-    const gap = bytes.subarray(pointersEnd, bytes.readUInt16BE(5) || pageSize);
-    if (gap.equals(zeros.subarray(0, gap.length))) continue;
-    gap.fill(0);
-    yield [page, bytes];
+export class StrayCopies {
+  readonly #fd: number;
+  readonly #pageSize: number;
+  readonly #log: WriteAheadLog;
+
+  constructor(db: Database, log: WriteAheadLog) {
+    this.#pageSize = db.pageSize;
+    this.#log = log;
+    this.#fd = openSync(db.path, 'r+');
+  }
+
+  /** This releases all of SQLite's locks on the file in this process. So call it only when the file has a successor. */
+  close(): void {
+    closeSync(this.#fd);
+  }
+
+  /**
+   * Erases the stray copies in `count` pages up to `last`. Begin with Infinity, because it works backwards: a vacuum moves
+   * pages towards the start. Returns the page to go on with, 0 at the end, or null if a long read such as a backup is in the way.
+   */
+  erase(last: number, count: number): number | null {
+    const next = this.#eraseInFile(last, count);
+    // The log has older versions of the pages.
+    return next === 0 && !this.#log.empty() ? null : next;
+  }
+
+  #eraseInFile(last: number, count: number): number | null {
+    // Most pages have none, and then other shards need not wait for the lock. The first call brings the file up to date.
+    if (last <= this.#pages && this.#dirtyGaps(last, count).next().done) return Math.max(0, last - count);
+    let end = last;
+    const isErased = this.#log.bypass(() => {
+      end = Math.min(last, this.#pages);
+      for (const { at, zeros } of this.#dirtyGaps(end, count))
+        writeSync(this.#fd, zeros, 0, zeros.length, at);
+      fdatasyncSync(this.#fd);
+    });
+    return isErased ? Math.max(0, end - count) : null;
+  }
+
+  get #pages(): number {
+    return Math.floor(fstatSync(this.#fd).size / this.#pageSize);
+  }
+
+  /** The gaps with stray bytes: the place of each in the file, and as many zeros as it is long. */
+  *#dirtyGaps(last: number, count: number): Generator<{ at: number; zeros: Buffer }> {
+    const pageSize = this.#pageSize;
+    const [map, bytes, blank] = Array.from({ length: 3 }, () => Buffer.alloc(pageSize));
+    const read = (page: number, into: Buffer) =>
+      readSync(this.#fd, into, { position: (page - 1) * pageSize });
+    const lockPage = LOCK_BYTE / pageSize + 1;
+    const pagesPerMap = Math.floor(pageSize / ENTRY) + 1;
+    let loadedMap = 0;
+    // The first page has only the schema.
+    for (let page = Math.max(2, last - count + 1); page <= last; page++) {
+      let mapPage = page - ((page - 2) % pagesPerMap);
+      if (mapPage === lockPage) mapPage++;
+      if (page <= mapPage || page === lockPage) continue;
+      if (loadedMap !== mapPage) read(mapPage, map);
+      loadedMap = mapPage;
+      const use = map[ENTRY * (page - mapPage - 1)];
+      if (use !== ROOT_OF_TREE && use !== PART_OF_TREE) continue;
+      read(page, bytes);
+      const pointersEnd = (bytes[0] & LEAF ? 8 : 12) + 2 * bytes.readUInt16BE(3);
+      const gap = bytes.subarray(pointersEnd, bytes.readUInt16BE(5) || pageSize);
+      const zeros = blank.subarray(0, gap.length);
+      if (!gap.equals(zeros)) yield { at: (page - 1) * pageSize + pointersEnd, zeros };
+    }
   }
 }

@@ -1,6 +1,6 @@
 /** Finds the tasks that the archive may remove. The children of `keepingParents` are never among them. */
 import type { TaskRecord } from '../../lib/wire/task.js';
-import { ANY_WORTH, asBytes, type Database, HAS_CHOSEN_ID, type Value, Worth } from './database.js';
+import { ANY_WORTH, type Database, HAS_CHOSEN_ID, type Text, type Value, Worth } from './database.js';
 import { RECORD, recordIn } from './lookups.js';
 import { TOMBSTONES } from './rows.js';
 
@@ -53,7 +53,7 @@ export function surplusIn(db: Database, oldBy: number, keepingParents: readonly 
     const [largest] = rank.flatMap((kind) => largestWith(db, kind, values)).sort((a, b) => b.bytes - a.bytes);
     if (largest === undefined) continue;
     const { id, mailbox, isSpare, rows } = largest;
-    const sql = `SELECT seq, ${asBytes('parent')}, size, worth FROM ${rows} AND mailbox = ?3 ORDER BY ended`;
+    const sql = `SELECT seq, parent, size, worth FROM ${rows} AND mailbox = ?3 ORDER BY ended`;
     return { mailbox, isSpare, tasks: candidates(db, sql, [...values, id]) };
   }
   return null;
@@ -61,10 +61,10 @@ export function surplusIn(db: Database, oldBy: number, keepingParents: readonly 
 
 function largestWith(db: Database, { mailboxes = `name != '${TOMBSTONES}'`, tasks }: Kind, values: Value[]) {
   const rows = `tasks INDEXED BY by_end WHERE ${tasks} AND ${NOT_NEEDED}`;
-  const sql = `SELECT id, ${asBytes('name')}, spare, bytes FROM mailboxes m
+  const sql = `SELECT id, name, spare, bytes FROM mailboxes m
     WHERE ${mailboxes} AND EXISTS (SELECT 1 FROM ${rows} AND mailbox = m.id) ORDER BY bytes DESC LIMIT 1`;
   return db
-    .all<[number, Buffer, number, number]>(sql, values)
+    .all<[number, Text, number, number]>(sql, values)
     .map(([id, name, spare, bytes]) => ({ id, mailbox: name.toString(), isSpare: spare === 1, bytes, rows }));
 }
 
@@ -75,8 +75,8 @@ export function expiredIn(
   keepingParents: readonly string[],
   neededTurns: readonly number[],
 ): Candidate[] {
-  const rows = db.all<[number, Buffer | null, number, number, number, Buffer, number]>(
-    `SELECT seq, iif(ended > removed, ${asBytes('parent')}, NULL), size, worth, ended > removed, ${RECORD}
+  const rows = db.all<[number, Text | null, number, number, number, Uint8Array, number]>(
+    `SELECT seq, iif(ended > removed, parent, NULL), size, worth, ended > removed, ${RECORD}
      FROM mailboxes m CROSS JOIN tasks INDEXED BY by_end
      WHERE mailbox = m.id AND ${ANY_WORTH} AND ended <= max(?1, removed) AND ${NOT_NEEDED}
        AND seq NOT IN (SELECT value FROM json_each(?3)) LIMIT ${CANDIDATES}`,
@@ -96,6 +96,6 @@ export function expiredIn(
 
 function candidates(db: Database, sql: string, values: readonly Value[]): Candidate[] {
   return db
-    .all<[number, Buffer | null, number, number]>(`${sql} LIMIT ${CANDIDATES}`, values)
+    .all<[number, Text | null, number, number]>(`${sql} LIMIT ${CANDIDATES}`, values)
     .map(([seq, parent, size, worth]) => ({ seq, parent: parent?.toString() ?? null, size, worth }));
 }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
-import Database from 'libsql';
+import { DatabaseSync } from 'node:sqlite';
 import { currentArchive } from '../../shards/archive/files.js';
 import { journalDir, segmentsIn } from '../../shards/journal/directory.js';
 import { closeAgents, join } from '../integration/broker/node.js';
@@ -92,7 +92,7 @@ describe('backup and restore', function () {
     const hasTask = ({ name }: Member): boolean => {
       const path = currentArchive(joinPath(dir, 'live', name));
       if (path === null || !existsSync(`${path}-wal`)) return false;
-      const database = new Database(path, { timeout: 10_000 });
+      const database = new DatabaseSync(path, { timeout: 10_000 });
       const hasRows = ['sqlite_schema', 'tasks'].every(
         (table) => database.prepare(`SELECT 1 FROM ${table}`).all().length > 0,
       );

@@ -15,8 +15,7 @@ describe('A release of flowbus deploy', () => {
     const cpu = process.arch === 'arm64' ? 'x64' : 'arm64';
     const input = Buffer.from(await new Release().archiveFor({ os: 'linux', cpu, libc: 'musl' }), 'base64');
     const libraries = execFileSync('sh', ['-c', "tar -tzf - | grep '[.]node$'"], { input, encoding: 'utf8' });
-    for (const file of [`linux-${cpu}-musl/index.node`, `musl_${cpu}/koffi.node`])
-      assert.ok(libraries.includes(file), libraries);
+    assert.ok(libraries.includes(`musl_${cpu}/koffi.node`), libraries);
     assert.ok(!libraries.includes(process.arch), libraries);
   }).timeout(600_000);
 });

@@ -11,7 +11,7 @@ const net = require('node:net');
 const os = require('node:os');
 
 const system = process.env.LIKE;
-const LOADERS = /node_modules\/(koffi|@koromix|libsql|@neon-rs|detect-libc|esbuild|@typescript|npm)\//;
+const LOADERS = /node_modules\/(koffi|@koromix|esbuild|@typescript|npm)\//;
 const LINUX_FILES = /^\/(proc|sys|dev\/shm|dev\/full)(\/|$)/;
 const FILE_CALLS =
   'access exists lstat mkdir mkdtemp open readdir readFile readlink realpath rm stat statfs writeFile';
@@ -50,12 +50,6 @@ function hideLinux() {
     hide(fs, `${name}Sync`, LINUX_FILES);
     hide(fs.promises, name, LINUX_FILES);
   }
-  // npm would have installed the other system's SQLite driver.
-  const { readdirSync } = fs;
-  fs.readdirSync = (path, ...options) =>
-    String(path).endsWith('/@libsql') && options.length === 0
-      ? readdirSync(path).map((name) => name.replace('linux', system))
-      : readdirSync(path, ...options);
 }
 
 /** Lets a server fail with `code` when it listens on a Unix socket whose path `isRefused`. */

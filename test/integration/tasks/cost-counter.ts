@@ -1,13 +1,12 @@
 /**
  * Counts the work of the thread that loads it, and takes commands from `cost-parties.ts`. Load it before the product.
- * It hooks only into JSON, libsql and V8, so the product's inner parts can change freely.
+ * It hooks only into JSON, SQLite and V8, so the product's inner parts can change freely.
  */
-import { createRequire } from 'node:module';
 import { connect, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
+import { DatabaseSync, StatementSync } from 'node:sqlite';
 import { GCProfiler, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { isMainThread } from 'node:worker_threads';
-import type Libsql from 'libsql';
 
 export type Party = 'shard' | 'thread' | 'mesh' | 'worker' | 'asker';
 
@@ -54,12 +53,8 @@ function countCalls(count: keyof Reading, owner: object, ...names: string[]): vo
 countCalls('jsonCalls', JSON, 'parse', 'stringify');
 
 export function countStatements(): void {
-  const Database: typeof Libsql = createRequire(import.meta.url)('libsql');
-  const database = new Database(':memory:');
-  // `all` calls `iterate`.
-  countCalls('statements', Object.getPrototypeOf(database.prepare('SELECT 1')), 'run', 'get', 'iterate');
-  countCalls('statements', Database.prototype, 'exec');
-  database.close();
+  countCalls('statements', StatementSync.prototype, 'run', 'get', 'all', 'iterate');
+  countCalls('statements', DatabaseSync.prototype, 'exec');
 }
 
 /** Buffers that move to another thread leave this one without a collection, and would seem never to have existed. */

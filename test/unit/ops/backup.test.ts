@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
+import { DatabaseSync } from 'node:sqlite';
 import { mock } from 'node:test';
-import Database from 'libsql';
 import { backUp } from '../../../ops/backup/backup.js';
 import { restore } from '../../../ops/backup/restore.js';
 import { Output } from '../../../ops/cli/output.js';
@@ -89,23 +89,23 @@ describe('a backup', () => {
   });
 
   it('has an archive and a format from after the cut', async () => {
-    const database = new Database(join(dataDir, ARCHIVE));
+    const database = new DatabaseSync(join(dataDir, ARCHIVE));
     database.exec('PRAGMA auto_vacuum = 2; PRAGMA journal_mode = WAL; CREATE TABLE tasks (id)');
     const running = run();
     database.exec('INSERT INTO tasks VALUES (7)');
     append('format', '3');
     await running;
     database.close();
-    const copy = new Database(join(target, ARCHIVE));
-    assert.deepEqual(copy.prepare('SELECT * FROM tasks, pragma_auto_vacuum').all(), [
-      { id: 7, auto_vacuum: 2 },
+    const copy = new DatabaseSync(join(target, ARCHIVE));
+    assert.deepEqual(copy.prepare('SELECT * FROM tasks, pragma_auto_vacuum', { returnArrays: true }).all(), [
+      [7, 2],
     ]);
     copy.close();
     assert.equal(copied('format'), '3');
   });
 
   it('leaves no file beside a closed archive', async () => {
-    const database = new Database(join(dataDir, ARCHIVE));
+    const database = new DatabaseSync(join(dataDir, ARCHIVE));
     database.exec('PRAGMA journal_mode = WAL; CREATE TABLE tasks (id)');
     database.close();
     assert.ok((await run()).files[ARCHIVE] > 0);
@@ -114,7 +114,7 @@ describe('a backup', () => {
 
   it('leaves out an archive with a damaged page', async () => {
     const path = join(dataDir, ARCHIVE);
-    const database = new Database(path);
+    const database = new DatabaseSync(path);
     database.exec('CREATE TABLE tasks AS SELECT 7 AS id');
     database.close();
     fs.writeFileSync(path, fs.readFileSync(path).fill(0xff, 4096));

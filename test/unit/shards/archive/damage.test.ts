@@ -51,7 +51,7 @@ function catchUp(from: Disk, to: Disk, before: () => void = () => {}): Promise<v
 }
 
 describe('the archive of an earlier release', () => {
-  for (const release of ['0.2.0', '0.3.0', '0.4.0'] as const)
+  for (const release of ['0.2.0', '0.3.0', '0.4.0', '0.5.0'] as const)
     it(`is not taken for damaged: ${release}`, async () => {
       const dir = tempDir('release');
       execFileSync('tar', ['-xzf', archiveOf(release, 1), '-C', dir]);
@@ -139,6 +139,25 @@ describe('a damaged archive', () => {
     const disk = new Disk(2 ** 30, dataDir);
     await repair(disk);
     assert.equal(intactIn(disk) + gapOf(disk), 60);
+  });
+
+  it('replaces a file that it cannot set up, because a column has another name', async () => {
+    const dataDir = copyOfWhole();
+    const path = currentArchive(dataDir)!;
+    const bytes = detached(path);
+    bytes[bytes.indexOf('last INT)')] ^= 128;
+    writeFileSync(path, bytes);
+    const disk = new Disk(2 ** 30, dataDir);
+    await repair(disk);
+    assert.equal(intactIn(disk), 60);
+  });
+
+  it('refuses a look-up that meets a number too large for JavaScript, and mends the row', async () => {
+    const { archive } = whole;
+    archive.read((db) => db.run("UPDATE tasks SET steps = 1 << 60 WHERE id = 't7'"));
+    assert.throws(() => archive.readOrRefuse(find, MAILBOX, records[7]), { code: 'MAILBOX_UNAVAILABLE' });
+    await repair(whole);
+    assert.equal(intactIn(whole), 60);
   });
 
   it('keeps the rows behind a lost page', async () => {

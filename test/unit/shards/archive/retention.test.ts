@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import fs, { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
+import { DatabaseSync } from 'node:sqlite';
 import { mock } from 'node:test';
-import Libsql from 'libsql';
 import { generatedId } from '../../../../lib/wire/task-ids.js';
 import { Database } from '../../../../shards/archive/database.js';
 import { usedBytes } from '../../../../shards/archive/lookups.js';
@@ -45,7 +45,7 @@ describe('the retention of archived tasks', () => {
     assert.ok(disk.archive.read(usedBytes)! <= 1.01 * LIMIT);
     disk.retention.check();
     assert.match(disk.warnings[0], /is full.*"capability:a":\{"read":31,"unread":1\d\}/);
-    await disk.archive.idle();
+    await until('the end of the sweep', () => disk.calls.includes('vacuum'));
   });
 
   it('keeps unread results and chosen ids for taskAge, and then refuses', async () => {
@@ -104,21 +104,13 @@ describe('the retention of archived tasks', () => {
     for (const method of ['exec', 'all'] as const) {
       const original = Database.prototype[method];
       mock.method(Database.prototype, method, function (this: Database, sql: string) {
-        const write = () => new Libsql(this.path).exec('BEGIN IMMEDIATE; ROLLBACK');
-        if (sql.includes('wal_checkpoint')) refusals.push(assert.throws(write, { code: 'SQLITE_BUSY' }));
+        const write = () => new DatabaseSync(this.path).exec('BEGIN IMMEDIATE; ROLLBACK');
+        if (sql.includes('wal_checkpoint')) refusals.push(assert.throws(write, /database is locked/));
         return Reflect.apply(original, this, [sql]);
       });
     }
     await disk.archive.run('vacuum');
     assert.equal(refusals.length, 1);
-  });
-
-  it('warns at its start if the driver has no binary', () => {
-    const dataDir = tempDir('archive');
-    assert.deepEqual(new Disk(LIMIT, dataDir).warnings, []);
-    mock.method(fs, 'readdirSync', () => []);
-    syncBuiltinESMExports();
-    assert.match(new Disk(LIMIT, dataDir).warnings.join(), /libsql has no binary/);
   });
 
   it('warns if the file of the archive is empty', async () => {
@@ -251,7 +243,6 @@ describe('the retention of archived tasks', () => {
     mkdirSync(join(dataDir, 'archive'));
     writeFileSync(join(dataDir, 'archive', 'tasks-1.db'), 'no database'.repeat(1000));
     const disk = new Disk(LIMIT, dataDir);
-    await disk.archive.idle();
     await disk.add(rowOf(recordOf('first')));
     assert.deepEqual(disk.ids, ['first']);
     assert.match(disk.warnings.join(), /tasks-1.db is damaged.*tasks-2.db takes its place/);
