@@ -59,7 +59,7 @@ shard.jsonCalls             0.01       1.02       0.01       0.00       0.02    
 shard.statements            0.05       0.10       0.07       0.00       0.00       0.17
 shard.allocatedBytes       49905      80084      63324       8429       1601      93127
 thread.jsonCalls            0.00       0.01       0.01       0.00       0.00       0.00
-thread.statements           0.05       0.16       0.07       0.00       0.00       0.00
+thread.statements           1.03       4.06       1.05       0.00       0.00       0.00
 thread.allocatedBytes       2914       4731       3012      15.50       4.01      65.64
 mesh.jsonCalls              0.00       0.00       0.00       0.00       0.00       0.09
 mesh.allocatedBytes         0.00       0.00       0.00       0.00       0.00      25955
