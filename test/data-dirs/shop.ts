@@ -1,4 +1,4 @@
-/** What came with 0.5.0: promises, named budgets, limits of tenants, edited and deleted turns, and new kinds of checkpoints. */
+/** Promises, named budgets, limits of tenants, edited and deleted turns, and their checkpoints. They came with 0.5.0. */
 import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../lib/client/index.js';
 import type { Member } from '../integration/member.js';
@@ -13,11 +13,11 @@ const PACK = { capability: 'pack' };
 const TENANT = 'initech';
 const BUDGET = { name: 'initech/2020-01', tokens: 1_000_000 };
 
-/** What the old broker and its worker reported. */
+/** The state that the old broker and its worker reported. */
 export interface ShopNotes {
   readonly budget: unknown;
   readonly turns: unknown;
-  /** What the handler of the open order had from its checkpoints, before it waited. */
+  /** The values that the open order's handler had stored before it waited. */
   readonly past: unknown;
 }
 

@@ -4,6 +4,8 @@ import { isErasing } from '../../../../shards/archive/erasure-requests.js';
 import { currentArchive } from '../../../../shards/archive/files.js';
 import { tombstoneOf } from '../../../../shards/archive/rows.js';
 import { Store } from '../../../../shards/archive/store.js';
+import { StrayCopies } from '../../../../shards/archive/stray-copies.js';
+import { WriteAheadLog } from '../../../../shards/archive/write-ahead-log.js';
 import { NO_BODY, TaskFrames } from '../../../../shards/tasks/messages.js';
 import { filesWith } from '../../../support/files-with.js';
 import { tempDir } from '../../../support/temp-dir.js';
@@ -60,12 +62,14 @@ describe('the erasure of deleted tasks', function () {
   });
 
   it('lets no other shard write stray copies back from its cache', async () => {
-    const { disk, dataDir } = await diskWithStrays();
-    const other = new Database(currentArchive(dataDir)!);
+    const { dataDir } = await diskWithStrays();
+    const [db, other] = Array.from({ length: 2 }, () => new Database(currentArchive(dataDir)!));
+    const strays = new StrayCopies(db, new WriteAheadLog(db));
     other.exec('PRAGMA cache_size = -65536; SELECT sum(length(messages)) FROM tasks');
-    const next = await disk.archive.run('eraseStrays', Number.POSITIVE_INFINITY);
-    assert.equal(next, 0, 'one call covers this file');
+    assert.equal(strays.erase(Number.POSITIVE_INFINITY, db.number('PRAGMA page_count') - 1), 1);
     other.exec('UPDATE tasks SET steps = 3');
+    assert.equal(strays.erase(1, 1), 0);
+    strays.close();
     assert.deepEqual(filesWith('DELETED', dataDir), []);
   });
 
