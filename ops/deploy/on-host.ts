@@ -42,7 +42,7 @@ export interface Facts {
   /** The file of Node.js, and the path by which a shell finds it, if that leads to this very file. */
   readonly nodeProgram: string;
   readonly nodeLink?: string | undefined;
-  readonly platform: { readonly os: string; readonly cpu: string; readonly libc: string };
+  readonly platform: { readonly os: string; readonly cpu: string };
   readonly missingPrograms: readonly string[];
   readonly deployed: Deployed | null;
   readonly hasData: boolean;
@@ -125,7 +125,6 @@ function isReady(port: number): Promise<boolean> {
 
 export const requests = {
   async facts({ ports, peers }: { ports: readonly number[]; peers: readonly string[] }): Promise<Facts> {
-    const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } };
     const missingPrograms = ['systemctl', 'tar', 'useradd'].filter(
       (program) => spawnSync(program, ['--help']).error,
     );
@@ -144,11 +143,7 @@ export const requests = {
         FOUND_NODE.startsWith('/') && fs.realpathSync(FOUND_NODE) === process.execPath
           ? FOUND_NODE
           : undefined,
-      platform: {
-        os: process.platform,
-        cpu: process.arch,
-        libc: header.glibcVersionRuntime ? 'glibc' : 'musl',
-      },
+      platform: { os: process.platform, cpu: process.arch },
       missingPrograms,
       deployed: fs.existsSync(RECORD) ? JSON.parse(fs.readFileSync(RECORD, 'utf8')) : null,
       hasData: dataIn(DATA_DIR).length > 0,

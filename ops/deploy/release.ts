@@ -52,7 +52,7 @@ export class Release {
     return this.#archives.get(key)!;
   }
 
-  async #pack({ os, cpu, libc }: Facts['platform']): Promise<string> {
+  async #pack({ os, cpu }: Facts['platform']): Promise<string> {
     const cwd = mkdtempSync(join(tmpdir(), 'flowbus-release-'));
     // Without the variable, a Mac's tar adds a ._ file beside each file.
     const env = { ...process.env, COPYFILE_DISABLE: '1' };
@@ -62,15 +62,7 @@ export class Release {
       for (const file of this.#files) cpSync(join(ROOT, file), join(cwd, file));
       writeFileSync(join(cwd, 'package.json'), this.#manifest);
       const quietly = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error'];
-      await run(
-        'npm',
-        'install',
-        ...quietly,
-        '--include=optional',
-        `--os=${os}`,
-        `--cpu=${cpu}`,
-        `--libc=${libc}`,
-      );
+      await run('npm', 'install', ...quietly, '--include=optional', `--os=${os}`, `--cpu=${cpu}`);
       return (await run('tar', '-czf', '-', '.')).stdout.toString('base64');
     } catch (error) {
       const reason = escapeControl((error as Error).message.split('\n').slice(0, 4).join(' '));

@@ -13,7 +13,7 @@ import { Project, ROOT } from './project.js';
 describe('A release of flowbus deploy', () => {
   it("has the native libraries of the host's processor, and of no other", async () => {
     const cpu = process.arch === 'arm64' ? 'x64' : 'arm64';
-    const input = Buffer.from(await new Release().archiveFor({ os: 'linux', cpu, libc: 'musl' }), 'base64');
+    const input = Buffer.from(await new Release().archiveFor({ os: 'linux', cpu }), 'base64');
     const libraries = execFileSync('sh', ['-c', "tar -tzf - | grep '[.]node$'"], { input, encoding: 'utf8' });
     assert.ok(libraries.includes(`musl_${cpu}/koffi.node`), libraries);
     assert.ok(!libraries.includes(process.arch), libraries);

@@ -22,7 +22,7 @@ import { tempDir } from '../../../support/temp-dir.js';
 const PORTS = [8081, 9081];
 const FRESH: Facts = {
   nodeProgram: '/usr/bin/node',
-  platform: { os: 'linux', cpu: 'x64', libc: 'glibc' },
+  platform: { os: 'linux', cpu: 'x64' },
   missingPrograms: [],
   deployed: null,
   hasData: false,
