@@ -238,10 +238,10 @@ describe('The archive of finished tasks', function () {
       ['tasks', 'messages'],
       ['parts', 'frame'],
     ])
-      for (const [row, bytes] of db.all<[number, Buffer]>(`SELECT rowid, ${column} FROM ${table}`))
-        if (bytes.includes('PAY-100'))
+      for (const [row, bytes] of db.all<[number, Uint8Array]>(`SELECT rowid, ${column} FROM ${table}`))
+        if (Buffer.from(bytes).includes('PAY-100'))
           db.run(`UPDATE ${table} SET ${column} = ? WHERE rowid = ?`, [
-            bytes.fill('9', bytes.length - 1),
+            Buffer.from(bytes).fill('9', bytes.length - 1),
             row,
           ]);
     assert.notEqual((await fetchPage(broker!, `/v1/tasks/${ids[0]}`)).status, 200);
