@@ -1,5 +1,5 @@
 /**
- * The addresses that nodes announce, and the frames `addresses` and `move`. See "Addresses" in docs/implementers/protocol.md.
+ * The addresses that nodes announce, and the frames `addresses`, `move` and `invite`. See "Addresses" in docs/implementers/protocol.md.
  * Browsers load this file, so it must not import from Node.
  */
 import type { Fields } from './fields.js';
@@ -13,6 +13,10 @@ export const MAX_URL_LENGTH = 255;
 
 /** A client answers a `move` frame within this time (ms), unless its process is blocked. */
 export const MOVE_ANSWER_TIME = 1500;
+/** An invited client waits this long for its welcome (ms). It can then still reach another node while its jobs wait. */
+export const ARRIVAL_TIME = 3000;
+/** The first protocol with the frame `invite`. */
+export const INVITING_PROTOCOL = 3;
 
 /** A node with trouble refuses a WebSocket with this parameter in its query. */
 export const ONLY_SERVING = 'serving=true';

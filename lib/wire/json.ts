@@ -148,6 +148,7 @@ export type JsonOp =
       hello: Hello;
       readsStandIns: boolean;
       wantsAddresses: boolean;
+      takesInvitations: boolean;
       keepsJobs: boolean;
     }
   | { op: 'subscribe'; ref: number; patterns: string[]; replay: JsonReplayRequest | null; whenSlow: WhenSlow }
@@ -176,7 +177,7 @@ export type JsonOp =
   | { op: 'update'; ref: number; changes: Update }
   | { op: 'route' | 'last'; ref: number; topic: string }
   | { op: 'renew'; ref: number; token: string }
-  | { op: 'everywhere'; ref: number }
+  | { op: 'everywhere' | 'move'; ref: number }
   | { op: 'ping'; ref: number; hung?: { topic: string; ms: number } };
 
 export interface JsonWelcome {
@@ -297,6 +298,7 @@ export type JsonAnswer =
   | { op: 'lost'; mailbox: number; offset?: number }
   | { op: 'rollCall'; mailbox: number }
   | { op: 'gap'; missed: number; reason: string }
+  | { op: 'invite'; url: string }
   | { op: 'addresses'; urls: readonly string[]; trouble?: string }
   | ({ op: 'warning' } & WildcardWarning)
   | ExpiryWarning
@@ -422,6 +424,7 @@ const OPS = [
   'done',
   'renew',
   'everywhere',
+  'move',
   'ping',
 ] as const;
 
@@ -600,6 +603,7 @@ export function parseOp(text: string, raw: Uint8Array | null = null): JsonOp {
         hello: helloOf(f, text),
         readsStandIns: f.booleanOrNull('largePayloads') ?? false,
         wantsAddresses: f.booleanOrNull('addresses') ?? false,
+        takesInvitations: f.boolean('invitations', false),
         keepsJobs: f.boolean('keepJobs', false),
       };
     case 'subscribe':
@@ -686,6 +690,7 @@ export function parseOp(text: string, raw: Uint8Array | null = null): JsonOp {
     case 'renew':
       return { op, ref, token: f.text('token', 1, MAX_TOKEN) };
     case 'everywhere':
+    case 'move':
       return { op, ref };
     case 'ping': {
       const hung = f.object('hung');

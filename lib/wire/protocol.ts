@@ -3,7 +3,7 @@
  * frame, field or record raises it, and goes only to a side that has announced it. "The protocol number" in
  * docs/implementers/protocol.md lists what each has added. Browsers load this file.
  */
-export const PROTOCOL = 2;
+export const PROTOCOL = 3;
 
 /** The number of release 0.5.0. Earlier releases send none. */
 export const OLDEST_PROTOCOL = 2;

@@ -5,8 +5,9 @@
 
 import type { AgentBalance, ClusterNode } from '../../lib/mesh.js';
 import { sleep } from '../../lib/repeating.js';
-import { type AgentRecord, type Directory, MAX_PAGE } from '../directory.js';
-import { type Chores, LONG_STEP, type Steps } from '../queues/chores.js';
+import { listOnline } from '../agents/moves.js';
+import type { AgentRecord, Directory } from '../directory.js';
+import type { Chores } from '../queues/chores.js';
 import type { ClusterQuery } from './cluster-query.js';
 
 /** A request begins no second round of questions after this time (ms). The command line waits 15 s for its answer. */
@@ -82,16 +83,6 @@ export async function rebalanceAgents(
   const moved = counts.reduce((sum, count) => sum + count, 0);
   const unannounced = alive.flatMap(({ node, announce }) => (announce === undefined ? node : []));
   return { moved, stayed: surplus - moved, unannounced };
-}
-
-function* listOnline(directory: Directory, byNode: ReadonlyMap<string, AgentRecord[]>): Steps {
-  let cursor: string | null = null;
-  do {
-    const page = directory.query({ online: true }, cursor, MAX_PAGE);
-    for (const record of page.records) byNode.get(record.node)?.push(record);
-    cursor = page.cursor;
-    yield LONG_STEP;
-  } while (cursor !== null);
 }
 
 /** Takes the agents that it asks out of `candidates`. Resolves with the number that have moved. */

@@ -1,5 +1,7 @@
 /** Asks an agent of this shard to move to another node, and ends its session if it agrees. */
 import { MOVE_ANSWER_TIME } from '../../lib/wire/addresses.js';
+import { type AgentRecord, type Directory, MAX_PAGE } from '../directory.js';
+import { LONG_STEP, type Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import { Session } from '../routing/session.js';
 import type { Sessions } from './sessions.js';
@@ -35,4 +37,15 @@ export function answeredMove(
   session.flush(exchange.tick());
   // A job may have crossed the answer. With this code its mailbox waits for the agent, and counts no failure.
   sessions.end(session, 'DISCONNECTED', 'The agent moves to another node.');
+}
+
+/** Adds the record of each online agent to the list of its node, if `byNode` has one. */
+export function* listOnline(directory: Directory, byNode: ReadonlyMap<string, AgentRecord[]>): Steps {
+  let cursor: string | null = null;
+  do {
+    const page = directory.query({ online: true }, cursor, MAX_PAGE);
+    for (const record of page.records) byNode.get(record.node)?.push(record);
+    cursor = page.cursor;
+    yield LONG_STEP;
+  } while (cursor !== null);
 }

@@ -4,6 +4,7 @@
  */
 import { createHmac, hash, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
+import { isDeepStrictEqual } from 'node:util';
 import { type Contradiction, contradictionsOf, hostOf } from '../../lib/config/contradictions.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigName } from '../../lib/config/keys.js';
 import { authSecretsOf, meshSecretsOf } from '../../lib/config/secrets.js';
@@ -124,6 +125,12 @@ export function setupOf(sources: SetupSources): ToldSetup {
     // An authority of the chain may end before the node's own certificate.
     ...(certificate && { certificate: certificate.validities.toSorted((a, b) => a.end - b.end)[0] }),
   };
+}
+
+/** Whether two nodes accept the same tokens and calls. */
+export function servesAlike(a: ToldSetup, b: ToldSetup): boolean {
+  const isSame = (name: string): boolean => a.settings[name] === b.settings[name];
+  return OF_EVERY_NODE.every(isSame) && isSame('jwksFile') && isDeepStrictEqual(a.secrets, b.secrets);
 }
 
 /**

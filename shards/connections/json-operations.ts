@@ -5,6 +5,7 @@ import type { Consume, WhenSlow } from '../../lib/wire/control.js';
 import { ACK_SIZE, AT_WORK, NOT_BEGUN, nackPayload, writeAck } from '../../lib/wire/delivery.js';
 import type { JsonAnswer, JsonMessage, JsonOp, JsonReplayRequest, JsonTaskOp } from '../../lib/wire/json.js';
 import { toBase64 } from '../../lib/wire/text.js';
+import { answeredMove } from '../agents/moves.js';
 import { hungHandlers } from '../agents/session-activity.js';
 import type { Session } from '../routing/session.js';
 import { ClientCalls } from './client-calls.js';
@@ -86,6 +87,9 @@ export class JsonOperations {
       }
       case 'everywhere':
         this.#acknowledge(reference, everywhere(this.#context, session));
+        break;
+      case 'move':
+        answeredMove(this.#context.exchange, sessions, session, true);
         break;
       case 'renew':
         this.#answerAfter(renew(this.#context, session, operation.token), reference, () =>

@@ -60,6 +60,8 @@ export interface Sink {
   tellAddresses?(urls: readonly string[]): void;
   /** Asks the client to move to another node. Returns false if it cannot be asked. */
   askToMove?(url: string): boolean;
+  /** Tells a client with `takesInvitations` that it would be better off on another node. */
+  invite?(url: string): void;
   pause(): void;
   resume(): void;
   /** Asks the other side for a sign of life. */

@@ -1,5 +1,6 @@
 /** Three nodes announce their addresses. Agents that know one URL learn the others. */
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent } from '../../lib/client/index.js';
 import type { AgentBalance } from '../../lib/mesh.js';
 import { closeAgents, join } from '../integration/broker/node.js';
@@ -96,6 +97,8 @@ describe('three nodes that announce their addresses', function () {
       for (; !isOver; asks++) {
         const task = await planner.task({ capability: 'echo' }, String(asks));
         assert.equal((await task.result()).text(), String(asks));
+        // Workers that are busy with tasks would stay.
+        await sleep(10);
       }
     })();
     // On a loaded machine an agent may answer too late, and then moves in a later run.

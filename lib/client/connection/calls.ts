@@ -47,6 +47,8 @@ type AnswerTo<K> = K extends 'search'
         : null;
 
 export interface CallSender {
+  /** The agent is between two nodes by its own choice, so no call may fail for it. */
+  readonly isMoving: boolean;
   /** Sends the frame. Returns false without a connection. */
   sendCall<K extends CallKind>(kind: K, payload: CallPayload<K>, ref: number, flags: number): boolean;
   /** A call was sent. Its answer may be queued behind messages at the broker. */
@@ -225,7 +227,7 @@ export class Calls {
     for (const [ref, call] of [...this.pending]) {
       call.timer?.cancel();
       call.onEnd?.();
-      if (isQuery(call.kind) || call.kind === 'renew') this.fail(ref, error);
+      if ((isQuery(call.kind) && !this.sender.isMoving) || call.kind === 'renew') this.fail(ref, error);
     }
   }
 
@@ -260,7 +262,7 @@ export class Calls {
           new FlowbusError('TIMEOUT', `The broker did not answer ${call.kind} within ${CALL_TIMEOUT} ms.`),
         );
       });
-    } else if (isQuery(call.kind)) {
+    } else if (isQuery(call.kind) && !this.sender.isMoving) {
       this.fail(
         ref,
         new FlowbusError(

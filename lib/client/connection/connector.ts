@@ -1,6 +1,7 @@
 /** Keeps the line connected. It dials, greets the broker, and dials again when the connection is lost. */
 import { FlowbusError } from '../../errors.js';
 import { Ability } from '../../wire/abilities.js';
+import { ARRIVAL_TIME } from '../../wire/addresses.js';
 import type { ControlCodec, Welcome } from '../../wire/control.js';
 import { Flag } from '../../wire/frame.js';
 import type { Settings } from '../options.js';
@@ -72,7 +73,7 @@ export class Connector implements ConnectionOwner {
     greeting: Greeting,
     listener: ConnectorListener,
   ) {
-    this.open = open;
+    this.open = (url, reader) => this.moving.takeSpare(reader) ?? open(url, reader);
     this.codec = codec;
     this.line = line;
     this.settings = settings;
@@ -86,6 +87,7 @@ export class Connector implements ConnectionOwner {
     this.moving = new Moving(line, open, listener, () =>
       withLast(this.allUrls(), [this.dialer.silent, plain(line.url)]),
     );
+    line.ended.catch(() => this.moving.dropSpare());
   }
 
   get hasOtherUrl(): boolean {
@@ -98,7 +100,8 @@ export class Connector implements ConnectionOwner {
 
   /** Resolves like `BrokerDialer.again`. */
   reconnect(hasJobs: boolean): Promise<Ending | null> {
-    return this.dialer.again(hasJobs, this.addresses?.urls(performance.now()), this.moving.target);
+    const limit = this.line.isMoving ? ARRIVAL_TIME : undefined;
+    return this.dialer.again(hasJobs, this.addresses?.urls(performance.now()), this.moving.target, limit);
   }
 
   onSilent(connection: BrokerConnection): void {
@@ -113,7 +116,7 @@ export class Connector implements ConnectionOwner {
   welcome(connection: BrokerConnection, welcome: Welcome, protocol: number): void {
     const { line, listener, moving } = this;
     if (connection !== line.connection || !line.isOpen) return;
-    const { session, replyAddress } = line;
+    const { session, replyAddress, isMoving } = line;
     connection.welcomed(welcome, this.settings.maxBuffered / AHEAD_PART);
     line.welcomed(welcome);
     this.liveSince = performance.now();
@@ -130,7 +133,7 @@ export class Connector implements ConnectionOwner {
     const emit = (): void => {
       if (!line.isOpen) return;
       const { attempts } = this.dialer;
-      if (connection.isLive)
+      if (connection.isLive && !isMoving)
         line.events.reconnect({ url: plain(connection.url), attempts, resumed: welcome.resumed });
       this.greeting.reportGap(welcome, hasMoved);
     };
@@ -162,9 +165,11 @@ export class Connector implements ConnectionOwner {
     ending ??= await this.greet(url, end - performance.now());
     if (isBack && ending !== null) {
       const { code, message } = ending;
+      if (url !== this.moving.target) this.moving.strand(message);
       // This broker may have a smaller maxPayload than the last one.
       if (code === 'OVERSIZED') this.line.maxPayload = 0;
-      this.line.events.reconnectFailed({ url: plain(url), attempts: this.dialer.attempts, code, message });
+      if (!this.line.isMoving)
+        this.line.events.reconnectFailed({ url: plain(url), attempts: this.dialer.attempts, code, message });
     }
     if (ending === null) this.tokens.accepted();
     // The user's function may have a new token at one of the next attempts.

@@ -29,6 +29,8 @@ export class Line implements CallSender {
   readonly calls = new Calls(this);
   /** The connection or the attempt at one. Null between them. */
   connection: BrokerConnection | null = null;
+  /** From the consent to an invitation until the next welcome, or until a second node has failed too. The user sees no break. */
+  isMoving = false;
   /** The name of the last broker's node. */
   node = '';
   /** The agent's number at that broker. */
@@ -80,6 +82,7 @@ export class Line implements CallSender {
 
   welcomed({ session, node, sender }: Welcome): void {
     this.url = this.connection?.url ?? this.url;
+    this.isMoving = false;
     this.session = session;
     this.node = node;
     this.sender = sender;

@@ -141,18 +141,21 @@ export class BrokerDialer {
 
   /**
    * Resolves with null once connected or stopped. Otherwise it resolves with the reason for giving up. Each round
-   * tries the program's own URLs, and then the `learned` ones. An agent that moves first tries its `target`.
+   * tries the program's own URLs, and then the `learned` ones. An agent that moves first tries its `target`,
+   * for at most `targetTimeout` ms.
    */
   async again(
     hasJobs = false,
     learned: readonly string[] = [],
     target: string | null = null,
+    targetTimeout: number = this.settings.connectTimeout,
   ): Promise<Ending | null> {
     if (target !== null) {
       this.attempts = 1;
-      const ending = await this.dial(target, this.settings.connectTimeout);
+      const ending = await this.dial(target, targetTimeout);
       // No refusal by the target is final, because the former node accepted the agent.
       if (ending === null || this.stopped) return null;
+      this.silent ??= plain(target);
     }
     const urls = this.rounds(learned);
     for (this.attempts = 1; ; this.attempts++) {

@@ -43,6 +43,14 @@ export class Renewal {
     else void this.renew(connection);
   }
 
+  /** Rejects unless the broker would accept a new hello. A connection may outlive its token, or the token's secret. */
+  async prove(): Promise<void> {
+    if (this.tokens.current === null) return;
+    const token = await this.tokens.ask();
+    await this.calls.open('renew', token);
+    this.tokens.keep(token);
+  }
+
   /** The connection has ended. The next one begins with a fresh token anyway. */
   stop(): void {
     this.connection = null;

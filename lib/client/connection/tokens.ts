@@ -85,6 +85,13 @@ export class Tokens {
     }
   }
 
+  /** The broker has just accepted `token`, so the next hello need not wait for another. */
+  keep(token: string): void {
+    this.current = token;
+    this.isUsed = false;
+    this.fetchedAt = performance.now();
+  }
+
   /** Returns the token for a hello, and marks it as used. */
   use(): string | null {
     this.isUsed = true;

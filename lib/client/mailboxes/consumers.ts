@@ -285,6 +285,11 @@ export class ClientConsumers {
     return this.all.size === 0;
   }
 
+  /** Whether it takes the plain jobs of a group or a capability. */
+  get hasHandlers(): boolean {
+    return [...this.all].some(({ handler }) => handler !== null);
+  }
+
   get hasUnsentAcks(): boolean {
     return [...this.all].some(({ inFlight }) => inFlight.hasUnsentAcks);
   }

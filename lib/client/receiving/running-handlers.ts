@@ -34,6 +34,9 @@ export interface HandlerSlot {
   vacate(message: Message): void;
 }
 
+/** For the handlers of tasks. `WorkSlots` limits those, and `maxInFlight` does not. */
+export const NO_SLOT: HandlerSlot = { vacate: (): void => {} };
+
 /** A job also says whether its mailbox waits for it, and when `working()` was last called. */
 type Handled = Message & { readonly isOwed?: boolean; readonly workedAt?: number };
 
@@ -111,6 +114,11 @@ export class RunningHandlers {
     this.onFailed = onFailed;
     this.events = events;
     this.warnAfter = warnAfter;
+  }
+
+  /** Whether each running handler is that of a task. */
+  get areAllTasks(): boolean {
+    return this.all.every(({ slot }) => slot === NO_SLOT);
   }
 
   get size(): number {

@@ -260,6 +260,7 @@ def connect(
         replace: With False, a name that has a connection gives AGENT_ID_TAKEN.
         reconnect: With False, the bus ends with its first connection.
         learn_addresses: Whether to use the addresses of other nodes, which the broker announces.
+            With False, a busy bus does not move to its mailbox's node either.
         wait_for_broker: Seconds to keep trying at the start. With 0, each URL is tried once.
         connect_timeout: Seconds for one attempt to connect.
         heartbeat_interval: After three silent intervals, the bus connects anew. Default: the broker's.
@@ -285,6 +286,7 @@ def connect(
         heartbeatInterval=check.millis("heartbeat_interval", heartbeat_interval, 3600),
         replace=bool(replace) and not yields_name,
         addresses=True,
+        invitations=bool(learn_addresses and reconnect),
         largePayloads=True,
         keepJobs=True,
     )

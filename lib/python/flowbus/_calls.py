@@ -19,6 +19,8 @@ _WINDOW = 1 << 20
 _OVERHEAD = 512
 # These stay open for long, and the broker limits their number.
 _COSTS = {"request": _WINDOW // 1024, "fetch": _WINDOW // 16, "read": _WINDOW // 8192}
+# `TaskCalls` and `receive` repeat these.
+_REPEATED = ("task", "step", "read", "quota", "fetch")
 _MOST_REF = 0xFFFFFFFF
 _REFUSALS_OF_PARTS = ("LIMIT_REACHED", "PAYLOAD_GONE", "POOL_FULL", "RATE_LIMITED")
 
@@ -128,6 +130,10 @@ class Calls:
     def connected(self, write: Callable[[bytes], None], max_text: int) -> None:
         self._write, self._max_text = write, max_text
 
+    def hold(self) -> None:
+        """The connection is about to end. Later calls wait for the next one, and answers may still come."""
+        self._write = None
+
     def resume(self) -> None:
         for window in list(self._windows.values()):
             self._pump(window)
@@ -151,6 +157,11 @@ class Calls:
     @property
     def is_waiting(self) -> bool:
         return any(not call.answer.done() for call in self._sent.values())
+
+    @property
+    def are_all_repeated(self) -> bool:
+        """Whether a broken connection would fail none of the calls that were sent."""
+        return all(call.again or call.kind in _REPEATED or call.answer.done() for call in self._sent.values())
 
     def unanswered(self, *kinds: str) -> list[asyncio.Future[Event]]:
         calls = [*self._sent.values(), *(c for w in self._windows.values() for c in w.waiting.values())]

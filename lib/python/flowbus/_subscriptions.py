@@ -30,6 +30,7 @@ class Subscriptions:
         self._has_had_inbox = False
         self._starting: set[asyncio.Task[None]] = set()
         line.has_live_subscriptions = lambda: bool(self._by_pattern)
+        line.has_subscriptions = lambda: bool(self.all)
         line.listen("message", self._on_message)
         line.listen("error", self._on_error)
         line.listen("gap", self._on_gap)

@@ -4,7 +4,7 @@ import { FlowbusError } from '../../../../lib/errors.js';
 
 describe('the calls of an agent that closes', () => {
   it('report no refusal a second time', async () => {
-    const sender: CallSender = { sendCall: () => true, onCall: () => {} };
+    const sender: CallSender = { isMoving: false, sendCall: () => true, onCall: () => {} };
     const calls = new Calls(sender);
     const subscribing = calls.subscribe('a');
     calls.end(new FlowbusError('CLOSED'));

@@ -30,9 +30,12 @@ describe('the search for a node that can serve', () => {
   beforeEach(() => {
     mock.timers.enable({ apis: ['setTimeout'] });
     calls = [];
-    moving = new Moving(null as never, open, { isIdle: () => false, onLeaving: () => {} }, () => [
-      'ws://b?a',
-    ]);
+    moving = new Moving(
+      null as never,
+      open,
+      { isIdle: () => false, hasOnlyTasks: () => false, hasTaskCalls: () => false, onLeaving: () => {} },
+      () => ['ws://b?a'],
+    );
     moving.search(connection);
   });
   afterEach(() => mock.timers.reset());
@@ -55,6 +58,7 @@ describe('the search for a node that can serve', () => {
       moving.endSearch();
       moving.search(connection);
     });
-    assert.ok(calls.length >= 3 && calls.length <= 6, calls.join());
+    const moves = calls.filter((call) => call === 'move').length;
+    assert.ok(moves >= 3 && moves <= 6, calls.join());
   });
 });

@@ -45,6 +45,7 @@ describe('JSON protocol', () => {
       op: 'hello',
       readsStandIns: true,
       wantsAddresses: false,
+      takesInvitations: false,
       keepsJobs: false,
       ref: 1,
       hello: {
@@ -63,6 +64,7 @@ describe('JSON protocol', () => {
       op: 'hello',
       readsStandIns: false,
       wantsAddresses: false,
+      takesInvitations: false,
       keepsJobs: false,
       ref: 0,
       hello: {

@@ -23,6 +23,7 @@ describe('the state of a session', () => {
       confirms: true,
       readsStandIns: true,
       readsCompact: true,
+      takesInvitations: true,
       hasTimedJobs: true,
     };
     const jobs = { lastJobAt: 8, lease: 9, first: 10, areMixed: true };
