@@ -469,7 +469,7 @@ const SETTINGS = {
   ),
   tlsCertFile: optional(
     kind.path(),
-    'PEM file with the certificate for port, followed by its chain; it is reread when it changes; port then speaks only TLS, and minShards has no effect',
+    'PEM file with the certificate for port, followed by its chain; it is reread when it changes; port then speaks only TLS',
   ),
   tlsKeyFile: optional(
     kind.path(),

@@ -1,8 +1,8 @@
 /** The state of a WebSocket on its way to another shard. */
 import type { Socket } from 'node:net';
-import { TLSSocket } from 'node:tls';
 import type { MovedAgent } from '../handover/movable.js';
 import { stopReading } from '../runtime/socket-handle.js';
+import type { TlsState } from '../runtime/tls-records.js';
 import type { ParserState } from './ws-parser.js';
 
 export interface BinaryState {
@@ -50,7 +50,7 @@ export interface MovedSocket {
   readonly output: Uint8Array;
 }
 
-/** Passes a WebSocket on to shard `slot`: through the primary with its handle, or with TLS over a relay. */
+/** Passes a WebSocket on to shard `slot`, through the primary and with its handle. */
 export interface MoveMessage {
   type: 'move';
   slot: number;
@@ -59,8 +59,8 @@ export interface MoveMessage {
   carried: Uint8Array | MovedSocket;
   /** The bytes that were read from the socket already, and that `carried` does not hold. */
   head: Uint8Array;
-  /** From the hello, if that is carried. A relay needs it to tell when the client's machine is gone. */
-  heartbeatInterval?: number;
+  /** With TLS, the keys of the connection. All other bytes of the message are plaintext. */
+  tls?: TlsState;
 }
 
 /** Takes the input away from `ws`, and removes the bytes that wait in the socket's own buffer. */
@@ -68,8 +68,7 @@ export function takeUnread(socket: Socket): Buffer[] {
   const unread: Buffer[] = [];
   socket.removeAllListeners('data');
   for (let chunk = socket.read(); chunk !== null; chunk = socket.read()) unread.push(chunk);
-  // A TLS socket stays in this process, whose relay reads on.
-  if (!(socket instanceof TLSSocket)) stopReading(socket);
+  stopReading(socket);
   return unread;
 }
 

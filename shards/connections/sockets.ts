@@ -1,7 +1,6 @@
 /** The WebSocket under a connection: closing it, naming it in the log, moving it to another shard. */
 
 import type { Socket } from 'node:net';
-import { TLSSocket } from 'node:tls';
 import type { WebSocket } from 'ws';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Hello } from '../../lib/wire/control.js';
@@ -56,17 +55,16 @@ export function moveConnection(
   ws: WebSocket,
   socket: Socket,
   slot: number,
-  { agentId, heartbeatInterval }: Hello,
+  { agentId }: Hello,
   bytes: Uint8Array,
 ): boolean {
   // A paused connection has more messages waiting in this process.
   if (context.move === null || socket.isPaused()) return false;
-  // Unwritten answers would be lost, unless the socket stays here for a relay.
-  if (socket.writableLength > 0 && !(socket instanceof TLSSocket)) return false;
+  // Unwritten answers would be lost.
+  if (socket.writableLength > 0) return false;
   const parsers = socket.listeners('data') as ((bytes: Buffer) => void)[];
   const head = Buffer.concat([...takeUnparsed(ws), ...takeUnread(socket)]);
-  if (context.move(socket, { type: 'move', slot, agentId, carried: bytes, head, heartbeatInterval }))
-    return true;
+  if (context.move(socket, { type: 'move', slot, agentId, carried: bytes, head })) return true;
   // `ws` must see the close frame that answers the refusal. Otherwise the client would wait for CLOSE_TIMEOUT.
   for (const parser of parsers) socket.on('data', parser);
   resumeReading(socket);

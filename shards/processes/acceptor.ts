@@ -10,6 +10,7 @@ import type { NodeLog } from '../../lib/telemetry/log.js';
 import { InputTimeout } from '../runtime/input-timeout.js';
 import { handleOf, type PendingConnection, stopReading } from '../runtime/socket-handle.js';
 import { AddressLimit } from './address-limit.js';
+import { HANDSHAKES_AHEAD, HandshakeQueue } from './handshake-queue.js';
 import type { Handshakes } from './handshakes.js';
 import { Refusals } from './refusal.js';
 import { agentIdOf, isMonitoring, MAX_REQUEST_LINE, RequestLine } from './request-line.js';
@@ -103,6 +104,7 @@ export class Acceptor {
   readonly #onData: (this: Socket, chunk: Buffer) => void;
   readonly #onClose: (this: Socket) => void;
   readonly #waiting = new Map<PendingConnection, NodeJS.Timeout>();
+  readonly #handshakes = new HandshakeQueue((pending) => this.#offer(pending));
   readonly #refused = new Map<ErrorCode, number>();
   #report: NodeJS.Timeout | undefined;
   /** False until the node has started. Otherwise the first shard to be ready would get every connection. */
@@ -146,6 +148,11 @@ export class Acceptor {
     });
   }
 
+  /** The number of shards that the waiting TLS handshakes could keep busy. */
+  get shardsWanted(): number {
+    return this.#handshakes.shardsWanted;
+  }
+
   /** Hands the waiting connections to the shards. Later connections do not wait. */
   open(): void {
     this.#open = true;
@@ -164,7 +171,11 @@ export class Acceptor {
 
   /** Finds another shard for connections that did not reach theirs. */
   onReturned(connections: PendingConnection[]): void {
-    for (const pending of connections) this.#place(pending);
+    for (const pending of connections) {
+      // The shard may have used these keys before it died. A second use of a nonce would break the cipher.
+      if (pending.tls !== undefined) pending.socket.destroy();
+      else this.#place(pending);
+    }
   }
 
   /**
@@ -189,6 +200,7 @@ export class Acceptor {
       this.#refusePending(pending, 'SHUTTING_DOWN', 'the node is stopping');
     }
     this.#waiting.clear();
+    this.#handshakes.refill();
     return new Promise((resolve) => setImmediate(resolve));
   }
 
@@ -249,14 +261,31 @@ export class Acceptor {
   #placeUnread(socket: Socket): void {
     const overload = this.#overload(true);
     if (overload !== undefined) this.#refuse(socket, null, 'OVERLOADED', overload);
-    else
-      this.#place({ socket, head: NOTHING, agentId: null, carried: null, overload: this.#overload(false) });
+    else if (
+      !this.#handshakes.add({
+        socket,
+        head: NOTHING,
+        agentId: null,
+        carried: null,
+        overload: this.#overload(false),
+      })
+    )
+      this.#refuse(socket, null, 'OVERLOADED', 'too many connections wait for their TLS handshake');
+  }
+
+  /** Passes a new connection on, unless its shard has enough handshakes ahead. */
+  #offer(pending: PendingConnection): boolean {
+    const slot = this.#open && !this.#closed ? this.#options.place(null) : -1;
+    if (slot < 0) this.#place(pending);
+    else if (this.#options.supervisor.live(slot)!.queued < HANDSHAKES_AHEAD) this.#deliver(pending, slot);
+    else return false;
+    return true;
   }
 
   /** Says why the node has no room for another connection. Undefined if it has room. */
   #overload(mayUseReserve: boolean): string | undefined {
     const { maxConnections, maxPerShard, supervisor } = this.#options;
-    const connections = supervisor.connections();
+    const connections = supervisor.connections() + this.#handshakes.size;
     if (maxConnections - this.#waiting.size - connections <= (mayUseReserve ? -RESERVED : 0))
       return `the node has its ${maxConnections} connections (maxConnections)`;
     const live = supervisor.processes().filter((shard) => shard.live).length;

@@ -49,6 +49,8 @@ export interface ScalerOptions {
   cores: number;
   /** Connections for which a shard has file descriptors. */
   maxPerShard: number;
+  /** The number of shards that the waiting TLS handshakes could keep busy. */
+  shardsForHandshakes?(): number;
   timing: ScalerTiming;
   supervisor: Pick<Supervisor, 'live' | 'wake' | 'processes' | 'connections'>;
   log: Pick<NodeLog, 'info'>;
@@ -156,6 +158,7 @@ export class Scaler {
     const connections = supervisor.connections();
     this.#meetOrder();
     this.#need(this.#shardsFor(connections), `the node has ${connections} connections`);
+    this.#need(Math.min(cores, this.#options.shardsForHandshakes?.() ?? 0), 'TLS handshakes are waiting');
     if (connections >= SPARE_FROM) this.#wake(Math.min(cores, this.#active + 1));
   }
 

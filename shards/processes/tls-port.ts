@@ -1,11 +1,11 @@
-/** A shard's part of a port with TLS. It ends the TLS of its connections, and passes them to the HTTP server. */
+/** A shard's part of a port with TLS. It shakes hands with new connections, and passes them to the HTTP server. */
 
 import { once } from 'node:events';
 import { createServer, type Server, type Socket } from 'node:net';
 import type { Logger } from '../../lib/telemetry/log.js';
-import { Relays } from '../connections/relays.js';
 import type { Exchange } from '../routing/exchange.js';
 import { InputTimeout } from '../runtime/input-timeout.js';
+import { asAdopted } from '../runtime/read-buffer.js';
 import type { Certificate } from '../security/certificate-files.js';
 import { SERVER_OPTIONS } from './acceptor.js';
 import { Handshakes } from './handshakes.js';
@@ -18,12 +18,9 @@ interface TlsListener {
   onOpened(socket: Socket): void;
   /** A connection is ready for its first request. */
   onSecure(socket: Socket): void;
-  /** Another shard relays a WebSocket whose hello resumes a session of this shard. */
-  onRelayed(socket: Socket, hello: Uint8Array): void;
 }
 
 export class TlsPort {
-  readonly relays: Relays;
   readonly #boot: BootData;
   readonly #exchange: Exchange;
   readonly #listener: TlsListener;
@@ -33,21 +30,20 @@ export class TlsPort {
   #server: Server | null = null;
 
   constructor(boot: BootData, exchange: Exchange, log: Logger, listener: TlsListener) {
-    const { config, socketsDir } = boot;
-    this.relays = new Relays(socketsDir, config, listener.onRelayed);
     this.#boot = boot;
     this.#exchange = exchange;
     this.#listener = listener;
-    this.#handshakes = new Handshakes(config.upgradeTimeout);
+    this.#handshakes = new Handshakes(boot.config.upgradeTimeout);
     this.#handshakes.onWork = () => exchange.tick('a TLS handshake');
     this.#handshakes.onFailure = (reason) => log.debug({ reason }, 'a TLS handshake failed');
   }
 
   async listen(): Promise<void> {
-    const { slot, accept, listen } = this.#boot;
-    await this.relays.listen(slot);
+    const { accept, listen } = this.#boot;
     if (accept === 'primary') return;
-    this.#server = createServer({ ...SERVER_OPTIONS, noDelay: true }, (socket) => this.adopt(socket));
+    this.#server = createServer({ ...SERVER_OPTIONS, noDelay: true, pauseOnConnect: true }, (socket) =>
+      this.adopt(socket),
+    );
     await once(this.#server.listen(listen.port, listen.host), 'listening');
   }
 
@@ -56,7 +52,8 @@ export class TlsPort {
   }
 
   /** `overload` says why the node has room only for a monitoring request. */
-  adopt(socket: Socket, overload?: string): void {
+  adopt(accepted: Socket, overload?: string): void {
+    const socket = asAdopted(accepted);
     this.#listener.onOpened(socket);
     this.#handshakes.begin(socket, (secure) => {
       if (overload === undefined) this.#listener.onSecure(secure);

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import type { TLSSocket } from 'node:tls';
+import type { TlsState } from './tls-records.js';
 
 /** An accepted connection that no shard has yet. Its handle is stopped, so new data stays in the kernel. */
 export interface PendingConnection {
@@ -11,6 +11,8 @@ export interface PendingConnection {
   readonly carried: object | null;
   /** With TLS: why the node has room for this connection only if it is a monitoring request. */
   readonly overload?: string;
+  /** See `MoveMessage`. */
+  readonly tls?: TlsState;
 }
 
 /**
@@ -24,16 +26,13 @@ export interface StreamHandle {
   readonly reading?: boolean;
   /** −1 if the handle has no file descriptor. */
   readonly fd?: number;
+  /** The written bytes that the kernel has not taken yet. */
+  readonly writeQueueSize?: number;
 }
 
 /** Null once the socket is destroyed. */
 export function handleOf(socket: object): StreamHandle | null {
   return (socket as { _handle?: StreamHandle | null })._handle ?? null;
-}
-
-/** The TCP socket that a TLS socket was made from. A TLS server does not say which one has become secure. */
-export function socketUnder(secure: TLSSocket): Socket {
-  return (secure as TLSSocket & { _parent: Socket })._parent;
 }
 
 /** Stops reading at once, even within this turn. Later data stays in the kernel for another process. */

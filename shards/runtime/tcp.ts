@@ -17,9 +17,6 @@ const getsockopt = linuxCall('int getsockopt(int fd, int level, int name, void *
 const INFO = Buffer.alloc(INFO_BYTES);
 const SIZE = new Uint32Array(1);
 
-/** Whether `farMachineAnswers` can ever return true on this system. */
-export const KNOWS_FAR_MACHINES: boolean = getsockopt !== null;
-
 /**
  * Whether the remote machine is still there. Its kernel acknowledges data even while its program is too busy
  * to answer. The caller must have sent something in the last `within` milliseconds. Returns false if the

@@ -17,7 +17,7 @@ import {
   handshake,
   joinBehind,
   respond,
-  untilRelayed,
+  resumeElsewhere,
 } from '../integration/broker/secure-node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
 import { Authority, type Issued } from '../support/certificates.js';
@@ -56,61 +56,33 @@ describe('TLS under faults', () => {
     return runs.at(-1)!;
   }
 
-  it('resumes through another shard when the shards accept for themselves', async () => {
+  it('serves agents when the shards accept for themselves', async () => {
     await start({}, { accept: 'self' });
-    const agent = await joinBehind(proxy, { ca });
-    const resumes: boolean[] = [];
-    agent.on('reconnect', ({ resumed }) => resumes.push(resumed));
-    agent.on('message', () => 'here');
-    for (let round = 1; round <= 4; round++) {
-      proxy.cut();
-      proxy.release();
-      await until('the reconnect', () => resumes.length === round);
-      assert.equal((await agent.request(agent.agentId, '')).text(), 'here');
-    }
-    assert.deepEqual(resumes, [true, true, true, true]);
+    const [asker, answerer] = [await join(node.url, { ca }), await join(node.url, { ca })];
+    answerer.on('message', () => 'here');
+    assert.equal((await asker.request(answerer.agentId, '')).text(), 'here');
   });
 
-  it('keeps the session when the relaying shard dies, and opens a new one when its own shard dies', async () => {
+  it('needs no other shard after a resume, and opens a new session when its own shard dies', async () => {
     await start();
     const agent = await joinBehind(proxy, { ca });
-    const { home, relay } = await untilRelayed(node, proxy, agent);
+    const home = await resumeElsewhere(node, proxy, agent);
     const resumes: boolean[] = [];
     agent.on('reconnect', ({ resumed }) => resumes.push(resumed));
-    for (const slot of [relay, home]) {
-      const before = resumes.length;
-      process.kill(pidOf(node, slot), 'SIGKILL');
-      await until('the reconnect', () => resumes.length > before);
-    }
-    assert.deepEqual(resumes, [true, false]);
+    for (const { slot } of node.processes()) if (slot !== home) process.kill(pidOf(node, slot), 'SIGKILL');
+    await agent.subscribe('still.here', () => {});
+    process.kill(pidOf(node, home), 'SIGKILL');
+    await until('the reconnect', () => resumes.length > 0);
+    assert.deepEqual(resumes, [false]);
   });
 
-  it('says goodbye to a relayed agent, even if its own shard drains last', async () => {
+  it('says goodbye to an agent that has resumed through another shard', async () => {
     await start();
     const agent = await joinBehind(proxy, { ca });
-    const { home, relay } = await untilRelayed(node, proxy, agent);
+    await resumeElsewhere(node, proxy, agent);
     const ended = new Promise((resolve) => agent.on('disconnect', ({ code }) => resolve(code)));
-    const pid = pidOf(node, home);
-    process.kill(pid, 'SIGSTOP');
-    const stopped = node.stop();
-    const isUninvolved = ({ slot }: { slot: number }): boolean => slot !== home && slot !== relay;
-    await until('the other shards to end', () => !node.processes().some(isUninvolved));
-    process.kill(pid, 'SIGCONT');
-    assert.equal(await ended, 'SHUTTING_DOWN');
-    await stopped;
-    assert.equal(await node.closed, 0);
-  });
-
-  it('closes the relay of a client that reads nothing, once its session has ended', async () => {
-    await start({ stallLimit: 100 });
-    const agent = await joinBehind(proxy, { ca, agentId: 'stuck', heartbeatInterval: 250 });
-    await agent.subscribe('bulk', () => {});
-    await untilRelayed(node, proxy, agent);
-    const publisher = await join(node.url, { ca });
-    proxy.freeze();
-    for (let count = 0; count < 200; count++) publisher.publish('bulk', Buffer.alloc(60_000));
-    await agent.close();
-    await connectionsOf(node, 1);
+    await node.stop();
+    assert.deepEqual([await ended, await node.closed], ['SHUTTING_DOWN', 0]);
   });
 
   it('refuses agents at the connection limit with the reason, and still answers health checks', async () => {
@@ -145,13 +117,13 @@ describe('TLS under faults', () => {
     });
   });
 
-  it('keeps the rights of a relayed agent, and tells it when its token is revoked', async () => {
+  it('keeps the rights of an agent that has resumed, and tells it when its token is revoked', async () => {
     const authSecret = 'a secret that is long enough for a test';
     await start({ authSecret });
     const token = await issueToken(authSecret, 'guest', { grant: { subscribe: ['open.**'] } });
     const agent = await joinBehind(proxy, { ca, agentId: 'guest', token });
     agent.on('error', () => {});
-    await untilRelayed(node, proxy, agent);
+    await resumeElsewhere(node, proxy, agent);
     await agent.subscribe('open.door', () => {});
     await assert.rejects(
       agent.subscribe('closed.door', () => {}),

@@ -1,7 +1,7 @@
 /** A client of the JSON protocol, as any script could write it. It sends nothing by itself, not even acks. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import type { WebSocket } from 'ws';
+import type { ClientOptions, WebSocket } from 'ws';
 import { openSocket, SUBPROTOCOL } from './sockets.js';
 import { Changes, until } from './until.js';
 
@@ -71,8 +71,12 @@ export class JsonClient {
   }
 
   /** Connects to `url` as given, offers the subprotocol, and resolves after the welcome. */
-  static async join(url: string, hello: object, { answersPings = true } = {}): Promise<JsonClient> {
-    const client = new JsonClient(openSocket(url, [SUBPROTOCOL], { autoPong: answersPings }));
+  static async join(
+    url: string,
+    hello: object,
+    { answersPings = true, tls = {} as ClientOptions } = {},
+  ): Promise<JsonClient> {
+    const client = new JsonClient(openSocket(url, [SUBPROTOCOL], { autoPong: answersPings, ...tls }));
     await once(client.socket, 'open');
     client.send({ op: 'hello', ...hello });
     await client.next('welcome');

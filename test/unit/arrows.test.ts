@@ -20,7 +20,7 @@ const ARROWS: Record<string, string[]> = {
 const ROOMS: Record<string, string> = {
   shards: `worker processes recovery figures open-connections shard shard-control connections handover security cluster admin resharding budgets quotas schedules sharing tasks payloads archive
     replication mailboxes marks dead-letters history agents routing control directory journal links runtime telemetry memory mailbox-queue queues`,
-  lib: `client telemetry config security mesh dead-letter queues wire mailbox topics write-at-once flush libc large-map
+  lib: `client telemetry config security mesh dead-letter queues wire mailbox topics write-at-once flush aead libc large-map
     repeating errors error-codes`,
   'lib/client': `index browser supervised types connect naming tracing agent draining flushing last-value session
     tasks quotas mailboxes requests receiving payloads sending connection transport

@@ -53,22 +53,17 @@ export function joinBehind(proxy: TcpProxy, options: ConnectOptions): Promise<Ag
   return join(proxy.url.replace('ws:', 'wss:'), { reconnect: { minDelay: 5, maxDelay: 20 }, ...options });
 }
 
-export interface Relayed {
-  /** The shard that has the session, and the one that ends the TLS. */
-  readonly home: number;
-  readonly relay: number;
-}
-
-/** Breaks the connection of the node's only agent until another shard relays it. */
-export async function untilRelayed(node: RunningNode, proxy: TcpProxy, agent: Agent): Promise<Relayed> {
+/**
+ * Breaks the connection of the node's only agent, and returns the shard of its session. Idle shards take turns, so
+ * another one shakes hands with the new connection, and passes it on.
+ */
+export async function resumeElsewhere(node: RunningNode, proxy: TcpProxy, agent: Agent): Promise<number> {
   const [{ shard: home }] = await agent.agents({ id: agent.agentId });
-  for (;;) {
-    const resumed = new Promise((resolve) => agent.on('reconnect', (event) => resolve(event.resumed)));
-    proxy.cut();
-    await connectionsOf(node, 0);
-    proxy.release();
-    assert.equal(await resumed, true);
-    const relay = (await connectionsOf(node, 1)).indexOf(1);
-    if (relay !== home) return { home, relay };
-  }
+  const resumed = new Promise((resolve) => agent.on('reconnect', (event) => resolve(event.resumed)));
+  proxy.cut();
+  await connectionsOf(node, 0);
+  proxy.release();
+  assert.equal(await resumed, true);
+  await until('the socket at its session', async () => (await connectionsOf(node, 1))[home] === 1);
+  return home;
 }

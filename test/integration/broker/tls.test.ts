@@ -17,7 +17,7 @@ import { until } from '../../support/until.js';
 import { Command } from '../cli/run.js';
 import { closeAgents, fetchPage, join, startBroker } from './node.js';
 import { TcpProxy } from './proxy.js';
-import { ask, connectionsOf, handshake, joinBehind, respond, untilRelayed } from './secure-node.js';
+import { ask, connectionsOf, handshake, joinBehind, respond, resumeElsewhere } from './secure-node.js';
 
 const SHARDS = 4;
 
@@ -35,7 +35,6 @@ describe('a node with TLS', () => {
     issued = authority.issue();
     node = await startBroker({
       shards: SHARDS,
-      minShards: 1,
       dataDir: tempDir('tls'),
       allowedOrigins: ['https://bus.test'],
       ...issued.files,
@@ -57,7 +56,7 @@ describe('a node with TLS', () => {
   /** The node picks shards by their connections. A connection of an earlier test may linger for 2 s. */
   const untilUnused = (): Promise<unknown> => connectionsOf(node, 0);
 
-  it('spreads agents over all shards from the start, and carries their messages', async () => {
+  it('spreads agents over the active shards, and carries their messages', async () => {
     await untilUnused();
     assert.match(node.url, /^wss:\/\/127/);
     const agents = await Promise.all(Array.from({ length: SHARDS }, () => join(node.url, { ca })));
@@ -89,8 +88,7 @@ describe('a node with TLS', () => {
     mobile.on('reconnect', ({ resumed }) => events.push(resumed));
     mobile.on('message', (message) => message.text());
     await mobile.subscribe('news', (message) => numbers.push(message.json<number>()));
-    const others = await connectionsOf(node, 2);
-    const seen = new Set<string>();
+    const before = await connectionsOf(node, 2);
     for (let round = 0; round < SHARDS; round++) {
       proxy.cut();
       await until('the break', async () => (await publisher.agents({ id: 'mobile' }))[0].state === 'suspect');
@@ -98,17 +96,16 @@ describe('a node with TLS', () => {
       const reply = publisher.request('mobile', `round ${round}`);
       proxy.release();
       assert.equal((await reply).text(), `round ${round}`);
-      seen.add(`${await connectionsOf(node, 2)}`);
+      await until('the socket at its session', async () => `${await connectionsOf(node, 2)}` === `${before}`);
     }
-    assert.ok(seen.size >= 3, `${[...seen].join(' ')} after ${others}`);
     assert.deepEqual(events, Array(SHARDS).fill(true));
     assert.deepEqual(numbers, [...Array(100 * SHARDS).keys()]);
   });
 
-  it('relays more than its buffers hold, in order, and then the goodbye', async () => {
+  it('carries more than its buffers hold after a move, in order, and then the goodbye', async () => {
     await untilUnused();
-    const agent = await joinBehind(proxy, { ca, agentId: 'relayed' });
-    await untilRelayed(node, proxy, agent);
+    const agent = await joinBehind(proxy, { ca, agentId: 'moved' });
+    await resumeElsewhere(node, proxy, agent);
     const numbers: number[] = [];
     await agent.subscribe('bulk', (message) => numbers.push(Number.parseInt(message.text(), 10)));
     for (let number = 0; number < 200; number++) agent.publish('bulk', `${number}`.padEnd(50_000));
@@ -117,7 +114,7 @@ describe('a node with TLS', () => {
 
     const watcher = await join(node.url, { ca });
     await agent.close();
-    const isOffline = async () => (await watcher.agents({ id: 'relayed', online: true })).length === 0;
+    const isOffline = async () => (await watcher.agents({ id: 'moved', online: true })).length === 0;
     await until('the goodbye, well before the resume window ends', isOffline, { limit: 3000 });
   });
 

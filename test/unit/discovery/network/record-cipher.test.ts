@@ -1,12 +1,7 @@
 import assert from 'node:assert/strict';
 import { createCipheriv, hkdfSync } from 'node:crypto';
-import {
-  type AesGcmWithKey,
-  agreesWithNode,
-  nodeAesGcm,
-  probeOpenSsl,
-} from '../../../../discovery/network/aes-gcm.js';
 import { RecordCipher } from '../../../../discovery/network/record-cipher.js';
+import { type AeadWithKey, agreesWithNode, nodeAead, probeOpenSsl } from '../../../../lib/aead.js';
 
 const KEY = Buffer.alloc(32, 7);
 
@@ -16,7 +11,7 @@ function seal(cipher: RecordCipher, channel: number, plain: Uint8Array): Buffer 
   return out;
 }
 
-for (const [way, aes] of Object.entries({ 'node:crypto': nodeAesGcm, OpenSSL: probeOpenSsl() })) {
+for (const [way, aes] of Object.entries({ 'node:crypto': nodeAead, OpenSSL: probeOpenSsl() })) {
   if (aes === null) continue;
   describe(`the cipher of records, with ${way}`, () => {
     it('makes its keys and nonces as the page for implementers says', () => {
@@ -71,20 +66,20 @@ describe('a key of records', () => {
 });
 
 describe('the probe of a cipher', () => {
-  const broken: Record<string, AesGcmWithKey> = {
+  const broken: Record<string, AeadWithKey> = {
     throws: () => assert.fail('no such function'),
-    'ignores its key': () => nodeAesGcm(KEY),
+    'ignores its key': () => nodeAead(KEY),
     'keeps its first nonce': (key) => {
       let first: Uint8Array;
       const seal = (nonce: Uint8Array, plain: Uint8Array, out: Uint8Array) => {
         first ??= nonce;
-        nodeAesGcm(key).seal(first, plain, out);
+        nodeAead(key).seal(first, plain, out);
       };
-      return { ...nodeAesGcm(key), seal };
+      return { ...nodeAead(key), seal };
     },
     'accepts any tag': (key) => ({
-      ...nodeAesGcm(key),
-      open: (...args) => nodeAesGcm(key).open(...args) ?? KEY,
+      ...nodeAead(key),
+      open: (...args) => nodeAead(key).open(...args) ?? KEY,
     }),
   };
   for (const [fault, aes] of Object.entries(broken))
