@@ -32,6 +32,11 @@ const LAST_RETRY = 2000;
 const MOST_FILES = 0.75;
 /** The pause before a shard gets another turn that it has asked for, if some agents could not move (ms). */
 const ASKED_RETRY = 500;
+/**
+ * A rebalancing misses the agents that are still in their handshake or hello. So another follows after `delay` ms.
+ * Among more `connections` those few do not matter, and it would move most agents of a burst with TLS.
+ */
+const SECOND_ROUND = { delay: 2000, connections: 256 };
 
 /** All values are milliseconds. */
 export interface ScalerTiming {
@@ -81,6 +86,7 @@ export class Scaler {
   #ordered = 0;
   #timer: NodeJS.Timeout | undefined;
   #retry: NodeJS.Timeout | undefined;
+  #secondRound: NodeJS.Timeout | undefined;
 
   constructor(options: ScalerOptions) {
     this.#options = options;
@@ -101,6 +107,7 @@ export class Scaler {
     this.#isStopped = true;
     clearInterval(this.#timer);
     clearTimeout(this.#retry);
+    clearTimeout(this.#secondRound);
     this.#timer = undefined;
   }
 
@@ -226,6 +233,15 @@ export class Scaler {
     log.info({ active }, `${reason}: agents now use ${active} of ${most} shards`);
     onActive(active);
     if (active !== before) onScaled?.(before, active, reason);
+    void this.#rebalance();
+    clearTimeout(this.#secondRound);
+    this.#secondRound = setTimeout(() => this.#placeLatecomers(), SECOND_ROUND.delay);
+  }
+
+  #placeLatecomers(): void {
+    const { supervisor } = this.#options;
+    if (supervisor.connections() > SECOND_ROUND.connections) return;
+    for (const { slot } of supervisor.processes()) this.#unbalanced.add(slot);
     void this.#rebalance();
   }
 

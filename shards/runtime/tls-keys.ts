@@ -18,7 +18,7 @@ export interface Keys {
   count: number;
 }
 
-/** What OpenSSL tells about a finished handshake. */
+/** The outcome of a handshake, as OpenSSL reports it. */
 export interface Agreement {
   readonly protocol: string | null;
   /** The IANA name of the cipher suite. */

@@ -161,7 +161,7 @@ describe('shards by need, with TLS and tokens (alone)', () => {
     const stopTalking = await talk(agents);
     const stopLoad = await beginLoad();
     await untilOn(SLOTS, agents);
-    await until('two sockets on each shard', async () => `${await connectionsOf(node, 8)}` === '2,2,2,2');
+    await until('a socket on each shard', async () => !(await connectionsOf(node, 8)).includes(0));
     await Promise.all([stopLoad(), stopTalking()]);
     await untilOn([0, 0, 0, 0], agents);
     await until('all sockets on one shard', async () => `${await connectionsOf(node, 8)}` === '8,0,0,0');

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import type { TurnTerms } from '../../../../shards/handover/departures.js';
 import { Scaler } from '../../../../shards/processes/scaler.js';
 import type { WorkerProcess } from '../../../../shards/processes/worker-process.js';
@@ -92,6 +93,26 @@ describe('Scaler', () => {
     report(0.55);
     assert.equal(scaler.active, 2);
   });
+
+  for (const [connections, rounds] of [
+    [10, 2],
+    [1000, 1],
+  ])
+    it(`rebalances ${connections} connections ${rounds} times, for those that were still in their handshake`, async () => {
+      begin(1);
+      shards[0].connections = connections;
+      mock.timers.enable({ apis: ['setTimeout'] });
+      try {
+        growFor(0.55);
+        while (!turns.includes('1 ends')) await new Promise(setImmediate);
+        await new Promise(setImmediate);
+        mock.timers.tick(2000);
+        await new Promise(setImmediate);
+        assert.equal(shards[0].terms.length, rounds);
+      } finally {
+        mock.timers.reset();
+      }
+    });
 
   it('keeps a spare shard from 16 connections on, and gives it agents only for a lasting load', () => {
     begin(1);
