@@ -54,8 +54,10 @@ function checkView(view: readonly ClusterNode[], size = sizeOf(view)): void {
 
 async function wait(options: Options, output: Output): Promise<Exit> {
   const client = new HttpClient(options);
-  // A wrong URL or token must fail at once, and with its own exit code.
-  await client.ask('GET', '/v1/cluster');
+  // A wrong URL or token must fail at once, and with its own exit code. A mesh worker that is down will return.
+  await client.ask('GET', '/v1/cluster').catch((error) => {
+    if (error.code !== 'MESH_DOWN') throw error;
+  });
   const lack = await lackAfter(options.timeout ?? DEFAULT_TIMEOUT, async () => {
     checkView(await viewOf({ name: 'the broker', client }), options.nodes);
   });

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode } from '../../../lib/mesh.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
@@ -38,6 +39,21 @@ describe('flowbus cluster wait', function () {
         await server.close();
       }
     });
+
+  it('waits for a mesh worker that is down', async () => {
+    const server = await TestApi.open();
+    try {
+      server.joinCluster().nodes = [{ node: 'a', state: 'alive', replicas: 1, uncopied: 0 } as ClusterNode];
+      const { cluster } = server.context;
+      const { nodes } = cluster;
+      let refusals = 2;
+      cluster.nodes = () => (refusals-- > 0 ? Promise.reject(new FlowbusError('MESH_DOWN')) : nodes());
+      const command = new Command(['cluster', 'wait'], server.url('/'));
+      assert.equal(await command.exit(), 0, command.err);
+    } finally {
+      await server.close();
+    }
+  });
 
   it('waits for a node that has stopped, unless it had retired', async () => {
     const dir = tempDir('wait');
