@@ -74,12 +74,9 @@ export class Inventor {
   /** Whether different places of the handler call one tool, and give subtasks to one capability. */
   readonly #sharesNames: boolean;
   readonly #random: Random;
-  readonly #isForOld: boolean;
   #count = 0;
 
-  /** With `isForOld`, a handler has no saga, left stream or step with `retry`, which release 0.4.0 gets wrong. */
-  constructor(random: Random, isForOld: boolean) {
-    this.#isForOld = isForOld;
+  constructor(random: Random) {
     this.#random = random;
     this.#sharesNames = random.chance(0.3);
   }
@@ -165,7 +162,7 @@ export class Inventor {
   #part(): Move {
     const random = this.#random;
     const job = (document: string): Move => {
-      if (random.chance(0.15) && !this.#isForOld) return this.#saga(document);
+      if (random.chance(0.15)) return this.#saga(document);
       return random.chance(0.45) ? this.#block('try', document, [this.#job(document)]) : this.#job(document);
     };
     if (random.chance(0.4)) return job('');
@@ -206,7 +203,7 @@ export class Inventor {
     const id = this.#id('call', document);
     const rules = this.#words(16) + (random.chance(0.1) ? ' It is {time}.' : '');
     const isInSystem = random.chance(0.4);
-    const leaves = random.chance(0.1) && !this.#isForOld;
+    const leaves = random.chance(0.1);
     return {
       kind: 'call',
       id,
@@ -225,7 +222,7 @@ export class Inventor {
   }
 
   #block(kind: Block['kind'], document: string, moves: Move[]): Block {
-    const retries = this.#random.chance(0.4) && (kind === 'saga' || kind === 'wrap') && !this.#isForOld;
+    const retries = this.#random.chance(0.4) && (kind === 'saga' || kind === 'wrap');
     return { kind, id: this.#id(kind, document), moves, retries };
   }
 

@@ -1,7 +1,7 @@
 /** Takes the task of one seed to its end, as its asker, its subtasks' workers and an operator would. */
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Agent, connect, type Task } from '../../lib/client/index.js';
-import { type StartWorker, type Style, World } from './world.js';
+import { type StartWorker, World } from './world.js';
 
 const MAX_RETRIES = 12;
 /** A task that may fail for good gets so many retries. */
@@ -17,12 +17,10 @@ export class Trial {
   stops = 0;
   /** Whether the operator will first retry a stopped task without a rollback. */
   #triesSameCode: boolean;
-  /** How many entries of the log are of the SDK of an earlier release. */
-  #oldEntries = 0;
 
-  constructor(seed: number, styles: readonly Style[], isUpgraded: boolean) {
+  constructor(seed: number) {
     this.seed = seed;
-    this.world = new World(seed, styles, isUpgraded);
+    this.world = new World(seed);
     this.#triesSameCode = this.world.random.chance(0.3);
   }
 
@@ -35,14 +33,9 @@ export class Trial {
     const helpers = await Promise.all([...names].map((name) => this.#serveSubtasks(url, `${id}-${name}`)));
     const isUpgraded = startFirst !== startWorker;
     let worker = startFirst(id, async (event) => {
-      if (!isUpgraded) return world.tell(event);
-      if (event.kind === 'begin' && world.log.length > 0) return new Promise(() => world.onCrash());
-      const told = world.tell(event);
-      this.#oldEntries = world.log.length;
-      // The deploy of the new SDK gives the calls their names.
-      return event.kind === 'begin' && world.style === 'named'
-        ? { ...(await told), style: 'careless' }
-        : told;
+      if (isUpgraded && event.kind === 'begin' && world.log.length > 0)
+        return new Promise(() => world.onCrash());
+      return world.tell(event);
     });
     world.onCrash = () => {
       worker = worker.then((end) => end()).then(() => startWorker(id, world.tell));
@@ -117,11 +110,7 @@ export class Trial {
 
   /** Whether each run of unchanged code makes the requests that the task has stored. */
   get #isRepeatable(): boolean {
-    const { log, moves, style, deployed } = this.world;
-    const oldLog = log.slice(0, this.#oldEntries);
-    // The answers of release 0.4.0 have no names.
-    if (oldLog.length > 0 && [...deployed].some((change) => change !== 'pad')) return false;
-    const isOldTask = oldLog.some((entry) => /^call\w+ gets/.test(entry));
-    return style !== 'careless' || isOldTask || !JSON.stringify(moves).includes('{time}');
+    const { moves, style } = this.world;
+    return style !== 'careless' || !JSON.stringify(moves).includes('{time}');
   }
 }
