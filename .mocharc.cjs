@@ -76,6 +76,12 @@ const SUITES = {
     // npm may need the machine's extra certificates.
     hooks: ['leftovers', 'support/precompiled'],
   },
+  // Its hooks are those of `package`, because npm installs the last release.
+  upgrade: {
+    files: ['upgrade/deploy.upgrade', 'upgrade/rolling.upgrade', 'upgrade/!(deploy|rolling).upgrade'],
+    jobs: 2,
+    hooks: ['leftovers', 'support/precompiled'],
+  },
   browser: { files: ['browser/dashboard.browser', 'browser/**/!(dashboard).browser'], jobs: 2 },
   monitoring: { files: ['monitoring/**/*.test'], jobs: 2 },
   bench: { files: ['bench/**/*.bench'] },

@@ -20,10 +20,8 @@ export class NodeFaults {
     this.mailboxes = this.clients.mailboxes.length;
   }
 
-  /** `program` is that of the last release. */
-  async start(program?: string): Promise<void> {
-    const announce = program === undefined ? ['--announce=auto'] : [];
-    await this.cluster.start(['--shards=2', '--min-shards=2', '--resume-window=2s', ...announce], program);
+  async start(): Promise<void> {
+    await this.cluster.start(['--shards=2', '--min-shards=2', '--resume-window=2s', '--announce=auto']);
     await this.clients.start();
     await this.untilRecovered();
   }

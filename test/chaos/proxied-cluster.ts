@@ -22,8 +22,7 @@ export class ProxiedCluster {
     this.names = names;
   }
 
-  /** `program` is that of another release. */
-  async start(flags: readonly string[], program?: string): Promise<void> {
+  async start(flags: readonly string[]): Promise<void> {
     this.#dir = tempDir('partition');
     const ports = new Map<string, number>();
     for (const name of this.names) {
@@ -31,7 +30,6 @@ export class ProxiedCluster {
       const mesh = [`--mesh-port=${port}`, ...(await this.lines.flagsOf(name, ports))];
       const all = ['--replicas=2', `--data-dir=${name}`, ...mesh, ...flags];
       const member = new Member(this.#dir, this.#runs, name, ...all);
-      member.program = program;
       this.members.push(member);
       await member.start();
       ports.set(name, port);

@@ -1,8 +1,8 @@
 /** Suspended tasks with stored LLM answers, a sleep, a link and a clean-up, and schedules. They came with 0.2.0. */
 import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
+import { call } from '../integration/any-release.js';
 import type { Member } from '../integration/member.js';
-import { call } from '../package/upgrading.js';
 import type { Account } from '../support/model-server.js';
 import { until } from '../support/until.js';
 import { isAtLeast, type ReleaseName } from './releases.js';

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import type { Agent, connect, Message } from '../../lib/client/index.js';
 import type { LetterCount, LetterDetail, LetterPage } from '../../lib/dead-letter.js';
+import { call } from '../integration/any-release.js';
 import { join } from '../integration/broker/node.js';
 import type { Member } from '../integration/member.js';
-import { call } from '../package/upgrading.js';
 import { until } from '../support/until.js';
 import { isAtLeast, type ReleaseName } from './releases.js';
 

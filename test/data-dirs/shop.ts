@@ -1,8 +1,8 @@
 /** Promises, named budgets, limits of tenants, edited and deleted turns, and their checkpoints. They came with 0.5.0. */
 import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../lib/client/index.js';
+import { call } from '../integration/any-release.js';
 import type { Member } from '../integration/member.js';
-import { call } from '../package/upgrading.js';
 import type { Account } from '../support/model-server.js';
 import { until } from '../support/until.js';
 import { MODEL_URL, untilSuspended } from './desk.js';

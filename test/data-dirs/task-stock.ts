@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../lib/client/index.js';
 import { hasEnded, type Step, type TaskRecord } from '../../lib/wire/task.js';
 import { assertEcho, echoOf, listOf, type Target } from '../chaos/task-load.js';
+import { call } from '../integration/any-release.js';
 import type { Member } from '../integration/member.js';
-import { call } from '../package/upgrading.js';
 import { until } from '../support/until.js';
 
 /** Nobody serves `idle` until the tasks go on. */

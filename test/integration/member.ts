@@ -19,6 +19,8 @@ export class Member {
   /** The program of another release. Undefined selects this release. */
   program: string | undefined;
   env: NodeJS.ProcessEnv = {};
+  /** The token of its HTTP calls, if the broker requires one. */
+  token: string | undefined;
 
   /** Works in `dir`. Each run is added to `runs`, so that the caller can end it. */
   constructor(dir: string, runs: Run[], name: string, ...flags: string[]) {
@@ -56,8 +58,14 @@ export class Member {
     return this.#ready!.pid;
   }
 
+  fetch(path: string, init?: RequestInit): Promise<Response> {
+    const headers = new Headers(init?.headers);
+    if (this.token !== undefined) headers.set('authorization', `Bearer ${this.token}`);
+    return fetch(new URL(path, this.url.replace('ws', 'http')), { ...init, headers });
+  }
+
   async nodes(): Promise<ClusterNode[]> {
-    const response = await fetch(`${this.url.replace('ws', 'http')}/v1/cluster`);
+    const response = await this.fetch('/v1/cluster');
     return response.ok ? ((await response.json()) as { nodes: ClusterNode[] }).nodes : [];
   }
 

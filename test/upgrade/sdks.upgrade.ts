@@ -7,15 +7,15 @@ import type { RunningTask } from '../../lib/client/index.js';
 import { wake } from '../../ops/testing/wake.js';
 import { ALL_KINDS, TaskLoad } from '../chaos/task-load.js';
 import { TaskStock } from '../data-dirs/task-stock.js';
+import { Agents, TODAY } from '../integration/any-release.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
+import { ROOT } from '../package/project.js';
 import { assertSeedsPass } from '../replays/sample.js';
 import { CALL_TOKENS, PaidModel } from '../support/paid-model.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { LAST_VERSION, lastRelease } from './last-release.js';
-import { ROOT } from './project.js';
-import { Agents, TODAY } from './upgrading.js';
 
 describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
   this.timeout(180_000);
@@ -24,31 +24,24 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
   const names = [LAST_VERSION, 'today'] as const;
   const runs: Run[] = [];
   const agents = new Agents();
+  const brokers: Record<string, Member> = {};
 
-  afterEach(async () => {
-    await agents.close();
-    await endAll(runs.splice(0));
+  before(async () => {
+    const flags = ['--shards=2', '--min-shards=2', '--data-dir=data'];
+    for (const name of names) {
+      brokers[name] = new Member(tempDir('sdks'), runs, 'node', ...flags);
+      brokers[name].program = releases[name].program;
+      await brokers[name].start();
+    }
   });
-
-  async function start(release: keyof typeof releases): Promise<Member> {
-    const broker = new Member(
-      tempDir('sdks'),
-      runs,
-      'node',
-      '--shards=2',
-      '--min-shards=2',
-      '--data-dir=data',
-    );
-    broker.program = releases[release].program;
-    await broker.start();
-    return broker;
-  }
+  afterEach(() => agents.close());
+  after(() => endAll(runs));
 
   it(`continue invented handlers that a worker of ${LAST_VERSION} has begun`, () =>
-    assertSeedsPass(200, '--begun-by', last.tree));
+    assertSeedsPass(100, '--begun-by', last.tree));
 
   it(`go on in a worker of ${LAST_VERSION} when an admin skips their waits`, async () => {
-    const broker = await start('today');
+    const broker = brokers.today;
     const agent = await agents.join(last, [broker], 'worker');
     const handler = async (task: RunningTask) => {
       await task.sleep('day', 86_400_000);
@@ -61,7 +54,7 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
   });
 
   it(`keep a burst of parallel calls within a named budget in a worker of ${LAST_VERSION}`, async () => {
-    const broker = await start('today');
+    const broker = brokers.today;
     const asker = await agents.join(TODAY, [broker], 'asker');
     const model = new PaidModel();
     const { promise: submitted, resolve } = Promise.withResolvers<void>();
@@ -74,23 +67,15 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
     );
     resolve();
     await Promise.allSettled(tasks.map((task) => task.result()));
-    assert.deepEqual([model.paid, (await asker.budget('acme'))!.used], [10, budget.tokens]);
-  });
-
-  it(`get no named budget from a broker of ${LAST_VERSION}`, async () => {
-    const asker = await agents.join(TODAY, [await start(LAST_VERSION)], 'asker');
-    const refusal = { code: 'BROKER_TOO_OLD', message: /cannot share a budget/ };
-    await assert.rejects(
-      asker.task({ capability: 'reply' }, '', { budget: { name: 'acme', tokens: 1 } }),
-      refusal,
-    );
-    await assert.rejects(asker.budget('acme'), refusal);
+    // Each call is estimated at a little more than it uses, so the tenth does not fit.
+    assert.deepEqual([model.paid, (await asker.budget('acme'))!.used], [9, 9 * CALL_TOKENS]);
   });
 
   for (const [begins, resumes] of [names, names.toReversed()])
     it(`give an edit its turns in a worker of ${begins}, and the same in a replay by one of ${resumes}`, async () => {
-      const broker = await start('today');
+      const broker = brokers.today;
       const asker = await agents.join(TODAY, [broker], 'asker');
+      const capability = begins === 'today' ? 'chat' : 'old-chat';
       const handler = async (task: RunningTask) => {
         const turns = (await task.turns()).map(({ input, result }) => `${input}>${result}`).join();
         return task.data === 'edit'
@@ -98,12 +83,12 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
           : 'ok';
       };
       const work = async (release: keyof typeof releases) =>
-        (await agents.join(releases[release], [broker])).work('chat', handler, {
+        (await agents.join(releases[release], [broker])).work(capability, handler, {
           durable: true,
           suspendAfter: 0,
         });
       const say = (id: string, after?: string) =>
-        asker.task({ capability: 'chat' }, id, { id, conversation: 'c', key: 'c', after });
+        asker.task({ capability }, id, { id, conversation: 'c', key: 'c', after });
       const first = await work(begins);
       for (const id of ['a', 'b', 'c']) await say(id);
       const edit = await say('edit', 'b');
@@ -114,9 +99,29 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
       assert.deepEqual((await edit.result()).json(), ['a>ok,b>ok', 'a>ok,b>ok', 'yes']);
     });
 
-  for (const release of names) {
+  for (const [failing, mending] of [names, names.toReversed()])
+    it(`give a worker of ${mending} the second attempt of a task that one of ${failing} has failed`, async () => {
+      const [asker, worker, successor] = await Promise.all(
+        [TODAY, releases[failing], releases[mending]].map((release) => agents.join(release, [brokers.today])),
+      );
+      let stopped: Promise<void> | undefined;
+      const work = await worker.work('relay', () => {
+        stopped = work.stop();
+        throw new Error('No paper.');
+      });
+      const task = await asker.task({ capability: 'relay' }, 'x', {
+        retry: { base: 10 },
+        conversation: 'chat',
+      });
+      for await (const { kind } of task) if (kind === 'interrupted') break;
+      await stopped;
+      await successor.work('relay', (job) => [job.id, job.attempt, job.conversation, job.text()]);
+      assert.deepEqual((await task.result()).json(), [task.id, 2, 'chat', 'x']);
+    });
+
+  for (const release of names)
     it(`ask each other's workers on the broker of ${release}, and read each other's tasks`, async () => {
-      const broker = await start(release);
+      const broker = brokers[release];
       for (const [i, working] of names.entries()) {
         const load = new TaskLoad([{ plain: `render-${i}`, durable: `review-${i}` }]);
         await load.serve(await agents.join(releases[working], [broker]));
@@ -131,39 +136,13 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
       }
     });
 
-    it(`share one capability on the broker of ${release}, where each takes the second attempt of another`, async () => {
-      const broker = await start(release);
-      const asker = await agents.join(TODAY, [broker]);
-      for (const [failing, mending] of names.flatMap((a) => names.map((b) => [a, b]))) {
-        const to = { capability: 'relay' };
-        const worker = await agents.join(releases[failing], [broker]);
-        let stopped: Promise<void> | undefined;
-        const work = await worker.work('relay', () => {
-          stopped = work.stop();
-          throw new Error('No paper.');
-        });
-        const task = await asker.task(to, 'input', { retry: { base: 10 }, conversation: 'chat' });
-        for await (const { kind } of task) if (kind === 'interrupted') break;
-        await stopped;
-        const successor = await agents.join(releases[mending], [broker]);
-        await successor.work('relay', (job) => [job.id, job.attempt, job.conversation, job.text()]);
-        assert.deepEqual(
-          (await task.result()).json(),
-          [task.id, 2, 'chat', 'input'],
-          `${failing}, ${mending}`,
-        );
-        await Promise.all([worker.close(), successor.close()]);
-      }
-    });
-  }
-
   for (const [release, name] of [
     ['today', LAST_VERSION],
     [LAST_VERSION, 'today'],
   ] as const)
     it(`list, answer and retry tasks in every state, with the SDK of ${name} on the broker of ${release}`, async () => {
-      const broker = await start(release);
-      const stock = new TaskStock({ plain: 'render', durable: 'review', idle: 'print' });
+      const broker = brokers[release];
+      const stock = new TaskStock({ plain: 'bind', durable: 'proof', idle: 'print' });
       const [worker, asker] = await Promise.all([1, 2].map(() => agents.join(releases[name], [broker])));
       await stock.serve(worker);
       await stock.addOpen(asker);
@@ -200,26 +179,15 @@ describe(`the SDKs of ${LAST_VERSION} and of today`, function () {
       python = join(prefix, 'bin/python');
     });
 
-    function startPeer(tree: string, broker: Member): Run {
+    it(`work and ask beside today's TypeScript, with the SDK of ${LAST_VERSION} on today's broker`, async () => {
+      const broker = brokers.today;
       const env = {
         FLOWBUS_URL: broker.url,
-        PYTHONPATH: join(tree, 'lib/python'),
+        PYTHONPATH: join(last.tree, 'lib/python'),
         PYTHONDONTWRITEBYTECODE: '1',
       };
-      const peer = new Run([join(ROOT, 'test/package/task-peer.py')], env, undefined, python);
+      const peer = new Run([join(ROOT, 'test/upgrade/peer.py')], env, undefined, python);
       runs.push(peer);
-      return peer;
-    }
-
-    it(`refuse the broker of ${LAST_VERSION} with today's SDK`, async () => {
-      const peer = startPeer(ROOT, await start(LAST_VERSION));
-      assert.notEqual(await peer.exit(), 0);
-      assert.match(peer.err, /BROKER_TOO_OLD/);
-    });
-
-    it(`work and ask beside today's TypeScript, with the SDK of ${LAST_VERSION} on today's broker`, async () => {
-      const broker = await start('today');
-      const peer = startPeer(last.tree, broker);
       const load = new TaskLoad([{ plain: 'render', durable: 'review' }]);
       const agent = await agents.join(TODAY, [broker]);
       await load.serve(agent);

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import type { Run } from '../integration/cli/run.js';
+import { envOfDesk, installPacked } from '../package/desk.js';
+import { canMakeMachines, Machines } from '../package/machines.js';
+import { Project, ROOT } from '../package/project.js';
 import { until } from '../support/until.js';
-import { envOfDesk, installPacked } from './desk.js';
 import { LAST_VERSION, lastRelease } from './last-release.js';
-import { canMakeMachines, Machines } from './machines.js';
-import { Project, ROOT } from './project.js';
 
 const { version } = JSON.parse(readFileSync(`${ROOT}package.json`, 'utf8'));
 

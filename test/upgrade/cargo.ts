@@ -1,20 +1,20 @@
-/** Bytes that one node passes to another: large payloads, an archived task, dead letters and a schedule's payload. */
+/** What a node keeps beside ordinary tasks, and passes to another: large payloads, dead letters, a schedule and promises. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import type { Agent } from '../../lib/client/index.js';
 import type { LetterCount, LetterDetail, LetterPage } from '../../lib/dead-letter.js';
+import { call } from '../integration/any-release.js';
 import type { Member } from '../integration/member.js';
 import { until } from '../support/until.js';
-import { call } from './upgrading.js';
 
 /** Random bytes are no valid text and do not compress, so the archived task needs several pieces too. */
-const LARGE = randomBytes(300_000);
+export const LARGE = randomBytes(300_000);
 const SMALL = randomBytes(1000);
 const LETTERS = '/v1/dead-letters';
 
-const reversed = (bytes: Uint8Array): Buffer => Buffer.from(bytes).reverse();
+export const reversed = (bytes: Uint8Array): Buffer => Buffer.from(bytes).reverse();
 
-function assertSame(actual: Uint8Array, expected: Buffer, what: string): void {
+export function assertSame(actual: Uint8Array, expected: Buffer, what: string): void {
   assert.ok(
     expected.equals(actual),
     `${what} has changed, and has ${actual.length} of ${expected.length} bytes`,
@@ -33,20 +33,16 @@ export class Cargo {
     [this.#tasks, this.#runs, this.#jobs] = capabilities.map((capability) => ({ capability }));
   }
 
-  /** A large request and its large reply must arrive unchanged. */
-  async assertRequestCrosses(asker: Agent, answerer: Agent): Promise<void> {
-    answerer.on('message', (message) => reversed(message.payload));
-    await until('the answerer', async () =>
-      (await asker.agents({ online: true })).some(({ agentId }) => agentId === answerer.agentId),
-    );
-    assertSame((await asker.request(answerer.agentId, LARGE)).payload, reversed(LARGE), 'the reply');
-  }
-
-  /** Leaves a finished large task, a schedule, and a small and a large dead letter. The agent serves all of them. */
+  /** Leaves a finished large task, a schedule, a promise's value, and two dead letters. The agent serves all of them. */
   async store(agent: Agent): Promise<void> {
     await agent.update({ capabilities: [this.#jobs.capability] });
-    for (const { capability } of [this.#tasks, this.#runs])
-      await agent.work(capability, (task) => reversed(task.payload));
+    await agent.work(this.#runs.capability, (task) => reversed(task.payload));
+    await agent.work(
+      this.#tasks.capability,
+      (task) => (task.id === 'large' ? reversed(task.payload) : task.promise('paid')),
+      { durable: true },
+    );
+    await agent.resolve(this.#tasks, 'paid', 'first');
     await (await agent.task(this.#tasks, LARGE, { id: 'large' })).result();
     await agent.schedule('daily', this.#runs, SMALL, { every: 86_400_000 });
     await agent.subscribe(
@@ -60,11 +56,14 @@ export class Cargo {
     for (const payload of [SMALL, LARGE]) await agent.sendTo(this.#jobs, payload, { assured: true });
   }
 
-  /** The agent that has stored them reads the task and runs the schedule, and the node shows the dead letters. */
+  /** The agent that has stored them reads the task and the promise, and runs the schedule, and the node shows the dead letters. */
   async assertReadable(node: Member, agent: Agent): Promise<void> {
     const task = await agent.task(this.#tasks, LARGE, { id: 'large' });
     assertSame((await task.input()).payload, LARGE, 'the input');
     assertSame((await task.result()).payload, reversed(LARGE), 'the result');
+
+    assert.equal((await agent.resolve(this.#tasks, 'paid', 'second')).duplicate, true);
+    assert.equal((await (await agent.task(this.#tasks, '')).result()).text(), 'first');
 
     const [schedule] = await agent.schedules();
     assertSame((await (await schedule.run()).result()).payload, reversed(SMALL), "the schedule's payload");
@@ -76,7 +75,7 @@ export class Cargo {
       if (size < LARGE.length)
         assertSame(Buffer.from(data as string, 'base64'), SMALL, 'the small dead letter');
       else {
-        const response = await fetch(new URL(payload!.url, httpOf(node)));
+        const response = await node.fetch(payload!.url);
         assertSame(Buffer.from(await response.arrayBuffer()), LARGE, 'the large dead letter');
       }
     }
@@ -93,5 +92,3 @@ export class Cargo {
     assertSame(large, LARGE, 'the large job');
   }
 }
-
-const httpOf = ({ url }: Member): string => url.replace('ws', 'http');

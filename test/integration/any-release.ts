@@ -1,23 +1,12 @@
-/** What the tests of upgrades share: agents of any release, and nodes that change their release. */
+/** Agents, HTTP calls and data directories of any release, for the tests of upgrades and of stored data. */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Agent, connect } from '../../lib/client/index.js';
-import type { Member } from '../integration/member.js';
+import { type Agent, type ConnectOptions, connect } from '../../lib/client/index.js';
 import { until } from '../support/until.js';
+import type { Member } from './member.js';
 
 export const formatOf = (dataDir: string): number => Number(readFileSync(join(dataDir, 'format'), 'utf8'));
-
-/** Stops the node at SIGTERM, and starts it with this release. */
-export const upgrade = (member: Member): Promise<void> => restart(member, TODAY.program);
-
-/** Stops the node at SIGTERM, and starts it with the `program` of any release. */
-export async function restart(member: Member, program: string | undefined): Promise<void> {
-  member.run!.child.kill('SIGTERM');
-  assert.equal(await member.run!.ended, 0, member.run!.err);
-  member.program = program;
-  await member.start();
-}
 
 /** Stands for this release where the last one could. */
 export const TODAY = { program: undefined, sdk: undefined };
@@ -30,11 +19,12 @@ export class Agents {
     { sdk }: { sdk: string | undefined },
     members: readonly Member[],
     agentId?: string,
+    options: ConnectOptions = {},
   ): Promise<Agent> {
     const open: typeof connect = sdk === undefined ? connect : (await import(sdk)).connect;
     const agent = await open(
       members.map(({ url }) => url),
-      { ...(agentId !== undefined && { agentId }), reconnect: { minDelay: 50, maxDelay: 200 } },
+      { ...(agentId !== undefined && { agentId }), reconnect: { minDelay: 50, maxDelay: 200 }, ...options },
     );
     this.#agents.push(agent.on('error', () => {}));
     return agent;
@@ -46,12 +36,12 @@ export class Agents {
 }
 
 /** Calls the HTTP API. It asks again while a mailbox is on its way to another node. */
-export async function call<T>({ url }: Member, path: string, init?: RequestInit): Promise<T> {
+export async function call<T>(node: Member, path: string, init?: RequestInit): Promise<T> {
   let body = '';
   await until(
     () => `an answer to ${path}, not ${body}`,
     async () => {
-      const response = await fetch(`${url.replace('ws', 'http')}${path}`, init);
+      const response = await node.fetch(path, init);
       body = (await response.text()) || '{}';
       assert.ok(response.ok || response.status === 503, `${path}: ${body}`);
       return response.ok && !JSON.parse(body).missing?.length;

@@ -8,7 +8,7 @@ import { commitOf } from '../../bench/worktree.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-/** dist/test/package → the checkout. */
+/** dist/test/upgrade → the checkout. */
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 export interface Release {
@@ -65,20 +65,9 @@ function build(commit: string, folder: string): string {
   mkdirSync(tree);
   run(ROOT, 'git', 'archive', '--output', archive, commit, '.', ':!test');
   run(tree, 'tar', '-xf', archive);
-  if (hasSameLibraries(tree)) symlinkSync(join(ROOT, 'node_modules'), join(tree, 'node_modules'));
-  else run(tree, 'npm', 'ci', '--ignore-scripts', '--prefer-offline');
+  run(tree, 'npm', 'ci', '--ignore-scripts', '--prefer-offline', '--no-audit');
   run(tree, 'npm', 'run', 'build', '--silent');
   return tree;
-}
-
-/** Whether this checkout has the release's version of each package that its package.json names. */
-function hasSameLibraries(tree: string): boolean {
-  const [theirs, ours] = [tree, ROOT].map(
-    (root) => JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8')).packages,
-  );
-  return Object.keys({ ...theirs[''].dependencies, ...theirs[''].devDependencies })
-    .map((name) => `node_modules/${name}`)
-    .every((path) => theirs[path].version === ours[path]?.version);
 }
 
 function isFirstToMake(folder: string): boolean {

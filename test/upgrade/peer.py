@@ -1,4 +1,4 @@
-"""The Python agent of task-sdks.package.ts. It works until it reads a line, and then asks the workers of a TaskLoad."""
+"""The Python agent of sdks.upgrade.ts. It works until it reads a line, and then asks the workers of a TaskLoad."""
 
 import asyncio
 import json
