@@ -3670,7 +3670,7 @@ components:
           properties:
             tokens: { type: boolean, description: Whether it requires tokens. }
             file: { type: [string, 'null'], description: A digest of its rights file. }
-            adminNeedsClaim: { type: boolean, description: Its setting of that name. }
+            adminNeedsClaim: { type: boolean, description: 'Whether a token needs the right admin for admin actions. It equals `tokens`, unless the node runs 0.5.0.' }
         setup:
           type: object
           description: What `flowbus cluster check` compares.

@@ -26,6 +26,7 @@ export interface NodeRights {
   readonly tokens: boolean;
   /** A digest of the rights in its rights file. Null without a file. */
   readonly file: string | null;
+  /** A node of 0.5.0 has a setting of this name, and refuses a status without it. Later nodes repeat `tokens`. */
   readonly adminNeedsClaim: boolean;
 }
 
@@ -118,8 +119,8 @@ export interface NodeLoss {
   readonly waiting: MailboxSample;
 }
 
-/** `/v1/cluster/lost` adds the mailboxes whose copy lacks finished tasks of the lost nodes. A node of 0.4.0 does not. */
-export type DeclaredLoss = NodeLoss & { readonly partial?: MailboxSample };
+/** `/v1/cluster/lost` adds the mailboxes whose copy lacks finished tasks of the lost nodes. */
+export type DeclaredLoss = NodeLoss & { readonly partial: MailboxSample };
 
 /** The change that a request makes to a retirement. Null only reads the state. */
 export type RetirementChange = 'begin' | 'cancel' | null;

@@ -57,7 +57,6 @@ export function connectionContext(
     maxMessage: config.maxMessage,
     helloTimeout: config.helloTimeout,
     heartbeatInterval: config.heartbeatInterval,
-    adminNeedsClaim: config.adminNeedsClaim,
     ownUserOnly: isOwnUserOnly(config),
     wantsGrants: wantsGrants(config),
     archiveAge: config.archiveAge,

@@ -450,18 +450,6 @@ const SETTINGS = {
     kind.claimValue(),
     'the claim that holds the rights of a token, as an object or as JSON text, such as custom:flowbus; the claim flowbus counts too',
   ),
-  adminNeedsClaim: computed(
-    kind.boolean(),
-    () => true,
-    'true if tokens are required',
-    'refuse admin actions and /metrics unless the claim of the token or the rights file grants them',
-  ),
-  enforceExpiry: computed(
-    kind.boolean(),
-    () => true,
-    'true if tokens are required',
-    'close a connection when its token expires; with false, a token without rights is checked only when it connects',
-  ),
   expiryGrace: setting(
     kind.duration(0, 10 * MINUTE),
     10 * SECOND,

@@ -17,6 +17,7 @@ import { isInMesh } from './mesh.js';
 import { misreadingOf } from './misreadings.js';
 import { nearest } from './nearest.js';
 import { Problems } from './problems.js';
+import { removalOf } from './removed.js';
 import { isOld, needsTokens, SECRET_NAMES, type SecretName, type SecretPaths } from './secrets.js';
 import { parseYaml, YamlError } from './yaml-file.js';
 
@@ -118,8 +119,9 @@ function parseValue({ key, value, spelled, isFromProgram }: Found): unknown {
   throw bad(`${spelled} ${shown}: must be ${key.kind.allowed}${quoted ? ', in quotes' : ''}`);
 }
 
-function unknown(spelled: string, guess: string | undefined, otherwise: string): FlowbusError {
-  return bad(`${spelled}: no such setting; ${guess === undefined ? otherwise : `did you mean ${guess}?`}`);
+function unknown(spelled: string, name: string, guess: string | undefined, otherwise: string): FlowbusError {
+  const advice = removalOf(name) ?? (guess === undefined ? otherwise : `did you mean ${guess}?`);
+  return bad(`${spelled}: no such setting; ${advice}`);
 }
 
 export function reasonOf(error: unknown): string {
@@ -158,7 +160,7 @@ function fromFlags(
     if (value === undefined) continue;
     const key = KEYS_BY_NAME.get(name);
     if (key === undefined)
-      problems.add(unknown(name, nearest(name, KEYS_BY_NAME.keys()), 'see flowbus start --help'));
+      problems.add(unknown(name, name, nearest(name, KEYS_BY_NAME.keys()), 'see flowbus start --help'));
     else if (prefix === 'flag') found.push({ key, value, spelled: key.flag });
     else found.push({ key, value, spelled: name, isFromProgram: true });
   }
@@ -177,7 +179,7 @@ function fromEnvironment(env: NonNullable<ConfigSources['env']>, problems: Probl
         name.slice('FLOWBUS_'.length),
         [...KEYS_BY_ENV.keys(), ...OTHER_VARIABLES].map(shortName),
       );
-      problems.add(unknown(name, guess && `FLOWBUS_${guess}`, 'unset it, or see flowbus start --help'));
+      problems.add(unknown(name, name, guess && `FLOWBUS_${guess}`, 'unset it, or see flowbus start --help'));
     } else found.push({ key, value, spelled: name });
   }
   return found;
@@ -212,7 +214,9 @@ function fromFile(path: string, spelled: string, problems: Problems): Found[] {
     if (key === undefined) {
       if (++unknowns > MAX_UNKNOWN) continue;
       const guess = nearest(String(name).replace(/[-_]/g, ''), KEYS_BY_NAME.keys());
-      problems.add(unknown(`${path}: ${show(name)}`, guess, 'see docs/settings.md for all settings'));
+      problems.add(
+        unknown(`${path}: ${show(name)}`, String(name), guess, 'see docs/settings.md for all settings'),
+      );
     } else if (typeof value === 'string' && VARIABLE.test(value))
       problems.add(bad(`${path}: ${key.name}: variables are not replaced in a file; set ${key.env} instead`));
     else found.push({ key, value, spelled: `${path}: ${key.name}` });
@@ -454,9 +458,6 @@ function build(
   fitToMemory(config, values);
   // A shorter grace would refuse a token that is still valid by the provider's clock.
   if (values.has('issuer') && !values.has('expiryGrace')) config.expiryGrace = PROVIDER_TOLERANCE * 1000;
-  // Without tokens, nobody could show a claim.
-  for (const name of ['adminNeedsClaim', 'enforceExpiry'] as const)
-    if (!values.has(name)) config[name] = needsTokens(config as BrokerConfig);
   if (!values.has('archiveAge'))
     config.archiveAge = Math.max(config.archiveAge as number, config.taskAge as number);
   config.dataDir ??= defaultDataDir?.(config.port as number);

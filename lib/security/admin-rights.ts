@@ -61,19 +61,16 @@ const DEEDS: Readonly<Record<AdminArea, Readonly<Record<AdminAction, string>>>> 
 
 export class AdminRights {
   readonly #rights: Rights;
-  readonly #needsClaim: boolean;
 
-  /** `needsClaim` is the setting `adminNeedsClaim`. */
-  constructor(rights: Rights, needsClaim: boolean) {
+  constructor(rights: Rights) {
     this.#rights = rights;
-    this.#needsClaim = needsClaim;
   }
 
   /** Why the client may not act in this area at all, or null if it may. Its `scope` may still limit the topics. */
   refusal(area: AdminArea, action: AdminAction): string | null {
-    const { identity, sources } = this.#rights;
+    const { identity, sources, needsTokens } = this.#rights;
     const deed = DEEDS[area][action];
-    if (sources.length === 0 && this.#needsClaim)
+    if (sources.length === 0 && needsTokens)
       return `${identity.name} may not ${deed}. Its token or the rights file must grant admin, as "flowbus token --admin" does.`;
     const source = sources.find((one) =>
       area === 'cluster' ? !allowsEverywhere(one, action) : adminTopics(one, action).every(isDenial),

@@ -5,8 +5,8 @@
 import type { ClusterNode, NodeRights } from '../mesh.js';
 
 /**
- * `unknown`: the node has no link, so it has not reported. `open`: it requires no tokens. The last two differ from
- * the node that was asked, in its rights file or in `adminNeedsClaim`.
+ * `unknown`: the node has no link, so it has not reported. `open`: it requires no tokens. `other-file`: its
+ * rights file is not that of the node that was asked. `other-admin-rule`: it runs 0.5.0 with `adminNeedsClaim: false`.
  */
 export type RightsProblem = 'unknown' | 'open' | 'other-file' | 'other-admin-rule';
 
@@ -30,6 +30,6 @@ function problemsOf({ rights }: ClusterNode, own: NodeRights | undefined): Right
   const problems: RightsProblem[] = [];
   if (!rights.tokens) problems.push('open');
   if (rights.file !== own.file) problems.push('other-file');
-  if (rights.adminNeedsClaim !== own.adminNeedsClaim) problems.push('other-admin-rule');
+  if (rights.tokens && !rights.adminNeedsClaim) problems.push('other-admin-rule');
   return problems;
 }

@@ -82,12 +82,6 @@ export function presumedIdentity(agent: string): Identity {
   return { ...withoutToken(agent), subject: suffixIn(agent) === null ? agent : undefined };
 }
 
-/** The facts of a node that a decision depends on, besides the rights. */
-interface Surroundings {
-  readonly directory: CapabilityLookup;
-  readonly adminNeedsClaim: boolean;
-}
-
 const SUBJECTS: Readonly<Record<Action, readonly [string, (text: string) => string | null]>> = {
   publish: ['a topic', topicProblem],
   subscribe: ['a pattern', patternProblem],
@@ -122,8 +116,8 @@ export function questionOf(agentId: string, word: string, subject: string, patte
   return { agentId, action, subject, pattern };
 }
 
-export function explain(rights: Rights, question: Question, surroundings: Surroundings): Decision {
-  const { deed, refusal, allows, rules } = inquiryOf(rights, question, surroundings);
+export function explain(rights: Rights, question: Question, directory: CapabilityLookup): Decision {
+  const { deed, refusal, allows, rules } = inquiryOf(rights, question, directory);
   const reason = rights.admissionRefusal() ?? refusal;
   const entries = rights.entries.map(({ place }) => place);
   return {
@@ -150,13 +144,13 @@ interface Inquiry {
 function inquiryOf(
   rights: Rights,
   { action, subject, pattern }: Question,
-  surroundings: Surroundings,
+  directory: CapabilityLookup,
 ): Inquiry {
   switch (action) {
     case 'publish':
-      return publishing(rights, subject, surroundings);
+      return publishing(rights, subject, directory);
     case 'send':
-      return publishing(rights, isAddress(subject) ? subject : agentAddress(subject), surroundings);
+      return publishing(rights, isAddress(subject) ? subject : agentAddress(subject), directory);
     case 'subscribe':
       return subscribing(rights, subject);
     case 'group': {
@@ -202,11 +196,11 @@ function inquiryOf(
         rules: ({ grants }) => grants.flatMap(({ type }) => (type === undefined ? [] : `type: ${type}`)),
       };
     case 'admin':
-      return administering(new AdminRights(rights, surroundings.adminNeedsClaim), subject);
+      return administering(new AdminRights(rights), subject);
   }
 }
 
-function publishing(rights: Rights, topic: string, { directory }: Surroundings): Inquiry {
+function publishing(rights: Rights, topic: string, directory: CapabilityLookup): Inquiry {
   const refusal = publishProblem(topic)?.message ?? rights.publishRefusal(topic, directory);
   if (topic.startsWith(AGENT_PREFIX)) {
     const id = topic.slice(AGENT_PREFIX.length);

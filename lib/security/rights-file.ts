@@ -20,7 +20,7 @@ export interface LimitsSection {
 
 /**
  * Plain data, because the primary sends it to the workers. An optional section is left out while it is empty, so
- * that the file has the same digest as on a node of 0.4.0.
+ * that the file has the same digest as on a node of 0.5.0.
  */
 export interface RightsFile {
   /** By agentId pattern. */

@@ -117,11 +117,11 @@ export class Rights {
   readonly type: string | null;
   /** The most messages a second. Infinity without a limit. */
   readonly rate: number;
-  /** The setting of that name. */
-  readonly adminNeedsClaim: boolean;
+  /** The node requires tokens. A client without a grant is then no admin. */
+  readonly needsTokens: boolean;
   readonly #grants: readonly Grant[];
 
-  constructor(identity: Identity, file: RightsFile, adminNeedsClaim = false) {
+  constructor(identity: Identity, file: RightsFile, needsTokens = true) {
     const { name, grant } = identity;
     this.entries = entriesIn(file, identity, grant?.type);
     const filed = this.entries.map((entry) => entry.grant);
@@ -132,7 +132,7 @@ export class Rights {
       sources.push(new RightsSource('file', filed, name));
     this.identity = identity;
     this.sources = sources;
-    this.adminNeedsClaim = adminNeedsClaim;
+    this.needsTokens = needsTokens;
     this.#grants = grant === null ? filed : [grant, ...filed];
     this.type = this.#grants.find(({ type }) => type !== undefined)?.type ?? null;
     this.rate = Math.min(...this.#grants.map(({ rate }) => rate ?? Number.POSITIVE_INFINITY));

@@ -222,12 +222,12 @@ function* differencesOfRights(rows: Rows): Generator<ClusterProblem> {
   if (!rows.some(({ rights }) => rights?.tokens)) return;
   const { problems } = rightsOfCluster(rows);
   for (const [kind, fault, remedy] of [
-    ['open', 'No tokens are required', 'the same authSecret, keys or issuer'],
-    ['other-file', `The rights file is not that of ${rows[0].node}`, 'the same rights file'],
-    ['other-admin-rule', `adminNeedsClaim is not that of ${rows[0].node}`, 'the same adminNeedsClaim'],
+    ['open', 'No tokens are required', 'Give all nodes the same authSecret, keys or issuer'],
+    ['other-file', `The rights file is not that of ${rows[0].node}`, 'Give all nodes the same rights file'],
+    ['other-admin-rule', 'adminNeedsClaim is false', 'Remove that setting'],
   ]) {
     const nodes = problems.flatMap(({ node, problem }) => (problem === kind ? node : []));
-    const message = `${fault} on ${nodes.join(', ')}, so rights do not count. Give all nodes ${remedy}.`;
+    const message = `${fault} on ${nodes.join(', ')}, so rights do not count. ${remedy}.`;
     if (nodes.length > 0) yield { event: 'rights-differ', nodes, message };
   }
 }

@@ -1,5 +1,5 @@
 import { buffer } from 'node:stream/consumers';
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
 import type { Explanation, Finding, Question } from '../../lib/security/explain.js';
 import type { Identity } from '../../lib/security/identity.js';
@@ -18,7 +18,6 @@ interface CanOptions extends ClientOptions {
   readonly rightsFile?: string;
   readonly agentToken?: string;
   readonly rightsClaim?: string;
-  readonly adminNeedsClaim?: 'true' | 'false';
 }
 
 const EXAMPLES = `
@@ -50,11 +49,6 @@ async function askBroker(
 ): Promise<Explanation> {
   if (options.rightsClaim !== undefined)
     throw new FlowbusError('BAD_OPTION', '--rights-claim needs --agent-token: a broker uses its own setting');
-  if (options.adminNeedsClaim)
-    throw new FlowbusError(
-      'BAD_OPTION',
-      '--admin-needs-claim needs --rights-file: a broker uses its own setting',
-    );
   const query = new URLSearchParams({ agent: agentId, action, subject, pattern: pattern ?? '' });
   return new HttpClient(options).ask('GET', '/v1/can', query);
 }
@@ -90,14 +84,12 @@ async function decideHere(question: Question, options: CanOptions): Promise<Expl
       import('../../lib/security/rights-file.js'),
     ]);
   const { rightsFile, agentToken, rightsClaim } = options;
-  const adminNeedsClaim = options.adminNeedsClaim !== 'false';
   const { agentId } = question;
   const rights = new Rights(
     agentToken === undefined ? presumedIdentity(agentId) : await identityIn(agentToken, agentId, rightsClaim),
     rightsFile === undefined ? NO_RIGHTS_FILE : await readRightsFile(rightsFile),
-    adminNeedsClaim,
   );
-  const decision = explain(rights, question, { directory: { get: () => null }, adminNeedsClaim });
+  const decision = explain(rights, question, { get: () => null });
   return { ...decision, token: agentToken === undefined ? 'unknown' : 'given' };
 }
 
@@ -173,14 +165,6 @@ export function addCan(program: Command, output: Output, done: (exit: Exit) => v
       "decide with the agent's token, without a broker; - reads standard input",
     )
     .option('--rights-claim <claim>', 'the claim of --agent-token that holds its rights')
-    .addOption(
-      new Option(
-        '--admin-needs-claim [true|false]',
-        'without a broker, the value of this setting (default: true)',
-      )
-        .choices(['true', 'false'])
-        .preset('true'),
-    )
     .addHelpText('after', EXAMPLES)
     .action(async function () {
       const options = this.optsWithGlobals<CanOptions>();

@@ -19,7 +19,6 @@ import { describeCopying } from './moving-history.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { addRebalance } from './rebalance.js';
-import { countDeadLetters, describeRetired, warnIfFailoverEnds } from './retired.js';
 import { escapeControl } from './text.js';
 
 const EXAMPLES = `
@@ -53,8 +52,7 @@ ${EXIT_HELP}`;
 const RETIRE_EXAMPLES = `
 The command waits until the node has no mailboxes left. Consumers and publishers keep working meanwhile.
 It needs another node that has a --data-dir and is not retiring. With replicas 2 it needs two such nodes.
-Finished tasks move with their mailbox, which can take minutes.
-Dead letters move too. A node of release 0.4.0 keeps its own, and the last line then says how many.
+Finished tasks move with their mailbox, which can take minutes. Dead letters move too.
 --url must be the node's own address, not that of a load balancer.
 Ctrl-C cancels the retirement, and so does --cancel in another terminal. Moved mailboxes stay where they are.
 A restart or an upgrade needs no retirement.
@@ -131,7 +129,7 @@ const PROBLEMS: Readonly<Record<RightsProblem, (asked: string) => string>> = {
   unknown: () => 'no report yet',
   open: () => 'no tokens required',
   'other-file': (asked) => `not the same rights file as ${asked}`,
-  'other-admin-rule': (asked) => `not the same adminNeedsClaim as ${asked}`,
+  'other-admin-rule': () => 'adminNeedsClaim is false',
 };
 
 /** `rights do not count: node-b, node-c (no tokens required)` */
@@ -186,6 +184,16 @@ async function retire(options: ClientOptions & { cancel?: boolean }, output: Out
   }
 }
 
+async function warnIfFailoverEnds(client: HttpClient, output: Output): Promise<void> {
+  const answer = await client.ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster').catch(() => null);
+  const [own, ...others] = answer?.nodes ?? [];
+  const staying = others.filter(({ state, journal, retiring }) => state === 'alive' && journal && !retiring);
+  if (own?.replicas === 2 && staying.length === 2)
+    output.notice(
+      'flowbus: only two nodes will be left, so failover ends: while either is down, no mailbox works',
+    );
+}
+
 /** Starts the retirement and reports its progress. Returns false if `signal` aborts before the end. */
 async function moveAll(
   client: HttpClient,
@@ -215,11 +223,10 @@ async function moveAll(
         'Run the command again if the node is to leave.',
       );
     if (left === 0) {
-      const deadLetters = await countDeadLetters(client, node);
       output.line(
         json
-          ? JSON.stringify({ event: 'retiring', node, left, deadLetters })
-          : describeRetired(node, deadLetters),
+          ? JSON.stringify({ event: 'retiring', node, left, deadLetters: 0 })
+          : 'the node has no mailboxes left: you can stop it now',
       );
       return true;
     }

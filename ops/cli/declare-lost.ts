@@ -31,7 +31,7 @@ function* describeLoss(loss: DeclaredLoss, dryRun: boolean): Generator<string> {
   const nodes = loss.nodes.join(', ');
   yield dryRun ? `If you declare ${nodes} lost:` : `Declared lost: ${nodes}`;
   for (const [outcome, title] of OUTCOMES) {
-    const { count, names } = loss[outcome] ?? { count: 0, names: [] };
+    const { count, names } = loss[outcome];
     yield `${title}: ${count}`;
     for (const name of names) yield `  ${name}`;
     if (count > names.length) yield `  and ${count - names.length} more`;

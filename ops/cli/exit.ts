@@ -1,6 +1,8 @@
 /** How a command ends: its exit code, and the one line that says why. */
+
 import { CommanderError } from 'commander';
 import { ConfigError } from '../../lib/config/problems.js';
+import { removalOf } from '../../lib/config/removed.js';
 import { ERRORS, type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { escapeControl } from './text.js';
 
@@ -66,7 +68,9 @@ function line(text: string): string {
 function usageFailure(error: CommanderError): Failure {
   const [first, hint] = error.message.replace(/^error: /, '').split('\n(');
   const guess = hint === undefined ? '' : `${hint.replace(/\)$/, '').replace(/^Did/, 'did')} `;
-  return { exit: Exit.usage, code: 'BAD_OPTION', what: line(first), remedy: `${line(`${guess}see --help`)}` };
+  const flag = /^unknown option '([\w-]+)/.exec(first)?.[1];
+  const remedy = (flag && removalOf(flag)) ?? line(`${guess}see --help`);
+  return { exit: Exit.usage, code: 'BAD_OPTION', what: line(first), remedy };
 }
 
 /** A failure of the command line itself, with a code or remedy that the bus's table of errors lacks. */

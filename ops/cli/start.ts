@@ -175,15 +175,6 @@ interface SettingWarning {
 /** Settings that are valid, but leave more open than the operator may think. */
 const SECURITY_WARNINGS: readonly SettingWarning[] = [
   {
-    setting: 'adminNeedsClaim',
-    // A token of an issuer is refused without rights, so beside an issuer only a secret leaves this open.
-    applies: (config) =>
-      (config.issuer === undefined ? needsTokens(config) : config.authSecret !== undefined) &&
-      !config.adminNeedsClaim,
-    message:
-      'a token without rights may purge dead letters, remove mailboxes and retire this node, and read and answer the tasks of others: remove the setting adminNeedsClaim',
-  },
-  {
     setting: 'rightsFile',
     applies: (config) => !needsTokens(config) && config.rightsFile !== undefined,
     message:

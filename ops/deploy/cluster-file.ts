@@ -7,6 +7,7 @@ import { reasonOf } from '../../lib/config/load.js';
 import { misreadingOf } from '../../lib/config/misreadings.js';
 import { nearest } from '../../lib/config/nearest.js';
 import { Problems } from '../../lib/config/problems.js';
+import { removalOf } from '../../lib/config/removed.js';
 import { parseYaml, YamlError } from '../../lib/config/yaml-file.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { textOfFile } from '../../lib/wire/text.js';
@@ -112,10 +113,8 @@ export function readClusterFile(path: string): ClusterFile {
     return node.items.filter(({ key }) => {
       if (names === undefined || names.includes(key.value)) return true;
       const guess = nearest(key.value, names);
-      refuse(
-        key,
-        `${JSON.stringify(key.value)} is unknown in ${what}${guess ? `; did you mean ${guess}?` : ''}`,
-      );
+      const advice = removalOf(String(key.value)) ?? (guess && `did you mean ${guess}?`);
+      refuse(key, `${JSON.stringify(key.value)} is unknown in ${what}${advice ? `; ${advice}` : ''}`);
       return false;
     });
   };

@@ -33,8 +33,7 @@ const RENEWAL = 180 * DAY;
 const TOKEN_LIFE = 365 * DAY;
 const DEFAULT_PORT = 8081;
 const ALL = ['**'];
-/** The commands of a deployment also call nodes of 0.4.0, which refuse a token with the right `resolve`. */
-const DEPLOYER = {
+const OPERATOR = {
   admin: true,
   publish: ALL,
   subscribe: [...ALL, '_agent.*', '_capability.*'],
@@ -42,8 +41,8 @@ const DEPLOYER = {
   send: { agents: ['*'], capabilities: ['*'] },
   capabilities: ['*'],
   quotas: ['*'],
+  resolve: ['*'],
 };
-const OPERATOR = { ...DEPLOYER, resolve: ['*'] };
 
 const newSecret = (): string => `${randomBytes(48).toString('base64url')}\n`;
 
@@ -160,14 +159,14 @@ export class Folder {
   }
 
   /** A token without a subject, so that several commands can use it at once. */
-  token(expiresIn: number, grant = DEPLOYER): Promise<string> {
+  token(expiresIn: number): Promise<string> {
     const secret = this.read('secrets/auth-secret').trimEnd();
-    return issueToken(secret, undefined, { expiresIn, grant });
+    return issueToken(secret, undefined, { expiresIn, grant: OPERATOR });
   }
 
   /** Also renews the operator's token. */
   async writeEnvironment(): Promise<void> {
-    this.#writeSecret('operator.token', await this.token(TOKEN_LIFE, OPERATOR));
+    this.#writeSecret('operator.token', await this.token(TOKEN_LIFE));
     const urls = this.file.hosts.map((host) => this.urlOf(host)).join();
     const at = (name: string): string => shellWord(join(this.path, name));
     const forAgents = `export FLOWBUS_URL=${urls}\nexport FLOWBUS_CA_FILE=${at('ca.pem')}\n`;

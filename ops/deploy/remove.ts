@@ -89,7 +89,7 @@ async function declareLost(
     },
   );
   if (!loss) return;
-  if (loss.resumed.count + loss.emptied.count + (loss.partial?.count ?? 0) > 0) {
+  if (loss.resumed.count + loss.emptied.count + loss.partial.count > 0) {
     if (!acceptsLoss) await deployment.runCommand(loss.node.host, 'cluster', 'declare-lost', host.node);
     confirm();
   }

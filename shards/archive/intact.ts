@@ -4,12 +4,11 @@ import { HEADER_SIZE, OFFSET_TOPIC_LENGTH } from '../../lib/wire/frame.js';
 import type { TaskRecord } from '../../lib/wire/task.js';
 import { MarkForm } from '../../lib/wire/task-mark.js';
 import { readUtf8 } from '../../lib/wire/text.js';
-import { isIntactPart } from '../mailboxes/part-frames.js';
 import { formOf, readMark, withRecord } from '../marks/mark.js';
 import { senderOf } from '../marks/mark-writer.js';
 import { type Database, damage } from './database.js';
 import { contentOf, partsOf } from './lookups.js';
-import { framesIn, headOfRow, type Row, recordOfBytes, storedSizeOf, viewOf } from './rows.js';
+import { framesIn, headOfRow, type Row, recordOfBytes, storedSizeOf } from './rows.js';
 
 const seeds = new Seeds();
 
@@ -32,14 +31,6 @@ export function areIntactMessages(record: TaskRecord, messages: Uint8Array): boo
     return false;
   }
   return checked === messages.length;
-}
-
-/** For a row from another node, because a node of 0.4.0 sends its rows unchecked. */
-export function hasIntactFrames({ record, messages, parts }: Row<Uint8Array>): boolean {
-  return (
-    areIntactMessages(recordOfBytes(record), messages) &&
-    framesIn(parts).every((frame) => isIntactPart(viewOf(frame)))
-  );
 }
 
 /** Null if the row is gone. Throws if it is damaged. It reads whole payloads, so call it only in the archive's thread. */

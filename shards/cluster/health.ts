@@ -78,7 +78,7 @@ export class Health {
   get canGiveUp(): boolean {
     const isFull = !this.givesUp && this.#disks.some(({ fault }) => fault === 'full');
     const needed = isFull ? this.#disks.reduce((sum, { bytes }) => sum + bytes, 0) : 0;
-    // A node of 0.4.0 reports no room, and would not take over.
+    // A node reports no room until one of its shards has measured the disk.
     return this.#parts.hosts().filter(({ sick, room = -1 }) => !sick && room >= needed).length >= HEIRS;
   }
 

@@ -47,7 +47,6 @@ const OF_EVERY_NODE: readonly ConfigName[] = [
   'agentNameClaim',
   'manyAgents',
   'rightsClaim',
-  'enforceExpiry',
 ];
 /** If one of these differs, a mailbox behaves differently after it has moved to another node. */
 const OF_HOMES: readonly ConfigName[] = [

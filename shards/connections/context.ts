@@ -42,7 +42,6 @@ export interface ConnectionContext {
   readonly heartbeatInterval: number;
   /** How long a finished task is kept (ms). */
   readonly archiveAge: number;
-  readonly adminNeedsClaim: boolean;
   /** The node refuses the other users of its machine. */
   readonly ownUserOnly: boolean;
   /** See `wantsGrants` in identity.ts. */

@@ -13,7 +13,7 @@ import { adminOf, type TaskClient } from './task-calls.js';
 
 /** Throws BAD_OPTION or FORBIDDEN. */
 export function inspectorOf(
-  { guard, adminNeedsClaim }: ConnectionContext,
+  { guard }: ConnectionContext,
   session: Session,
   call: (ListCall | ReadCall) & OnBehalf,
 ): TaskClient {
@@ -21,7 +21,7 @@ export function inspectorOf(
   const to = task === undefined ? (call as ListCall).filter.to : mailboxOfTask(task);
   if (!to) throw new FlowbusError('BAD_OPTION', 'inspect needs the filter to, or the address of a task.');
   const rights = guard.rightsOf(session.identity!);
-  const admin = new AdminRights(rights, adminNeedsClaim);
+  const admin = new AdminRights(rights);
   const client = { name: session.agent.agentId, rights, session, admin };
   const topic = topicOfTarget(to);
   if (adminOf(client, to) !== undefined && admin.mayRead(topic)) return client;

@@ -49,7 +49,7 @@ export async function routeOf(
 
 /** Undefined if the client may see all receivers. Throws FORBIDDEN_TOPIC if it has no right to the topic. */
 function viewerOf(context: ConnectionContext, rights: Rights, topic: string): Viewer | undefined {
-  if (new AdminRights(rights, context.adminNeedsClaim).scope('read') === undefined) return undefined;
+  if (new AdminRights(rights).scope('read') === undefined) return undefined;
   const { identity, sources } = rights;
   const refusal = rights.publishRefusal(topic, context.sessions.directory);
   const mayWatch = sources.every((one) => one.subscribe.has(topic) || watchedTopics(one).has(topic));

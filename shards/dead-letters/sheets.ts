@@ -4,8 +4,6 @@
  *
  *   letter  0 size of the cover (u32) · 4 the cover, as JSON · the publisher's frame · the payload, if that is in parts
  *   sheet   0 key of the letter (u64) · 8 index (u32) · 12 number of sheets (u32) · 16 bytes of the letter
- *
- * A node of 0.4.0 takes a box for the mailbox of an absent agent. So that node can keep the copy, and take over.
  */
 import { mailboxName } from '../../lib/mailbox.js';
 import {
@@ -85,7 +83,7 @@ export function sheetFrame(key: number, index: number, letter: Uint8Array): Uint
   });
 }
 
-/** Null for a message that a client has sent while a node of 0.4.0 had the box. */
+/** Null for a client's message. A stored box may have one from the time when a node of 0.4.0 was its home. */
 export function sheetOf({ from, bytes, start, end }: MailboxEntry): Sheet | null {
   const at = start + SHEET_START;
   if (from !== BUS_NAME || at + SHEET_HEADER > end) return null;

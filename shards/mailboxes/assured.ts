@@ -501,7 +501,7 @@ export class Assured {
   }
 }
 
-/** The error for a message, or null. A full group on a node of 0.4.0 may answer without a code. */
+/** The error for a message, or null. A message that no mailbox has stored must never get an ack. */
 function refusalOf(stored: number, code: ErrorCode | null): ErrorCode | null {
   return code === null && stored === 0 ? 'MAILBOX_FULL' : code;
 }

@@ -29,8 +29,8 @@ const WINDOW = 256 * 1024;
 const LEAST_BYTES = 1024;
 /** While this many letters wait to be written, no message expires, and a message that is refused on arrival gets no letter. */
 const MAX_BACKLOG = 16_384;
-/** Only a node of 0.4.0 applies these options to a box. The age is the longest `deadLetterAge`. */
-const BOX_OPTIONS = { ...NO_SETTINGS, maxAge: 365 * 86_400_000, maxMessages: 2 ** 30 };
+/** A box refuses no letter for their number. Its home replaces the limits on age and bytes. */
+const BOX_OPTIONS = { ...NO_SETTINGS, maxMessages: 2 ** 30 };
 
 /** Where a letter comes from. */
 interface Source {

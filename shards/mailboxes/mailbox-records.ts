@@ -71,8 +71,8 @@ const CODES: readonly (ErrorCode | null)[] = [
 const UNAVAILABLE = 4;
 const FULL = 2;
 /**
- * The limit `stored` refuses with LIMIT_REACHED, which nodes of 0.4.0 do not have in their list. So that error travels as
- * MAILBOX_FULL with this count of mailboxes. Those nodes ignore the counts of a refused message.
+ * The limit `stored` refuses with LIMIT_REACHED, which has no index. Nodes of 0.5.0 send and read that error as
+ * MAILBOX_FULL with this count of mailboxes.
  */
 const OVER_LIMIT = 0xff;
 

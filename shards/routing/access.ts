@@ -1,6 +1,6 @@
 /**
  * Applies an agent's rights to its messages. A topic is decided once, and a message then costs no allocation.
- * A session has no `Access` unless its token has rights, or the node has a rights file or `adminNeedsClaim`.
+ * A session has no `Access` unless the node requires tokens or has a rights file.
  *
  * Replies need no right. Instead the shard notes each request that it sends to the agent, and accepts answers
  * to those alone.

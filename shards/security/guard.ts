@@ -33,14 +33,14 @@ export class Guard {
   readonly refusals = new RefusalLog();
   readonly #parts: GuardParts;
   readonly #hasFile: boolean;
-  readonly #adminNeedsClaim: boolean;
+  readonly #needsTokens: boolean;
   #file: RightsFile = NO_RIGHTS_FILE;
   #onFile: () => void = () => {};
 
-  constructor(parts: GuardParts, hasFile: boolean, adminNeedsClaim: boolean) {
+  constructor(parts: GuardParts, hasFile: boolean, needsTokens: boolean) {
     this.#parts = parts;
     this.#hasFile = hasFile;
-    this.#adminNeedsClaim = adminNeedsClaim;
+    this.#needsTokens = needsTokens;
     this.awaitedFile = hasFile ? new Promise((resolve) => (this.#onFile = resolve)) : null;
   }
 
@@ -58,7 +58,7 @@ export class Guard {
   }
 
   rightsOf(identity: Identity): Rights {
-    return new Rights(identity, this.#file, this.#adminNeedsClaim);
+    return new Rights(identity, this.#file, this.#needsTokens);
   }
 
   /** Rejects with UNAUTHORIZED if the client needs a grant, and has none. */
@@ -137,9 +137,9 @@ export class Guard {
   }
 }
 
-/** With `adminNeedsClaim`, even a client that no grant limits must not hear events. */
-function isUnlimited({ sources, adminNeedsClaim }: Rights): boolean {
-  return sources.length === 0 && !adminNeedsClaim;
+/** If tokens are required, even a client that no grant limits must not hear events. */
+function isUnlimited({ sources, needsTokens }: Rights): boolean {
+  return sources.length === 0 && !needsTokens;
 }
 
 /**

@@ -32,7 +32,7 @@ interface Expiry {
   isWarned: boolean;
 }
 
-type ExpirySettings = Pick<BrokerConfig, 'enforceExpiry' | 'expiryGrace'>;
+type ExpirySettings = Pick<BrokerConfig, 'expiryGrace'>;
 
 export class TokenWatch {
   readonly revocations = new RevocationTable();
@@ -58,7 +58,7 @@ export class TokenWatch {
     const refusal = this.revocations.refusal(identity);
     if (refusal !== null) throw new FlowbusError('TOKEN_REVOKED', refusal);
     // The verifier tolerates a few seconds of clock skew, which may be more than the grace.
-    if (Date.now() >= this.#endOf(identity) + this.#settings.expiryGrace)
+    if (Date.now() >= endOf(identity) + this.#settings.expiryGrace)
       throw new FlowbusError('UNAUTHORIZED', 'the token has expired');
     return identity;
   }
@@ -70,7 +70,7 @@ export class TokenWatch {
   resuming(rights: Rights): void {
     const session = this.#sessions.locate(rights.identity.name);
     if (!(session instanceof Session) || session.liveness.lostAt === 0 || session.identity === null) return;
-    if (Date.now() < this.#endOf(session.identity)) return;
+    if (Date.now() < endOf(session.identity)) return;
     let refusal = rights.recordRefusal(session.agent);
     for (const pattern of session.patterns) refusal ??= listenRefusal(rights, pattern);
     // The queued events have passed the filter of the old rights, which may have been wider.
@@ -89,7 +89,7 @@ export class TokenWatch {
    * client that renews at each warning would never rest.
    */
   renewed(session: Session): void {
-    this.#watch(session, Math.min(WARNING, (this.#endOf(session.identity!) - Date.now()) / 2));
+    this.#watch(session, Math.min(WARNING, (endOf(session.identity!) - Date.now()) / 2));
   }
 
   /** Applies revocations that the primary has sent. */
@@ -114,17 +114,11 @@ export class TokenWatch {
   #watch(session: Session, warning: number): void {
     const { identity } = session;
     if (identity === null || this.#endIfRevoked(session)) return;
-    const at = this.#endOf(identity);
+    const at = endOf(identity);
     if (at === NEVER) return;
     const warnAt = at - warning;
     this.#expiries.set(identity, { at, warnAt, closeAt: null, isWarned: false });
     this.#due = Math.min(this.#due, warnAt);
-  }
-
-  /** The token's expiry, or NEVER if the token does not end its connection. */
-  #endOf({ grant, needsGrant, expiresAt }: Identity): number {
-    const ends = grant !== null || needsGrant || this.#settings.enforceExpiry;
-    return expiresAt !== null && ends ? expiresAt * 1000 : NEVER;
   }
 
   *#endRevoked(): Steps {
@@ -173,4 +167,8 @@ export class TokenWatch {
     } else this.#sessions.end(session, 'TOKEN_EXPIRED', message);
     return NEVER;
   }
+}
+
+function endOf({ expiresAt }: Identity): number {
+  return expiresAt === null ? NEVER : expiresAt * 1000;
 }

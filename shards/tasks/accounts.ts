@@ -53,8 +53,7 @@ export class Accounts {
     const left = spends ? await this.admit(index, task) : Number.POSITIVE_INFINITY;
     if (task.record.budget?.name === undefined || (spends && reserve?.tokens === 0)) return left;
     await this.#noteRefusal(task, this.named.reserve(index, task, run!, reserve ?? 'guess'));
-    // A worker of 0.4.0 sends no estimate, and a guess covers one call. With one token left, it runs one at a time.
-    return reserve === undefined ? Math.min(left, 1) : left;
+    return left;
   }
 
   async #noteRefusal<T>(task: Task, consent: Promise<T>): Promise<T> {

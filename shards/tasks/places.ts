@@ -3,14 +3,13 @@
  * waits for. mailbox-queue/tenant-limits.ts counts the places.
  *
  * The worker of a durable handler knows when all branches wait, so it frees the place and takes one again. For any other
- * handler, and for an SDK of 0.4.0, the home follows the waits for subtasks and answers. It holds back the end of such a
- * wait until the task has a place again.
+ * handler, the home follows the waits for subtasks and answers. It holds back the end of such a wait until the task
+ * has a place again.
  */
 import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import type { TaskAnswer } from '../../lib/wire/task.js';
 import type { Reply } from '../control/task-query.js';
 import { limitOf } from '../mailbox-queue/tenant-limits.js';
-import { capacityOf } from '../mailbox-queue/workers-needed.js';
 import { lost } from './access.js';
 import { hasEnded, isAsking, isAttemptOf } from './life.js';
 import { isHeld } from './settling.js';
@@ -25,9 +24,6 @@ const rereads = new WeakMap<Task, string>();
 /** The tasks whose read ended while they were in line. Their place may come before their next read does. */
 const betweenReads = new WeakSet<Task>();
 
-/** The durable attempts whose workers do not free their places themselves. */
-const followedRuns = new WeakMap<Task, string | undefined>();
-
 /** The limit that holds for the task's tenant now. A later submission may have changed it. */
 export function currentLimitOf(task: Task): number | undefined {
   const job = task.record.tenantConcurrency === undefined ? null : task.findJob();
@@ -37,8 +33,7 @@ export function currentLimitOf(task: Task): number | undefined {
 /** Call this when the handler may have begun or ended a wait, and when its lease is restored. */
 export function followWait(task: Task): void {
   const { head, record } = task;
-  if (record.tenantConcurrency === undefined) return;
-  if (!head.isDurable || followedRuns.get(task) === head.run)
+  if (record.tenantConcurrency !== undefined && !head.isDurable)
     setIdle(task, isAsking(record) || task.waitsForChild);
 }
 
@@ -76,20 +71,13 @@ export function isReread(parent: Task, child: string): boolean {
 
 /** Wraps the reply to a read with which the handler of `task` waits for an answer, or for one of its subtasks. */
 export function afterPlace(task: Task, call: ReadCall, reply: Reply): Reply {
-  if (task.record.tenantConcurrency === undefined) return reply;
   const { run, isDurable } = task.head;
-  if (isDurable && call.knowsPlace) return reply;
-  if (isDurable) {
-    followedRuns.set(task, run);
-    followWait(task);
-  }
+  if (task.record.tenantConcurrency === undefined || isDurable) return reply;
   const { worker } = task.record;
   const isOwn = call.task === task.record.address;
   let { after } = call;
   const endsWait = (answer: TaskAnswer): boolean =>
-    isOwn
-      ? answer.steps.some(({ kind }) => kind === 'answer') && (call.knowsPlace || !mayBlockParent(task))
-      : hasEnded(answer.task);
+    isOwn ? answer.steps.some(({ kind }) => kind === 'answer') : hasEnded(answer.task);
   const release = (answer: TaskAnswer): void => {
     if (!isAttemptOf(task.head, worker!, run!) || !isHeld(task)) reply.fail(lost(task));
     else if (!awaitsPlace(task)) reply.answer({ ...answer, more: undefined });
@@ -121,16 +109,6 @@ function hasPlace(task: Task, endWait = (): void => followWait(task)): boolean {
   freePlace(task);
   endWait();
   return !awaitsPlace(task);
-}
-
-/**
- * In an SDK of 0.4.0, a handler that is neither durable nor a subtask's keeps its worker's slot while it asks. A parent on
- * that worker may have the place, and wait for this slot. So the handler must go on, even beyond the limit.
- */
-function mayBlockParent(task: Task): boolean {
-  if (task.head.isDurable || task.record.parent !== null) return false;
-  const job = task.findJob();
-  return job?.consumer != null && capacityOf(job.consumer).parents > Number(job.consumer.isParent(job));
 }
 
 /** Resolves after `MAX_HOLD` at the latest. */

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
-import { joinWith, startSecured, tokenFor } from '../integration/security/secured.js';
+import { ADMIN, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';
 import { FAR_HOST, type Tab, useBrowser } from './dashboard.js';
 
 const LOGIN = { username: 'ops', password: 'word' };
@@ -54,7 +54,7 @@ describe('the dashboard behind a proxy', function () {
   async function signInAndWatch(tab: Tab): Promise<void> {
     await tab.signIn('wrong');
     await tab.sees('UNAUTHORIZED');
-    await tab.signIn(await tokenFor('operator'));
+    await tab.signIn(await tokenFor('operator', ADMIN));
     await tab.go('Messages');
     await tab.tapping();
     const agent = await joinWith(node, 'robot');
@@ -78,7 +78,7 @@ describe('the dashboard behind a proxy', function () {
   });
 
   it('needs no sign-in if the proxy adds a valid token', async () => {
-    const tab = await visit('/bus', { authorization: `Bearer ${await tokenFor('ann')}` });
+    const tab = await visit('/bus', { authorization: `Bearer ${await tokenFor('ann', ADMIN)}` });
     await tab.sees(/^ann on/);
   });
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { Grant } from '../../lib/security/grant.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
-import { call, startSecured, tokenFor } from '../integration/security/secured.js';
+import { ADMIN, call, startSecured, tokenFor } from '../integration/security/secured.js';
 import { tempDir } from '../support/temp-dir.js';
 import { PHONE, untilCount, useBrowser } from './dashboard.js';
 
@@ -37,7 +37,7 @@ describe("the dashboard's schedules", () => {
     await tab.rows('Schedules', 'poll-inbox').getByRole('link').click();
     await tab.sees('the previous run was still open');
     const link = tab.rows('Last runs', 'poll-inbox@').getByRole('link');
-    const root = await tokenFor('root');
+    const root = await tokenFor('root', ADMIN);
     await call(node, root, 'POST /v1/revocations/poller');
     await call(node, root, `POST /v1/tasks/${await link.innerText()}/cancel`);
     await tab.sees('the broker refused the task');

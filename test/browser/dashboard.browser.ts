@@ -14,6 +14,7 @@ import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { endAll, MAIN, Run } from '../integration/cli/run.js';
 import {
+  ADMIN,
   ChangingFile,
   call,
   joinWith,
@@ -49,7 +50,7 @@ describe('the dashboard of a cluster with tokens', function () {
       await startSecured({ ...config, node: 'node-b', shards: 1, dataDir: tempDir('b'), join }, options),
     );
     address = `http://${FAR_HOST}:${node.address.port}/`;
-    root = await tokenFor('root');
+    root = await tokenFor('root', ADMIN);
   });
   beforeEach(() => call(node, root, 'DELETE /v1/dead-letters?all=true'));
   afterEach(closeAgents);

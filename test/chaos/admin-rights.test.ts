@@ -96,7 +96,7 @@ for (const isCluster of [false, true])
     before(async () => {
       [root, red] = await Promise.all([tokenFor('root', { admin: true }), tokenFor('red-ops', RED)]);
       if (isCluster) {
-        const settings = { shards: 1, meshPort: 0, adminNeedsClaim: true };
+        const settings = { shards: 1, meshPort: 0 };
         bus = await start({ ...settings, node: 'node-a' });
         await start({ ...settings, node: 'node-b', shards: 2, join: bus.meshAddresses });
         await until('both nodes', async () => (await flowbus(root, 'cluster')).err.includes('rights count'));
@@ -404,12 +404,7 @@ for (const isCluster of [false, true])
       ['true in the token and read in the file', 'filed-reader', { admin: true }, reading],
       ['read in the token and topics in the file', 'filed-red', { admin: 'read' }, READS_TOPICS],
       ['admin: true', 'a', { admin: true }, EVERYTHING],
-      [
-        `no claim ${isCluster ? 'with' : 'without'} adminNeedsClaim`,
-        'a',
-        undefined,
-        isCluster ? [] : EVERYTHING,
-      ],
+      ['no claim', 'a', undefined, []],
     ] as const)
       it(`opens exactly the routes of ${title}`, async () => {
         const token = await tokenFor(agentId, grant);

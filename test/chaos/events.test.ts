@@ -40,7 +40,7 @@ describe('the events of the bus', function () {
   let names = 0;
 
   before(async () => {
-    const both = { meshPort: 0, adminNeedsClaim: true, history: ['**'], mailboxMessages: 400 };
+    const both = { meshPort: 0, history: ['**'], mailboxMessages: 400 };
     const options = { mesh, timing: { roundInterval: 400, forecastInterval: 50 } };
     a = await startSecured({ ...both, node: 'a', minShards: 4, dataDir, rightsFile: file.path }, options);
     early = await listen(await client(a, READER), FAILED);

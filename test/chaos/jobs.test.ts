@@ -8,7 +8,7 @@ import type { JobPage, JobRemoval, JobSummary } from '../../lib/telemetry/jobs.j
 import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
-import { call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';
+import { ADMIN, call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -32,7 +32,7 @@ for (const isCluster of [false, true])
       let serial = 0;
 
       before(async () => {
-        root = await tokenFor('root');
+        root = await tokenFor('root', ADMIN);
         config = { node: 'home', dataDir: tempDir('home') };
         if (isCluster) {
           const copied = { meshPort: 0, replicas: 2 };

@@ -9,6 +9,7 @@ import { closeAgents, isLive, nameOn, pidOf } from '../integration/broker/node.j
 import { TcpProxy } from '../integration/broker/proxy.js';
 import { Arrivals, counted, range } from '../integration/security/arrivals.js';
 import {
+  ADMIN,
   ChangingFile,
   call,
   joinWith,
@@ -241,7 +242,10 @@ describe('messages that wait for a rate', () => {
   it('are dropped when the token of their closed connection is revoked', async () => {
     const arrivals = await Arrivals.of(await joinWith(node, 'watcher'), 'revoked');
     await publishMany('leaked', 'revoked');
-    assert.equal((await call(node, await tokenFor('admin'), 'POST /v1/revocations/leaked')).status, 200);
+    assert.equal(
+      (await call(node, await tokenFor('admin', ADMIN), 'POST /v1/revocations/leaked')).status,
+      200,
+    );
     await until(
       'the drop',
       async () =>

@@ -32,7 +32,7 @@ describe('A named budget on one node', function () {
   }
 
   it('can be read by its owner and by admins of all topics, and erased only by those admins', async () => {
-    const node = await startSecured({ shards: 1, dataDir: tempDir('budget-rights'), adminNeedsClaim: true });
+    const node = await startSecured({ shards: 1, dataDir: tempDir('budget-rights') });
     running = node;
     await spend(await joinWith(node, 'desk'));
     const statusOf = async (agentId: string | undefined, grant: Grant | undefined, request: string) =>

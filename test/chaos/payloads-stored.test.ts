@@ -14,6 +14,7 @@ import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member } from '../integration/member.js';
 import { counted, range } from '../integration/security/arrivals.js';
 import {
+  ADMIN,
   type Bus,
   ChangingFile,
   call,
@@ -60,7 +61,7 @@ async function consume(bus: Bus, group: string): Promise<void> {
 }
 
 async function admin(bus: Bus, request: string): Promise<Record<string, unknown>> {
-  const { status, body } = await call(bus, await tokenFor('admin'), request);
+  const { status, body } = await call(bus, await tokenFor('admin', ADMIN), request);
   assert.equal(status, 200, JSON.stringify(body));
   return body;
 }
@@ -321,7 +322,7 @@ describe('the limit stored on two nodes', () => {
       ...['--data-dir', name, '--shards', '1', '--replicas', String(replicas)],
       ...['--rights-file', new ChangingFile({ limits: LIMITS }).path],
       ...['--auth-secret-file', new ChangingFile(SECRET).path],
-      ...['--mesh-secret', SECRET, '--admin-needs-claim', 'false'],
+      ...['--mesh-secret', SECRET],
     ];
     a = new Member(dir, runs, 'a', ...flags('a'), '--mesh-port', String(seed));
     b = new Member(dir, runs, 'b', ...flags('b'), '--join', `127.0.0.1:${seed}`, '--mesh-port', '0');

@@ -8,6 +8,7 @@ import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, Run } from '../integration/cli/run.js';
 import {
+  ADMIN,
   ChangingFile,
   call,
   joinWith,
@@ -76,7 +77,7 @@ describe('the tokens of a provider', () => {
       message: /"eve@example.com". Add an entry/,
     });
     assert.equal((await call(node, token, 'GET /v1/agents')).status, 401);
-    assert.equal((await call(node, await tokenFor('own'), 'GET /v1/mailboxes')).status, 200);
+    assert.equal((await call(node, await tokenFor('own'), 'GET /v1/agents')).status, 200);
   });
 
   it('get the rights in the claim that the setting names', async () => {
@@ -159,7 +160,7 @@ describe('the tokens of a provider', () => {
     const groups = [...Array.from({ length: 199 }, () => randomUUID()), 'red'];
     const token = await provider.sign({ sub: 'ann@example.com', groups });
     const agents = await Promise.all(['a', 'b', 'c', 'd'].map((name) => joinAs(name, token)));
-    const admin = await tokenFor('admin');
+    const admin = await tokenFor('admin', ADMIN);
     for (const agent of agents) {
       assert.equal(await outcomeOf(agent.subscribe('red.a', () => {})), 'ok');
       assert.equal(await outcomeOf(agent.subscribe('blue.a', () => {})), 'FORBIDDEN_TOPIC');

@@ -8,6 +8,7 @@ import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { range } from '../integration/security/arrivals.js';
 import {
+  ADMIN,
   ChangingFile,
   call,
   joinWith,
@@ -121,7 +122,11 @@ function limitsOfAnAsker(archiveSize: number, keptOf12: number): void {
         return new Uint8Array(300_000);
       };
       const isFull = async (): Promise<boolean> => {
-        const { body } = await call(node, await tokenFor('root'), 'GET /v1/tasks?capability=draw&state=done');
+        const { body } = await call(
+          node,
+          await tokenFor('root', ADMIN),
+          'GET /v1/tasks?capability=draw&state=done',
+        );
         return (body.tasks as unknown[]).length >= 3;
       };
       let pages: Task[] = [];

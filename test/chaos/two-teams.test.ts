@@ -77,7 +77,7 @@ describe('two teams on one bus', function () {
   before(async () => {
     operator = await tokenFor('operator');
     for (const [node, shards] of [['node-a', 4] as const, ['node-b', 2] as const]) {
-      const common = { rightsFile, adminNeedsClaim: true, history: ['**'], maxAttempts: 1, meshPort: 0 };
+      const common = { rightsFile, history: ['**'], maxAttempts: 1, meshPort: 0 };
       const join = nodes[0]?.meshAddresses ?? [];
       nodes.push(await startSecured({ ...common, node, shards, join, dataDir: tempDir('teams') }, { mesh }));
     }

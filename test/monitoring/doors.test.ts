@@ -7,7 +7,7 @@ import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { RawAgent } from '../integration/broker/raw-agent.js';
 import { DOORS } from '../integration/security/doors.js';
-import { call, joinWith, jsonWith, startSecured, tokenFor } from '../integration/security/secured.js';
+import { ADMIN, call, joinWith, jsonWith, startSecured, tokenFor } from '../integration/security/secured.js';
 import { fetchStream } from '../support/fetch-stream.js';
 import type { JsonClient } from '../support/json-client.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -28,7 +28,7 @@ describe('each door', () => {
 
   before(async () => {
     node = await startSecured({ dataDir: tempDir('doors'), history: ['open.past'] });
-    root = await tokenFor('root');
+    root = await tokenFor('root', ADMIN);
   });
   afterEach(() => Promise.all([closeAgents(), ...sockets.splice(0).map((socket) => socket.leave())]));
   after(() => node.stop());

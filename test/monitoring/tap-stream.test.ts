@@ -20,7 +20,7 @@ describe('the stream of a tap', () => {
   it('buffers a bounded amount for a reader that hangs, and then counts what it lost', async () => {
     const waiting: TappedMessage[] = [];
     let isClosed = false;
-    const rights = new Rights(withoutToken(null), NO_RIGHTS_FILE);
+    const rights = new Rights(withoutToken(null), NO_RIGHTS_FILE, false);
     const all = async ({ wanted }: Query<'tap'>): Promise<Answer<'tap'>> => {
       isClosed = wanted === null;
       return {

@@ -9,6 +9,7 @@ import { MESH_WORKER as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import {
+  ADMIN,
   ChangingFile,
   call,
   joinWith,
@@ -29,7 +30,10 @@ const RIGHTS = { agents: { filed: { admin: ['red.**'] } } };
 const SHARDS = 6;
 const MAX_RUNS = 5;
 
-const textsOf = (messages: readonly TappedMessage[]) => messages.map(({ payload }) => payload?.data).sort();
+/** No right covers the payload of a reply, so even an admin sees none. */
+const textOf = ({ topic, payload }: TappedMessage) =>
+  topic.startsWith('_reply.') && payload === null ? 'reply' : payload?.data;
+const textsOf = (messages: readonly TappedMessage[]) => messages.map(textOf).sort();
 
 describe('the tap of two nodes', function () {
   this.timeout(120_000);
@@ -46,7 +50,7 @@ describe('the tap of two nodes', function () {
 
   before(async () => {
     file = new ChangingFile(RIGHTS);
-    root = await tokenFor('root');
+    root = await tokenFor('root', ADMIN);
     a = await startSecured(
       { node: 'a', meshPort: 0, dataDir: tempDir('tap'), rightsFile: file.path },
       { mesh },
@@ -139,7 +143,7 @@ describe('the tap of two nodes', function () {
     const messages = await tap.accountsFor(9);
     const address = `_agent.${bob.agentId}`;
     assert.deepEqual(
-      messages.map((one) => [one.payload?.data, one.topic, one.from, one.node, one.assured]).sort(),
+      messages.map((one) => [textOf(one), one.topic, one.from, one.node, one.assured]).sort(),
       [
         ['direct', address, alice.agentId, 'a', false],
         ['http', 'jobs.2', 'root', 'b', true],
@@ -147,18 +151,18 @@ describe('the tap of two nodes', function () {
         ['mail', address, alice.agentId, 'a', true],
         ['no subscriber', 'unheard', bob.agentId, 'b', false],
         ['question', address, alice.agentId, 'a', false],
-        ['re: question', reply.topic, bob.agentId, 'b', false],
+        ['reply', reply.topic, bob.agentId, 'b', false],
         ['task', 'jobs.1', alice.agentId, 'a', true],
         ['{"n":1}', 'news', alice.agentId, 'a', false],
       ],
     );
-    const withText = (text: string) => messages.find(({ payload }) => payload?.data === text)!;
+    const withText = (text: string) => messages.find((one) => textOf(one) === text)!;
     const { lane, size, traceId, payload } = withText('{"n":1}');
     assert.deepEqual([lane, size, traceId, payload?.encoding], ['high', 7, TRACE, 'json']);
     const correlation = Buffer.from(reply.correlation!).toString('hex');
     assert.equal(withText('question').replyTo, reply.topic);
     assert.equal(withText('question').correlation, correlation);
-    assert.equal(withText('re: question').correlation, correlation);
+    assert.equal(withText('reply').correlation, correlation);
     for (const { time } of messages) assert.ok(time > began - 60_000 && time < Date.now() + 60_000);
     assert.deepEqual(tap.samples[0], { messages: [], leftOut: 0, missing: [] });
   });
@@ -178,7 +182,7 @@ describe('the tap of two nodes', function () {
     bob.publish('x.1', 'x low', { priority: 'low' });
     assert.deepEqual(textsOf(await pattern.accountsFor(2)), ['x low', 'x normal']);
     assert.deepEqual(textsOf(await lane.accountsFor(2)), ['x low', 'y low']);
-    assert.deepEqual(textsOf(await agent.accountsFor(3)), ['ask', 're: ask', 'to alice']);
+    assert.deepEqual(textsOf(await agent.accountsFor(3)), ['ask', 'reply', 'to alice']);
     assert.deepEqual(textsOf(await all.accountsFor(1)), ['x low']);
   });
 
@@ -193,13 +197,13 @@ describe('the tap of two nodes', function () {
     }
     await alice.publish('jobs.1', 'step 31', { assured: true, traceparent });
     const timeline = await tap.accountsFor(33);
-    const texts = timeline.map(({ payload }) => payload?.data);
+    const texts = timeline.map(textOf);
     assert.deepEqual(
-      texts.filter((text) => text !== 're: step 0'),
+      texts.filter((text) => text !== 'reply'),
       Array.from({ length: 32 }, (_, i) => `step ${i}`),
     );
     assert.deepEqual(
-      conversationOf(timeline[texts.indexOf('re: step 0')]),
+      conversationOf(timeline[texts.indexOf('reply')]),
       conversationOf(timeline[texts.indexOf('step 0')]),
     );
   });
@@ -336,9 +340,9 @@ describe('the tap of two nodes', function () {
     await untilOpenTaps(0);
     await openMany(8, root);
     assert.match(await refusalOf(root), /^LIMIT_REACHED root has 8 open taps/);
-    await openMany(8, await tokenFor('second'));
+    await openMany(8, await tokenFor('second', ADMIN));
     await untilOpenTaps(16);
-    assert.match(await refusalOf(await tokenFor('third')), /^LIMIT_REACHED The cluster has 16/);
+    assert.match(await refusalOf(await tokenFor('third', ADMIN)), /^LIMIT_REACHED The cluster has 16/);
     await closeTaps();
     await untilOpenTaps(0);
   });

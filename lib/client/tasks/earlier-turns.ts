@@ -82,7 +82,7 @@ export class EarlierTurns {
       return choiceOf(read, (listed.first as TurnPage).completeUntil);
     };
     const hasCopies = durable?.replay.checkpoints.has(COPIED_TURNS + key);
-    // A worker of 0.4.0 may have resumed the task, and stored the same turns in its own way.
+    // A stored task may have the same turns in both forms, if a worker of 0.4.0 once resumed it.
     if (hasCopies) durable!.replay.reach([TURNS + key]);
     const name = (hasCopies ? COPIED_TURNS : TURNS) + key;
     const stored = (await (durable?.steps.call({ name, fn: choose }) ?? choose())) as Choice | CopiedTurn[];

@@ -53,7 +53,7 @@ class EarlierTurns:
             return await choose()
         name = TURNS + key
         if COPIED_TURNS + key in durable.history.checkpoints:
-            # A worker of 0.4.0 may have resumed the task, and stored the same turns in its own way.
+            # A stored task may have the same turns in both forms, if a worker of 0.4.0 once resumed it.
             durable.history.reach([name])
             name = COPIED_TURNS + key
         durable.names.discard(name)  # An earlier call may have failed, or was cancelled.

@@ -12,7 +12,7 @@ from ._line import Event
 
 BROKEN = 1
 """Stands for the status of a request that got no response."""
-# Workers of release 0.4.0 may still get the task. They skip what follows this parameter of the content type.
+# Stored answers have this empty parameter before their origin, and workers of 0.5.0 look for both.
 _STEPS = ";steps="
 _ORIGIN = ";origin="
 

@@ -212,7 +212,10 @@ const READ = {
    * `after` is 1 if it has a place, and else 0.
    */
   place: choice(['free', 'take'] as const),
-  /** For a wait of a task with `tenantConcurrency`: a durable handler uses `place`, and any other has lent its slot. */
+  /**
+   * For a wait of a task with `tenantConcurrency`: a durable handler uses `place`, and any other has lent its slot. Only
+   * a home of 0.5.0 reads this. Later ones expect it of every worker.
+   */
   knowsPlace: flag,
   /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No steps come. */
   spends: flag,

@@ -8,7 +8,7 @@ import { canQueryOf } from './query.js';
 
 export async function can({ query }: HttpCall, { context }: HttpApi): Promise<Explanation> {
   const question = canQueryOf(query);
-  const { queries, guard, authorise, adminNeedsClaim, tokens } = context;
+  const { queries, guard, authorise, tokens } = context;
   const { directory } = context.sessions;
   const presumed = presumedIdentity(question.agentId);
   // Without tokens, no client has a subject.
@@ -18,7 +18,7 @@ export async function can({ query }: HttpCall, { context }: HttpApi): Promise<Ex
   const { name, subject = name } = identity;
   const before = Math.max(tokens.revocations.before(name), tokens.revocations.before(storedNameOf(subject)));
   return {
-    ...explain(guard.rightsOf(identity), question, { directory, adminNeedsClaim }),
+    ...explain(guard.rightsOf(identity), question, directory),
     token: authorise === null ? 'not-required' : known === undefined ? 'unknown' : 'session',
     revokedBefore: before * 1000 || undefined,
     tokenSubject: known?.subject === name ? undefined : known?.subject,

@@ -108,7 +108,7 @@ export class HttpRouter {
     const token = route.needs === 'nothing' ? null : tokenOf(call, route);
     const identity = route.needs === 'nothing' ? withoutToken(null) : await this.#identify(token);
     const rights = guard.rightsOf(identity);
-    const admin = new AdminRights(rights, this.#api.context.adminNeedsClaim);
+    const admin = new AdminRights(rights);
     const refusal = refusalOf(route, req.method, admin);
     if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
     const value = await handler({ ...call, rights, admin, token }, this.#api);

@@ -48,7 +48,7 @@ class TapStream {
     this.#context = context;
     this.#filter = filter;
     this.#identity = call.rights.identity;
-    this.#scope = new AdminRights(call.rights, context.adminNeedsClaim).scope('read');
+    this.#scope = new AdminRights(call.rights).scope('read');
     this.#writer = new EventWriter(call);
     const heartbeat = setInterval(() => this.#writer.beat(null), HEARTBEAT).unref();
     call.res.once('close', () => {
@@ -119,9 +119,9 @@ class TapStream {
 
   /** Throws if the token has ended, or if the rights file has changed the topics that the reader may see. */
   #currentRights(): AdminRights {
-    const { authorise, tokens, guard, adminNeedsClaim } = this.#context;
+    const { authorise, tokens, guard } = this.#context;
     if (authorise !== null) tokens.accepted(this.#identity);
-    const admin = new AdminRights(guard.rightsOf(this.#identity), adminNeedsClaim);
+    const admin = new AdminRights(guard.rightsOf(this.#identity));
     if (admin.refusal('topics', 'read') === null && isDeepStrictEqual(admin.scope('read'), this.#scope))
       return admin;
     throw new FlowbusError(

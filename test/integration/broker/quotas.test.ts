@@ -4,6 +4,7 @@ import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { Command, Run } from '../cli/run.js';
 import {
+  ADMIN,
   ChangingFile,
   call,
   joinWith,
@@ -139,7 +140,7 @@ describe('quotas on a node with four shards', () => {
     assert.deepEqual(first, { op: 'quota', ref: 1, granted: true, epoch: String(first.epoch) });
     const second = ask('take', 'b');
     await untilQuota(node, quota, 1, 1);
-    const { out } = await run('quota', 'ls', '--token', await tokenFor('admin'));
+    const { out } = await run('quota', 'ls', '--token', await tokenFor('admin', ADMIN));
     assert.match(out, /^json .* 1 of 500 +1,200 of 20,000 +1 of 1 +1 .*s +-$/m);
     assert.match(out, /^json +script +high +1,200 .*agent:w/m);
     const { lines } = await run('quota', 'ls', '--json', '--token', await tokenFor('half-admin'));

@@ -15,7 +15,7 @@ import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents } from '../broker/node.js';
 import { Command, endAll, Run } from '../cli/run.js';
-import { call, joinWith, SECRET, startSecured, tokenFor } from '../security/secured.js';
+import { ADMIN, call, joinWith, SECRET, startSecured, tokenFor } from '../security/secured.js';
 import type { Step } from './acp-agent.js';
 import { Desk, hasEnded, reportOf, resultOf, speaking } from './attached.js';
 
@@ -241,7 +241,7 @@ describe('flowbus attach (long)', () => {
     await until('the question', () => question !== undefined);
     const { body } = await call(
       node,
-      await tokenFor('root'),
+      await tokenFor('root', ADMIN),
       `GET /v1/tasks/${encodeURIComponent(question!.address!)}`,
     );
     const { deadlineAt, createdAt } = body.task as { deadlineAt: number; createdAt: number };

@@ -19,7 +19,7 @@ import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents } from '../broker/node.js';
 import { Command, endAll } from '../cli/run.js';
-import { call, joinWith, startSecured, tokenFor } from '../security/secured.js';
+import { ADMIN, call, joinWith, startSecured, tokenFor } from '../security/secured.js';
 import { artifactsOf, BridgeRun, fetchWith, linesOf, message, send, statusOf } from './bridge-callers.js';
 
 const SCHEMA = { type: 'object', required: ['change'] };
@@ -88,7 +88,7 @@ describe('flowbus bridge (long)', () => {
 
   before(async () => {
     node = await startSecured({ dataDir: tempDir('bridge') });
-    root = await tokenFor('root');
+    root = await tokenFor('root', ADMIN);
     ann = await tokenFor('ann', { send: { capabilities: ['*'] } });
     const options = ['--max-body', '1MiB', '--allowed-origins', 'https://app.example', '--issuer', ISSUER];
     bridge = await BridgeRun.start(node.url, options, { FLOWBUS_TOKEN: root });

@@ -8,7 +8,7 @@ import { startBroker, type TestBroker } from '../../../ops/testing/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { until } from '../../support/until.js';
 import { closeAgents, nameOn } from '../broker/node.js';
-import { call, joinWith, SECRET, startSecured, tokenFor } from '../security/secured.js';
+import { ADMIN, call, joinWith, SECRET, startSecured, tokenFor } from '../security/secured.js';
 
 describe('a request over HTTP', () => {
   let node: RunningNode;
@@ -39,7 +39,7 @@ describe('a request over HTTP', () => {
       meshSecret: SECRET,
       join: [node.meshAddresses[0]],
     });
-    token = await tokenFor('admin');
+    token = await tokenFor('admin', ADMIN);
   });
   after(async () => {
     await closeAgents();

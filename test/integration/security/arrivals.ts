@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { Agent } from '../../../lib/client/index.js';
 import { until } from '../../support/until.js';
-import { type Bus, call, tokenFor } from './secured.js';
+import { ADMIN, type Bus, call, tokenFor } from './secured.js';
 
 /** A full bucket has the messages of a second, and each of four shards may hold those of 20 ms more. */
 const BURST = 1.08;
@@ -13,7 +13,7 @@ export function range(count: number): number[] {
 
 /** The sum over all workers of the samples that begin with `flowbus_` and `start`, and have `label`. */
 export async function counted(bus: Bus, start: string, label = ''): Promise<number> {
-  const { body } = await call(bus, await tokenFor('monitor'), 'GET /metrics');
+  const { body } = await call(bus, await tokenFor('monitor', ADMIN), 'GET /metrics');
   const lines = String(body.text).split('\n');
   const samples = lines.filter((line) => line.startsWith(`flowbus_${start}`) && line.includes(label));
   return samples.reduce((sum, line) => sum + Number(line.slice(line.lastIndexOf(' ') + 1)), 0);

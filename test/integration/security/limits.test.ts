@@ -11,7 +11,16 @@ import { EventReader } from '../broker/event-reader.js';
 import { closeAgents, nameOn } from '../broker/node.js';
 import { RawAgent } from '../broker/raw-agent.js';
 import { Arrivals, counted, range } from './arrivals.js';
-import { ChangingFile, call, joinWith, jsonWith, outcomeOf, startSecured, tokenFor } from './secured.js';
+import {
+  ADMIN,
+  ChangingFile,
+  call,
+  joinWith,
+  jsonWith,
+  outcomeOf,
+  startSecured,
+  tokenFor,
+} from './secured.js';
 
 const ALL = { publish: ['**'], subscribe: ['**'], groups: ['*'], send: { agents: ['*'] } };
 
@@ -45,7 +54,7 @@ describe('limits of agents and types', () => {
   before(async () => {
     file = new ChangingFile({ limits: LIMITS });
     node = await startSecured({ rightsFile: file.path, dataDir: tempDir('limits'), verifyChecksums: true });
-    admin = await tokenFor('admin');
+    admin = await tokenFor('admin', ADMIN);
   });
   afterEach(closeAgents);
   after(() => node.stop());

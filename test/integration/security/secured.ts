@@ -17,15 +17,12 @@ export interface Bus {
   readonly url: string;
 }
 
-/**
- * Starts a node with four shards that accepts the tokens of `tokenFor`. The caller must stop it. A token without rights
- * is an admin here, so that a test can act and inspect with one token. defaults.test.ts covers the default.
- */
+/** Starts a node with four shards that accepts the tokens of `tokenFor`. The caller must stop it. */
 export function startSecured(
   config: Partial<BrokerConfig> = {},
   options: StartOptions = {},
 ): Promise<RunningNode> {
-  const secured = { authSecret: SECRET, meshSecret: SECRET, adminNeedsClaim: false };
+  const secured = { authSecret: SECRET, meshSecret: SECRET };
   return startBroker({ shards: 4, ...secured, ...config }, options);
 }
 
@@ -33,6 +30,18 @@ export function startSecured(
 export function tokenFor(agentId: string | undefined, grant?: Grant, expiresIn?: number): Promise<string> {
   return issueToken(SECRET, agentId, { grant, expiresIn });
 }
+
+/** All that a token without rights may do, and admin actions too. */
+export const ADMIN: Grant = {
+  admin: true,
+  publish: ['**'],
+  subscribe: ['**', '_agent.*', '_capability.*'],
+  groups: ['*'],
+  send: { agents: ['*'], capabilities: ['*'] },
+  capabilities: ['*'],
+  quotas: ['*'],
+  resolve: ['*'],
+};
 
 /** An agent of the SDK that `closeAgents` ends. */
 export async function joinWith(

@@ -57,7 +57,6 @@ describe('An application', function () {
     node = await startSecured({
       dataDir: tempDir('apps'),
       manyAgents: true,
-      adminNeedsClaim: true,
       rightsFile,
     });
     root = await tokenFor('root', { admin: true, capabilities: ['*'] });

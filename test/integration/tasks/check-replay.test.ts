@@ -11,7 +11,7 @@ import { until } from '../../support/until.js';
 import { closeAgents, join } from '../broker/node.js';
 import { endAll, type Run } from '../cli/run.js';
 import { startCluster } from '../member.js';
-import { joinWith, startSecured } from '../security/secured.js';
+import { ADMIN, joinWith, startSecured } from '../security/secured.js';
 
 type Handler = (task: RunningTask) => Promise<unknown>;
 
@@ -190,7 +190,7 @@ describe('checkReplay()', function () {
         code: 'FORBIDDEN',
         message: /admin: "read"/,
       });
-    checker = await joinWith(node, 'keyless');
+    checker = await joinWith(node, 'keyless', ADMIN);
     assert.match(await verdictsOf(refund()), /^unknown: The check cannot read.*encryptionKey/);
   });
 

@@ -14,7 +14,15 @@ import { closeAgents } from '../broker/node.js';
 import { Command, endAll } from '../cli/run.js';
 import { artifactsOf, BridgeRun, linesOf, message, send } from '../doors/bridge-callers.js';
 import { FLOWBUS, McpWindow } from '../doors/mcp-window.js';
-import { ChangingFile, call, joinWith, jsonWith, startSecured, tokenFor } from '../security/secured.js';
+import {
+  ADMIN,
+  ChangingFile,
+  call,
+  joinWith,
+  jsonWith,
+  startSecured,
+  tokenFor,
+} from '../security/secured.js';
 import { Curl } from './http-callers.js';
 import { succeed } from './raw-callers.js';
 
@@ -79,7 +87,8 @@ describe('the history of tasks', () => {
     new Curl(bus, await tokenFor(name, grant));
 
   async function cli(name: string, line: string, exit = 0, bus = node): Promise<Command> {
-    const command = new Command(['task', ...line.split(' '), '--token', await tokenFor(name)], bus.url);
+    const token = await tokenFor(name, name === 'root' ? ADMIN : undefined);
+    const command = new Command(['task', ...line.split(' '), '--token', token], bus.url);
     assert.equal(await command.exit(), exit, command.err);
     return command;
   }
@@ -89,7 +98,7 @@ describe('the history of tasks', () => {
   }
 
   async function archived(bus: RunningNode): Promise<number> {
-    const { body } = await call(bus, await tokenFor('root'), 'GET /metrics');
+    const { body } = await call(bus, await tokenFor('root', ADMIN), 'GET /metrics');
     const samples = [...String(body.text).matchAll(/^flowbus_archive_tasks\S* (\d+)$/gm)];
     return samples.reduce((sum, [, value]) => sum + Number(value), 0);
   }
@@ -162,7 +171,7 @@ describe('the history of tasks', () => {
       startSecured({ dataDir: tempDir('history') }),
       startSecured({ dataDir: tempDir('history'), taskAge: 1000, archiveAge: 3_600_000, rightsFile }),
     ]);
-    root = await curlOf('root');
+    root = await curlOf('root', ADMIN);
     const early = await joinWith(hasty, 'early');
     await early.work('echo', (task) => task.text());
     for (const id of ['old', 'reused']) await finish(early, 'echo', 'long ago', { id, labels: { use: '1' } });

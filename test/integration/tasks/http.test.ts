@@ -6,7 +6,7 @@ import type { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
-import { ChangingFile, call, startSecured, tokenFor } from '../security/secured.js';
+import { ADMIN, ChangingFile, call, startSecured, tokenFor } from '../security/secured.js';
 import { attempt, Curl, joinWorker } from './http-callers.js';
 import { jobOf, succeed } from './raw-callers.js';
 
@@ -40,7 +40,7 @@ describe('tasks over HTTP', () => {
   before(async () => {
     const rightsFile = new ChangingFile(FILE).path;
     node = await startSecured({ dataDir: tempDir('task-http'), rightsFile, expiryGrace: 100 });
-    root = await tokenFor('root');
+    root = await tokenFor('root', ADMIN);
     curl = new Curl(node, root);
   });
   beforeEach(async () => {

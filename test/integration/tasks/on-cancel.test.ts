@@ -9,7 +9,7 @@ import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, nameOn } from '../broker/node.js';
 import { Run } from '../cli/run.js';
-import { call, joinWith, jsonWith, outcomeOf, startSecured, tokenFor } from '../security/secured.js';
+import { ADMIN, call, joinWith, jsonWith, outcomeOf, startSecured, tokenFor } from '../security/secured.js';
 import { begin, succeed } from './raw-callers.js';
 
 const DURABLE = { durable: true, suspendAfter: 0 };
@@ -76,7 +76,7 @@ describe('A clean-up', function () {
 
   before(async () => {
     node = await startSecured({ dataDir: tempDir('on-cancel'), retryBase: 1 });
-    root = await tokenFor('root');
+    root = await tokenFor('root', ADMIN);
   });
   after(() => node.stop());
   beforeEach(async () => {

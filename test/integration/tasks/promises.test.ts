@@ -16,7 +16,7 @@ import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents } from '../broker/node.js';
 import { Run } from '../cli/run.js';
-import { call, joinWith, outcomeOf, startSecured, tokenFor } from '../security/secured.js';
+import { ADMIN, call, joinWith, outcomeOf, startSecured, tokenFor } from '../security/secured.js';
 
 const DAY = 86_400_000;
 const codeOf = (error: { code: string }): string => error.code;
@@ -63,7 +63,7 @@ describe('A task that waits', function () {
 
   before(async () => {
     node = await startSecured({ shards: 2, dataDir: tempDir('promises'), mailboxSize: 4 * 1024 * 1024 });
-    root = await tokenFor('root');
+    root = await tokenFor('root', ADMIN);
   });
   beforeEach(async () => {
     to = { capability: `order-${++serial}` };
@@ -160,7 +160,10 @@ describe('A task that waits', function () {
       await agent.resolve(to, 'b', 'b');
       await until('the question', async () => (await task.refresh()).question !== null);
       await agent.resolve(to, 'a', 'a');
-      assert.deepEqual((await checkReplay(agent, to.capability, handler)).problems, []);
+      assert.deepEqual(
+        (await checkReplay(await joinWith(node, 'checker', ADMIN), to.capability, handler)).problems,
+        [],
+      );
       await task.answer('yes');
       await task.result();
       assert.deepEqual([...winners], ['b']);

@@ -24,7 +24,7 @@ async function chat(task: RunningTask): Promise<string> {
 
 describe('The turns of a conversation', function () {
   this.timeout(60_000);
-  const settings = { shards: 2, adminNeedsClaim: true, fsync: 'interval' } as const;
+  const settings = { shards: 2, fsync: 'interval' } as const;
   let dataDir: string;
   let node: RunningNode;
   let root: string;

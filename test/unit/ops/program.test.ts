@@ -74,6 +74,7 @@ describe('cli program', () => {
         ['sub', 'a', '--cuont', '1'],
         /unknown option '--cuont' \(BAD_OPTION\): did you mean --count\? see --help$/,
       ],
+      [['start', '--admin-needs-claim=true'], /unknown option .* remove it: .*flowbus token --admin/],
       [['bus'], /unknown command 'bus' \(BAD_OPTION\): did you mean sub\?|unknown command 'bus'/],
       [['bench'], /unknown command 'bench'/],
       [['help', 'nope'], /^flowbus: unknown command 'nope' \(BAD_OPTION\): see --help$/],

@@ -161,15 +161,10 @@ describe('the commands for rights', () => {
     });
 
     it('says that the token is unknown, and applies the rules that hold for everybody', async () => {
-      const { exit, out } = await can('guest admin --admin-needs-claim false');
+      const { exit, out } = await can('guest publish news');
       assert.equal(exit, 0);
       assert.match(out, /^yes: .*\n {2}token +unknown, .*\n {2}rights file +no entry .*\n.*--agent-token\n$/);
-      for (const question of [
-        'admin',
-        'admin --admin-needs-claim',
-        'publish system.agent.x',
-        'subscribe _agent.x',
-      ])
+      for (const question of ['admin', 'publish system.agent.x', 'subscribe _agent.x'])
         assert.equal((await can(`guest ${question}`)).exit, 1, question);
     });
 
@@ -197,16 +192,12 @@ describe('the commands for rights', () => {
     const warned = (config: Parameters<typeof makeConfig>[0]) =>
       securityWarnings(makeConfig(config)).map(({ setting }) => setting);
     assert.deepEqual(warned({}), []);
-    const lax = { adminNeedsClaim: false };
-    assert.deepEqual(warned({ authSecret: SECRET, ...lax }), ['adminNeedsClaim']);
     assert.deepEqual(warned({ authSecret: SECRET, rightsFile }), []);
     assert.deepEqual(warned({ rightsFile }), ['rightsFile']);
-    assert.deepEqual(warned({ jwksFile: 'keys.pem', rightsFile, ...lax }), ['adminNeedsClaim']);
     const provider = { jwksUrl: 'https://id.example/keys' };
     assert.deepEqual(warned(provider), ['tokenAudience']);
     assert.deepEqual(warned({ ...provider, tokenAudience: 'bus' }), []);
-    const issuer = { issuer: ['https://id.example'], tokenAudience: 'bus', ...lax };
+    const issuer = { issuer: ['https://id.example'], tokenAudience: 'bus' };
     assert.deepEqual(warned(issuer), []);
-    assert.deepEqual(warned({ ...issuer, authSecret: SECRET }), ['adminNeedsClaim']);
   });
 });

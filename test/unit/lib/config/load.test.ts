@@ -338,6 +338,11 @@ describe('configuration', () => {
     assert.match(refused({ file: file('constructor: 1\n') }), /no such setting/);
   });
 
+  it('says what to do about a removed setting, whatever its value', () => {
+    assert.match(refused({ file: file('adminNeedsClaim: true\n') }), /remove it: .*flowbus token --admin/);
+    assert.match(refused({ env: { FLOWBUS_ENFORCE_EXPIRY: 'false' } }), /remove it: .*renews the token/);
+  });
+
   it('refuses unknown FLOWBUS_ variables, with a guess', () => {
     assert.equal(
       refused({ env: { FLOWBUS_SHARD: '2' } }),
@@ -395,7 +400,7 @@ describe('configuration', () => {
       [`authSecret: *${SECRET.replaceAll(' ', '-')}`, /line 1: .*names no anchor/],
       [`authSecret: “${SECRET}”`, /line 1: .*curly quotes/],
       [`authSecret: \${THE_SECRET_OF_THE_BUS_IN_PRODUCTION}`, /not replaced .* set FLOWBUS_AUTH_SECRET/],
-      ['port: 1\n---\nadminNeedsClaim: true', /line 2: .*second document/],
+      ['port: 1\n---\nallowUnauthenticated: true', /line 2: .*second document/],
       ['<<: { port: 1 }', /line 1: .*merge keys/],
     ] as const) {
       const message = refused({ file: file(text) });
@@ -405,7 +410,10 @@ describe('configuration', () => {
   });
 
   it('ends a comment at a lone carriage return', () => {
-    assert.equal(loadConfig({ file: file('# bus\radminNeedsClaim: true\r') }).adminNeedsClaim, true);
+    assert.equal(
+      loadConfig({ file: file('# bus\rallowUnauthenticated: true\r') }).allowUnauthenticated,
+      true,
+    );
   });
 
   it('explains why a file cannot be read', () => {

@@ -11,7 +11,7 @@ import { NO_RIGHTS_FILE } from '../../../../lib/security/rights-file.js';
 /** The rights of the agent `red-1`. Each of `filed` is an entry of the file that applies to it. */
 function adminOf(grant: Grant | null, ...filed: Grant[]): AdminRights {
   const file = { ...NO_RIGHTS_FILE, agents: filed.map((one) => ['red-*', one] as const) };
-  return new AdminRights(new Rights({ ...withoutToken('red-1'), grant }, file), false);
+  return new AdminRights(new Rights({ ...withoutToken('red-1'), grant }, file));
 }
 
 describe('AdminRights', () => {

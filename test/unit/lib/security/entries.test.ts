@@ -81,7 +81,7 @@ describe('entries by subject and by claim', () => {
     for (const [text, message] of mistakes) assert.throws(() => parseRightsText(text), { message }, text);
   });
 
-  it('leave a file without them the digest that nodes of 0.4.0 report', () => {
+  it('leave a file without them the digest that nodes of 0.5.0 report', () => {
     const older = '{"agents":[["a",{"publish":["b"]}]],"types":[],"limits":{"agents":[],"types":[]}}';
     const digest = digestOf(parseRightsFile({ agents: { a: { publish: 'b' } } }));
     assert.equal(digest, hash('sha256', older, 'hex').slice(0, 16));
@@ -101,7 +101,7 @@ describe('a token that needs a grant', () => {
       const rights = rightsOf({}, file);
       assert.match(rights.admissionRefusal()!, /the subject "ann@example.com". Add an entry/);
       assert.notEqual(rights.subscribeRefusal('a'), null);
-      assert.notEqual(new AdminRights(rights, false).refusal('cluster', 'read'), null);
+      assert.notEqual(new AdminRights(rights).refusal('cluster', 'read'), null);
     }
   });
 

@@ -103,6 +103,7 @@ describe('The folder of flowbus deploy', () => {
       '  dataDir: /x',
       '  host: 10.0.0.1',
       '  logFormat: pretty',
+      '  adminNeedsClaim: true',
     ];
     writeFileSync(at('cluster.yaml'), `\ufeff${lines.join('\r\n')}`);
     const command = new Command(['deploy', 'apply', '--dir', folder.path], null);
@@ -116,6 +117,7 @@ describe('The folder of flowbus deploy', () => {
       /9: remove dataDir/,
       /10: host must/,
       /11: remove logFormat/,
+      /12: "adminNeedsClaim" .* remove it/,
     ];
     assert.equal(command.err.trim().split('\n').length, mistakes.length, command.err);
     for (const { source } of mistakes) assert.match(command.err, new RegExp(`cluster.yaml line ${source}`));

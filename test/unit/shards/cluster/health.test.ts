@@ -87,7 +87,7 @@ describe('The health of a node', () => {
   for (const [why, other] of [
     ['is sick too', { ...WELL, sick: 'its disk is full' }],
     ['has no room for its backlog', { room: 512 }],
-    ['runs 0.4.0', {}],
+    ['has not measured its disk', {}],
   ] as const)
     it(`keeps its mailboxes on a full disk if one of the two other nodes ${why}`, async () => {
       node.disk = full;

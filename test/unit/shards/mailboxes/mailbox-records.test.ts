@@ -18,7 +18,7 @@ describe('a stored record', () => {
     assert.deepEqual(codes, [null, 'PAYLOAD_TOO_LARGE', 'MAILBOX_UNAVAILABLE', 'MAILBOX_UNAVAILABLE']);
   });
 
-  it('gives the limit stored the index of MAILBOX_FULL, which nodes of 0.4.0 know', () => {
+  it('gives the limit stored the index of MAILBOX_FULL, as nodes of 0.5.0 do', () => {
     const records = new StoredRecords();
     records.add(1, 0, 'LIMIT_REACHED');
     records.add(3, 0, 'MAILBOX_FULL');

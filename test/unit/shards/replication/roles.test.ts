@@ -77,7 +77,7 @@ describe('A request to a copy', () => {
     ],
   ];
   for (const [request, encoded] of forms)
-    it(`travels as in 0.4.0 if it is ${request.kind}`, () => {
+    it(`travels as in 0.5.0 if it is ${request.kind}`, () => {
       assert.deepEqual(encodeRequest(request), encoded);
       assert.deepEqual(decodeRequest(encodeRequest(request)), request);
     });

@@ -104,15 +104,15 @@ describe('TokenWatch', () => {
     assert.deepEqual(await at(40 * SECOND, holder), ['TOKEN_EXPIRED']);
   });
 
-  it('visits no session for a token without the claim', async () => {
-    const holder = await begin(SECOND, { grant: null });
+  it('visits no session before a token is due', async () => {
+    const holder = await begin(YEAR);
     const all = mock.method(node.shards[0].sessions, 'all');
-    assert.deepEqual(await at(YEAR, holder), []);
+    assert.deepEqual(await at(SECOND, holder), []);
     assert.equal(all.mock.callCount(), 0);
   });
 
-  it('ends a token without the claim under enforceExpiry', async () => {
-    const holder = await begin(SECOND, { grant: null }, { enforceExpiry: true, expiryGrace: 0 });
+  it('ends a token without the claim', async () => {
+    const holder = await begin(SECOND, { grant: null }, { expiryGrace: 0 });
     assert.deepEqual(await at(SECOND, holder), ['expires in 0', 'TOKEN_EXPIRED']);
   });
 
