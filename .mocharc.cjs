@@ -5,17 +5,27 @@ const CLEAN = ['leftovers', 'no-extra-certificates'];
 const PRECOMPILED = [...CLEAN, 'support/precompiled'];
 const FOR_CHAOS = [...PRECOMPILED, 'chaos/precompiled-helpers'];
 
+// One file of test/integration/ for each way into the broker: the SDK, JSON, HTTP and the command line.
+const DOORS = [
+  'integration/tasks/asking.test',
+  'integration/tasks/http.test',
+  'integration/broker/messages.test',
+  'integration/broker/json-mailboxes.test',
+  'integration/cli/task.test',
+];
+
 // Mocha starts the files in this order, so the slowest come first.
 const QUICK = [
-  'simulation/*.test',
   'data-dirs/*.test',
-  'integration/**/*.test',
+  'simulation/*.test',
+  ...DOORS,
   'unit/shards/**/*.test',
   'unit/!(shards)/**/*.test',
   'unit/*.test',
 ];
+const INTEGRATION = ['integration/tasks/*.test', 'integration/*.test', 'integration/!(tasks)/**/*.test'];
 
-// The files of test/chaos/ that every change must pass. `.ci/run --release` runs all.
+// The files of test/chaos/ that every change must pass.
 const MAIN_FAULTS = [
   'assured',
   'kill',
@@ -33,7 +43,7 @@ const MAIN_FAULTS = [
   'archive',
   'stored-once',
   'two-teams',
-];
+].map((file) => `chaos/${file}.test`);
 
 // The files whose long tests every change must pass: copies, votes, majorities, retiring, and the wire between nodes.
 const CLUSTER = [
@@ -54,21 +64,35 @@ const SYSTEMS = [
   'unit/lib/config/*.test',
 ];
 
+const ALL_CHAOS = ['chaos/**/*.test'];
+const BROWSER = ['browser/dashboard.browser', 'browser/**/!(dashboard).browser'];
+
 const NOT_LONG = { grep: '^(?!.*\\(long\\))', jobs: 3, hooks: [...PRECOMPILED, 'properties'] };
 const ONLY_LONG = { fgrep: '(long)', jobs: 2, timeout: 300_000, hooks: [...PRECOMPILED, 'properties'] };
+const USUAL_FAULTS = { grep: '^(?!.*\\((alone|long)\\))', jobs: 2, hooks: FOR_CHAOS };
 
 // A suite runs its `files` without those in `except`. `hooks` are modules of test/.
 const SUITES = {
   quick: { files: QUICK, ...NOT_LONG },
+  integration: { files: INTEGRATION, except: DOORS, ...NOT_LONG },
   systems: { files: SYSTEMS, ...NOT_LONG },
   cluster: { files: CLUSTER, ...ONLY_LONG },
   long: {
-    files: ['chaos/simulator.test', 'chaos/**/!(simulator).test', ...QUICK],
+    files: [
+      'chaos/simulator.test',
+      'chaos/**/!(simulator).test',
+      ...INTEGRATION,
+      ...QUICK.filter((file) => !DOORS.includes(file)),
+    ],
     except: CLUSTER,
     ...ONLY_LONG,
   },
-  chaos: { files: ['chaos/**/*.test'], jobs: 2, hooks: FOR_CHAOS },
-  faults: { files: MAIN_FAULTS.map((file) => `chaos/${file}.test`), jobs: 2, hooks: FOR_CHAOS },
+  faults: { files: MAIN_FAULTS, ...USUAL_FAULTS },
+  'chaos-1': { files: ['chaos/**/[a-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
+  'chaos-2': { files: ['chaos/**/[!a-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
+  alone: { files: ALL_CHAOS, fgrep: '(alone)', hooks: FOR_CHAOS },
+  // For runs by hand. It repeats tests of the four suites above, and of `long`.
+  chaos: { files: ALL_CHAOS, jobs: 2, hooks: FOR_CHAOS },
   manual: { files: ['manual/**/*.test'], jobs: 2, hooks: CLEAN },
   package: {
     files: ['package/npm.package', 'package/**/!(npm).package'],
@@ -82,7 +106,8 @@ const SUITES = {
     jobs: 2,
     hooks: ['leftovers', 'support/precompiled'],
   },
-  browser: { files: ['browser/dashboard.browser', 'browser/**/!(dashboard).browser'], jobs: 2 },
+  browser: { files: BROWSER, grep: '^(?!.*\\(alone\\))', jobs: 2 },
+  'browser-alone': { files: BROWSER, fgrep: '(alone)' },
   monitoring: { files: ['monitoring/**/*.test'], jobs: 2 },
   bench: { files: ['bench/**/*.bench'] },
   fuzz: { files: ['fuzz/**/*.fuzz'], timeout: 840_000, hooks: CLEAN },

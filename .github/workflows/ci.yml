@@ -1,4 +1,4 @@
-# Runs .ci/run for every change. A tag, or a start by hand, also runs the slow checks of a release.
+# Runs the parts of .ci/run side by side. A tag, or a start by hand, also runs those of a release.
 name: CI
 
 on:
@@ -12,7 +12,14 @@ permissions:
 jobs:
   check:
     runs-on: ubuntu-latest
-    timeout-minutes: ${{ (github.ref_type == 'tag' || github.event_name == 'workflow_dispatch') && 180 || 60 }}
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        part: >-
+          ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'workflow_dispatch')
+          && '["quick", "integration", "faults", "python", "browser", "upgrade", "package", "long", "chaos-1", "chaos-2", "alone", "programs", "bench"]'
+          || '["quick", "integration", "faults", "python", "browser"]') }}
     container:
       # .ci/run installs Debian's packages as root.
       image: node:26-bookworm
@@ -22,7 +29,6 @@ jobs:
       options: --privileged --init --shm-size 4g
     env:
       DEBIAN_FRONTEND: noninteractive
-      IS_RELEASE: ${{ github.ref_type == 'tag' || github.event_name == 'workflow_dispatch' }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -40,11 +46,7 @@ jobs:
           init-shell: none
           generate-run-shell: false
 
-      - if: env.IS_RELEASE != 'true'
-        run: .ci/run
-
-      - if: env.IS_RELEASE == 'true'
-        run: .ci/run --release
+      - run: .ci/run ${{ matrix.part }}
 
   # .ci/run needs Debian, so this job runs only the tests that depend most on the system.
   macos:

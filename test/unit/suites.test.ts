@@ -32,7 +32,9 @@ describe('.ci/run', () => {
     .map((path) => ({ built: `dist/test/${path.replace(/ts$/, 'js')}`, text: read(`test/${path}`) }));
 
   before(() => {
-    const names = [...read('.ci/run').matchAll(/^ *suite env SUITE=(\w+)/gm)].map(([, name]) => name);
+    const names = [...read('.ci/run').matchAll(/^ *(?:mocha |suite env SUITE=)([\w-]+)/gm)].map(
+      ([, name]) => name,
+    );
     const args = ['--eval', LOOK_UP, 'quick', ...new Set(names)];
     suites = JSON.parse(execFileSync(process.execPath, args, { cwd: ROOT, encoding: 'utf8' }));
   });
@@ -51,9 +53,11 @@ describe('.ci/run', () => {
     );
   });
 
-  it('looks for long tests once in every suite that leaves them out', () => {
-    const { quick, chaos, cluster, long } = suites;
-    assert.deepEqual([...cluster.files, ...long.files].sort(), [...quick.files, ...chaos.files].sort());
+  it('looks for long tests, and for those that run alone, once in every suite that leaves them out', () => {
+    const filesOf = (...names: string[]) => names.flatMap((name) => suites[name].files).sort();
+    const chaos = ['faults', 'chaos-1', 'chaos-2'];
+    assert.deepEqual(filesOf('cluster', 'long'), filesOf('quick', 'integration', ...chaos));
+    assert.deepEqual(filesOf('alone'), filesOf(...chaos));
   });
 
   it('gets the imitation through LIKE, also in the processes that tests start', function () {
@@ -66,10 +70,28 @@ describe('.ci/run', () => {
     );
   });
 
-  it('refuses an unknown argument', () => {
-    for (const args of [['--quick'], [''], ['--release', 'more']]) {
+  it('refuses an unknown part', () => {
+    for (const args of [['--release'], [''], ['quick', 'more']]) {
       const { status, stderr } = spawnSync(join(ROOT, '.ci/run'), args, { encoding: 'utf8' });
-      assert.deepEqual([status, stderr], [2, 'usage: .ci/run [--release]\n']);
+      assert.equal(status, 2);
+      assert.match(stderr, /^usage: /);
     }
+  });
+
+  it('has commands for each part, and the workflow runs the same parts', () => {
+    const script = read('.ci/run');
+    const [everyChange, releaseOnly] = [...script.matchAll(/^[A-Z_]+=\((.*)\)$/gm)].map(([, list]) =>
+      list.split(' '),
+    );
+    const all = [...everyChange, ...releaseOnly];
+    assert.deepEqual(
+      [...script.matchAll(/^ {4}([\w-]+)\)$/gm)].map(([, part]) => part),
+      all,
+    );
+    const lists = [...read('.github/workflows/ci.yml').matchAll(/'(\[.*\])'/g)];
+    assert.deepEqual(
+      lists.map(([, list]) => JSON.parse(list)),
+      [all, everyChange],
+    );
   });
 });

@@ -29,7 +29,7 @@ console.log('hit');
 """
 TO = flowbus.capability("review")
 PATIENCE = 120
-# Each fault needs a cluster of its own, so only `.ci/run --release` tries them all.
+# Each fault needs a cluster of its own, so only `check --all-faults` tries them all.
 FAULTS = ["power-cut", *(["kill", "isolation", "rolling-restart"] if os.getenv("ALL_FAULTS") else [])]
 
 
