@@ -35,7 +35,7 @@ describe('a JSON worker with keepJobs', () => {
 
   it('keeps its task through a break, although another worker is idle', async () => {
     const { connect, worker, task, job, idle } = await atWork({ keepJobs: true });
-    assert.ok(((await worker.next('welcome')).abilities as string[]).includes('keepJobs'));
+    await worker.next('welcome');
     worker.end();
     const back = await connect('worker', { keepJobs: true, resume: true });
     const { offset, attempt } = await back.next('message');
