@@ -20,8 +20,6 @@ export class BrokerProcess {
   readonly startedIn: number;
   /** The first process. All other processes of the broker descend from it. */
   readonly pid: number;
-  /** The mesh worker, if the bus has a separate process for it. */
-  readonly meshPid: number | null;
   readonly role: Role<BrokerOperations>;
   /** The processes at the start that the bench has not killed. The death of one spoils the run. */
   #expected: readonly number[];
@@ -30,14 +28,13 @@ export class BrokerProcess {
     role: Role<BrokerOperations>,
     server: { url: string; version: string; address: string | null },
     startedIn: number,
-    { pids, meshPid }: { pids: number[]; meshPid: number | null },
+    { pids }: { pids: number[] },
   ) {
     this.url = server.url;
     this.version = server.version;
     this.address = server.address;
     this.startedIn = startedIn;
     this.pid = pids[0];
-    this.meshPid = meshPid;
     this.role = role;
     this.#expected = pids;
   }
@@ -76,8 +73,8 @@ export class BrokerProcess {
 
   /** The process ids of the shards that run now. */
   async shards(): Promise<number[]> {
-    const { pids, meshPid } = await this.role.ask('processes', null);
-    return pids.filter((pid) => pid !== this.pid && pid !== meshPid);
+    const { pids } = await this.role.ask('processes', null);
+    return pids.filter((pid) => pid !== this.pid);
   }
 
   /** Kills a random shard. Returns false if no shard runs. */

@@ -27,7 +27,7 @@ const POLL_INTERVAL = 2;
 const WARMING_REQUESTS = 16;
 
 const LATENCIES = ['p50', 'p95', 'p99'].map((name): FigureShape => ({ name, unit: 'us' }));
-const [CPU, ...CPU_PARTS] = ['cpuPerDelivery', 'cpuNear', 'cpuNearMesh', 'cpuFar', 'cpuFarMesh'].map(
+const [CPU, ...CPU_PARTS] = ['cpuPerDelivery', 'cpuNear', 'cpuFar'].map(
   (name): FigureShape => ({ name, unit: 'ns' }),
 );
 

@@ -68,18 +68,14 @@ export function costs(before: Usage, after: Usage, rate: number): Record<string,
   );
 }
 
-/** The processes behind each CPU figure. A cluster adds figures for each node and each mesh worker. */
+/** The processes behind each CPU figure. A cluster adds figures for each node. */
 function partsOf(nodes: readonly BrokerProcess[]): Record<string, readonly number[]> {
   const [near, far = near] = nodes;
   if (near === far) return { cpuPerDelivery: [near.pid] };
-  const mesh = (figure: string, { meshPid }: BrokerProcess) =>
-    meshPid === null ? {} : { [figure]: [meshPid] };
   return {
     cpuPerDelivery: nodes.map(({ pid }) => pid),
     cpuNear: [near.pid],
-    ...mesh('cpuNearMesh', near),
     cpuFar: [far.pid],
-    ...mesh('cpuFarMesh', far),
   };
 }
 

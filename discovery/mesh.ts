@@ -22,6 +22,7 @@ export async function startMesh(options: MeshOptions, gateway: MeshGateway): Pro
   const listen = addressOf(host, port);
   const libp2p = await createHost({ key: identity.key, listen, announce, mdns, secrets, allow, admits });
   const node = new MeshNode(options.node, libp2p, identity, gateway, timing, options.log, randomInt);
+  if (options.onExcuses !== undefined) node.onExcuses = options.onExcuses;
   await node.start(join, mdns, options.lastRefusal);
   return node;
 }

@@ -1,6 +1,6 @@
 /** This node in the mesh. It wires connections, links, gossip, the directory and the dialer together. */
 import { FlowbusError } from '../lib/errors.js';
-import { type ClusterNode, MAX_NODE_RECORD, type MeshGateway } from '../lib/mesh.js';
+import { type ClusterNode, type Excuse, MAX_NODE_RECORD, type MeshGateway } from '../lib/mesh.js';
 import { sleep } from '../lib/repeating.js';
 import { tooOld } from '../lib/wire/protocol.js';
 import { Admission } from './admission.js';
@@ -19,6 +19,7 @@ import { hostAndPort, parseAddress } from './network/address.js';
 import { PeerConnections } from './network/connections.js';
 import { CURE_FOR_TWINS, dial, isUnreachable } from './network/dial.js';
 import { Dialer, type DialRefusal, type Source } from './network/dialer.js';
+import { excuseOf } from './network/excuses.js';
 import { Gossip } from './network/gossip.js';
 import type { Host } from './network/host.js';
 import type { Identity } from './network/identity.js';
@@ -51,6 +52,7 @@ const MAX_LOGGED = 256;
 export class MeshNode implements RunningMesh {
   readonly peerId: string;
   readonly addresses: readonly string[];
+  onExcuses: (excuses: readonly Excuse[]) => void = () => {};
   readonly #name: string;
   readonly #host: Host;
   readonly #identity: Identity;
@@ -73,6 +75,7 @@ export class MeshNode implements RunningMesh {
   #remembered: readonly Contact[] = [];
   readonly #strangersDueAt = clock() + STRANGERS;
   #contactsChanged = false;
+  #excusesChanged = false;
   #isClosing = false;
   #repairedAt: number;
   #timers: NodeJS.Timeout[] = [];
@@ -110,6 +113,7 @@ export class MeshNode implements RunningMesh {
     this.#admission = new Admission(this.#dialer, log, clock());
     host.listeners.onInbound = () => this.#admission.visited(clock());
     host.listeners.onTooOld = (address) => this.#refuseAsTooOld(`a node at ${hostAndPort(address).host}`);
+    host.listeners.onExcuse = (text) => this.#onExcuse(text);
     host.listeners.onTwin = () => this.onTwins(this.peerId);
   }
 
@@ -268,6 +272,7 @@ export class MeshNode implements RunningMesh {
 
   onAttached(node: string, peer: string): void {
     this.#log.debug({ other: node, peer }, 'mesh: linked');
+    this.#excusesChanged = true;
     this.#replica.connected(node);
   }
 
@@ -281,6 +286,7 @@ export class MeshNode implements RunningMesh {
 
   onDetached(node: string, peer: string, reason: Error | null): void {
     this.#log.debug({ other: node, peer, reason: reason?.message }, 'mesh: stream lost');
+    this.#excusesChanged = true;
     if (!(reason instanceof FlowbusError) || reason.code !== 'NODE_TOO_OLD') return;
     this.#connections.refuseAsTooOld(peer, node);
     this.#links.giveUp(node);
@@ -375,6 +381,21 @@ export class MeshNode implements RunningMesh {
     return true;
   }
 
+  #onExcuse(text: string): void {
+    for (const { node, session, peerSession } of this.#links.all())
+      if (text === excuseOf(peerSession, session)) this.#links.excuse(node);
+  }
+
+  #reportExcuses(): void {
+    this.#excusesChanged = false;
+    const excuses = this.#links.all().flatMap(({ node, session, peerSession }) => {
+      const text = excuseOf(session, peerSession);
+      const addresses = this.#contacts.get(node)?.addresses ?? [];
+      return addresses.map((address) => ({ ...hostAndPort(address), text }));
+    });
+    this.onExcuses(excuses.filter(({ port }) => port > 0 && port < 65_536));
+  }
+
   #onGossip(bytes: Uint8Array): void {
     try {
       this.#replica.receive(null, decodeMessage(bytes), clock());
@@ -394,7 +415,7 @@ export class MeshNode implements RunningMesh {
       const contact = decodeContact(value);
       if (before !== undefined && before.peer !== contact.peer) this.#dialer.forget(before.peer);
       this.#contacts.set(node, contact);
-      this.#contactsChanged = true;
+      this.#contactsChanged = this.#excusesChanged = true;
       this.#learn(contact);
     } catch (error) {
       this.#log.warn({ err: error, other: node }, 'mesh: the contact of a node cannot be read');
@@ -446,6 +467,7 @@ export class MeshNode implements RunningMesh {
     this.#connections.tick();
     this.#links.tick();
     if (this.#isClosing) return;
+    if (this.#excusesChanged) this.#reportExcuses();
     this.#dialer.tick(clock());
     this.#checkAdmission();
   }

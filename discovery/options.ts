@@ -1,6 +1,6 @@
 /** The options of the mesh, and the interface of a running mesh. */
 import type { Socket } from 'node:net';
-import { brokenAfter, type ClusterNode, type Mesh } from '../lib/mesh.js';
+import { brokenAfter, type ClusterNode, type Excuse, type Mesh } from '../lib/mesh.js';
 import { type ReplicaTiming, TIMING } from './directory/replica.js';
 import { LINK_TIMING, type LinkTiming } from './link/links.js';
 import { DIALER_TIMING, type DialerTiming } from './network/dialer.js';
@@ -83,6 +83,8 @@ export interface MeshOptions {
   admits?: ((socket: Socket) => boolean) | undefined;
   /** The last `refusal`, when the mesh restarts in a running node. Undefined when the node itself starts. */
   lastRefusal?: string | null;
+  /** Gets the excuses for all linked nodes, whenever they change. */
+  onExcuses?(excuses: readonly Excuse[]): void;
   log: MeshLog;
   timing?: MeshTiming;
 }

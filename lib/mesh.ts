@@ -20,6 +20,16 @@ export function brokenAfter(failoverAfter: number): number {
   return Math.max(5000, failoverAfter + 2500);
 }
 
+/**
+ * A node's primary sends `text` to this port of a linked node while the mesh worker is held up, for example by a long turn
+ * of shard 0. That node then takes the silence for no failure.
+ */
+export interface Excuse {
+  readonly host: string;
+  readonly port: number;
+  readonly text: string;
+}
+
 /** The settings of a node that decide which rights its clients have. */
 export interface NodeRights {
   /** Whether clients need a token. */

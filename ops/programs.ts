@@ -1,4 +1,4 @@
 import { fileURLToPath } from 'node:url';
 
-/** The bundle of mesh-worker.ts, see build/programs.ts. */
-export const MESH_WORKER = fileURLToPath(new URL('../programs/mesh-worker/main.js', import.meta.url));
+/** The bundle of first-shard.ts, which has the mesh worker, see build/programs.ts. */
+export const MESH_WORKER = fileURLToPath(new URL('../programs/first-shard/main.js', import.meta.url));

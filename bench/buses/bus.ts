@@ -79,8 +79,6 @@ export interface BusServer {
 export interface Member {
   /** The address at which other nodes join. */
   readonly address: string;
-  /** The process that talks to other nodes. Null if the bus has no separate one. */
-  pid(): number | null;
   /** Whether there is a link with another node. */
   linked(): Promise<boolean>;
 }

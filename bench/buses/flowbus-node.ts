@@ -26,7 +26,6 @@ async function memberOf(node: RunningNode): Promise<Member> {
   if (address === undefined) throw new Error('the mesh worker did not start');
   return {
     address,
-    pid: () => node.meshProcess()?.pid ?? null,
     async linked() {
       const response = await fetch(`${node.url.replace(/^ws/, 'http')}/v1/cluster`);
       const { nodes } = (await response.json()) as { nodes: ClusterNode[] };
@@ -72,10 +71,7 @@ export async function start({
   const server = {
     url: node.url,
     version: version(),
-    pids: () =>
-      [process.pid, ...node.processes().map(({ pid }) => pid), node.meshProcess()?.pid].filter(
-        (pid) => pid !== undefined,
-      ),
+    pids: () => [process.pid, ...node.processes().map(({ pid }) => pid)].filter((pid) => pid !== undefined),
     stop,
   };
   if (cluster === null) return server;

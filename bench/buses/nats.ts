@@ -157,7 +157,6 @@ export async function startMember(
     ...server,
     member: {
       address,
-      pid: () => null,
       async linked() {
         const response = await fetch(`http://127.0.0.1:${monitor}/routez`);
         return ((await response.json()) as { num_routes: number }).num_routes > 0;

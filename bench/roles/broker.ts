@@ -20,10 +20,9 @@ const operations = {
     return { url: server.url, version: server.version, address: server.member?.address ?? null };
   },
 
-  /** The server's process ids in a stable order, and the id of its mesh worker. */
-  processes(): { pids: number[]; meshPid: number | null } {
-    const { pids, member } = running();
-    return { pids: pids(), meshPid: member?.pid() ?? null };
+  /** The server's process ids in a stable order. */
+  processes(): { pids: number[] } {
+    return { pids: running().pids() };
   },
 
   /** Whether there is a link with another node. */

@@ -27,6 +27,8 @@ export class Conversation implements FrameReceiver, Wire {
   isOver = false;
   /** Monotonic milliseconds. */
   readonly begunAt: number;
+  /** The last input, and the last sign of life. That may also be an excuse. */
+  readAt: number;
   heardAt: number;
   /** -Infinity before the first ping. */
   pingedAt = Number.NEGATIVE_INFINITY;
@@ -44,7 +46,7 @@ export class Conversation implements FrameReceiver, Wire {
     this.stream = stream;
     this.greeting = greeting;
     this.begunAt = clock();
-    this.heardAt = this.begunAt;
+    this.readAt = this.heardAt = this.begunAt;
     this.#links = links;
     this.#reader = new FrameReader(this);
     this.#clock = clock;
@@ -54,7 +56,7 @@ export class Conversation implements FrameReceiver, Wire {
   /** Handles bytes from the stream. Never throws. */
   read(chunk: Uint8Array): void {
     if (this.isOver) return;
-    this.heardAt = this.#clock();
+    this.readAt = this.heardAt = this.#clock();
     this.bytesIn += chunk.length;
     try {
       this.#reader.read(chunk);

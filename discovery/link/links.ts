@@ -20,6 +20,8 @@ export interface LinkTiming {
   silence: number;
   /** A link is given up after this long without a stream. */
   patience: number;
+  /** A silent peer can be excused for this long. Then it hangs, and is not merely slow. */
+  excused: number;
 }
 
 export const LINK_TIMING: LinkTiming = {
@@ -28,6 +30,7 @@ export const LINK_TIMING: LinkTiming = {
   measure: 10_000,
   silence: 3500,
   patience: 30_000,
+  excused: 7000,
 };
 
 export interface LinksObserver {
@@ -117,6 +120,18 @@ export class MeshLinks {
       if (link !== null) yield { node: link.node, heardAt };
   }
 
+  /** The links that have a stream. */
+  all(): Link[] {
+    return [...this.#conversations.values()].flatMap(({ link }) => link ?? []);
+  }
+
+  /** The node lives, but cannot speak right now. */
+  excuse(node: string): void {
+    const conversation = this.#attached(this.#byNode.get(node)!.peer)!;
+    const now = this.#clock();
+    if (now - conversation.readAt < this.#timing.excused) conversation.heardAt = now;
+  }
+
   /** Sends a directory message. Returns false if the node has no stream, or its stream is full. */
   sendDirectory(node: string, message: Uint8Array): boolean {
     const link = this.#byNode.get(node);
@@ -192,7 +207,7 @@ export class MeshLinks {
 
   /** The queues of the links that have a stream. */
   get outgoing(): Outgoing[] {
-    return [...this.#conversations.values()].flatMap(({ link }) => link?.outgoing ?? []);
+    return this.all().map(({ outgoing }) => outgoing);
   }
 
   // Called by conversations.

@@ -38,8 +38,8 @@ function groupsOf(controller: string, read: ReadFile): ReadGroup[] {
   return groups;
 }
 
-/** The cores that this process can keep busy, rounded up. */
-export function usableCores(read: ReadFile = readOrEmpty, cores: number = availableParallelism()): number {
+/** The CPU quota of each group that has one, in cores and rounded up. */
+function quotasOf(read: ReadFile): number[] {
   const quotas = groupsOf('cpu', read).map((readGroup) => {
     // Version 2 has both numbers in one file.
     const limit = readGroup('cpu.max', 'cpu.cfs_quota_us');
@@ -47,7 +47,16 @@ export function usableCores(read: ReadFile = readOrEmpty, cores: number = availa
     return Math.ceil(Number(quota) / Number(period));
   });
   // "max" and -1 stand for no limit.
-  return Math.min(cores, ...quotas.filter((quota) => quota > 0));
+  return quotas.filter((quota) => quota > 0);
+}
+
+export function hasCpuQuota(read: ReadFile = readOrEmpty): boolean {
+  return quotasOf(read).length > 0;
+}
+
+/** The cores that this process can keep busy, rounded up. */
+export function usableCores(read: ReadFile = readOrEmpty, cores: number = availableParallelism()): number {
+  return Math.min(cores, ...quotasOf(read));
 }
 
 /**

@@ -12,8 +12,8 @@ import { FOR_NODE, licenceIn } from './bundle.ts';
 import { write } from './dist.ts';
 
 const PROGRAMS = {
-  shard: 'dist/shards/worker.js',
-  'mesh-worker': 'dist/ops/mesh-worker.js',
+  shard: 'dist/ops/shard.js',
+  'first-shard': 'dist/ops/first-shard.js',
   cli: 'dist/ops/cli/bundle-entry.js',
 };
 

@@ -19,6 +19,8 @@ export class Pulse {
   #dueAt = 0;
   /** The time of the oldest report without an answer. */
   #askedAt: number | null = null;
+  /** When the gateway was last seen running. Null if it never was. */
+  #gatewayUpAt: number | null = null;
 
   constructor(exchange: Exchange, writer: MailboxWriter, archiveLosses: () => readonly ArchiveLoss[]) {
     this.#archiveLosses = archiveLosses;
@@ -32,6 +34,17 @@ export class Pulse {
     return now - (this.#askedAt ?? now) >= hungAfter(this.#exchange.settings.failoverAfter);
   }
 
+  /**
+   * The gateway has died with shard 0, whose successor reads its journal first. By now the other nodes go on without
+   * this one.
+   */
+  get isGatewayGone(): boolean {
+    return (
+      this.#gatewayUpAt !== null &&
+      this.#time.now - this.#gatewayUpAt >= this.#exchange.settings.failoverAfter
+    );
+  }
+
   answered(canGiveUp: boolean): void {
     this.#askedAt = null;
     this.#writer.canGiveUp = canGiveUp;
@@ -42,6 +55,7 @@ export class Pulse {
     const { gateway, clock } = this.#exchange;
     const disk = gateway && this.#writer.diskState;
     const now = this.#time.advance(clock);
+    if (gateway?.up) this.#gatewayUpAt = now;
     if (disk === null || (now < this.#dueAt && disk.fault === this.#fault)) return;
     this.#fault = disk.fault;
     this.#dueAt = now + INTERVAL;

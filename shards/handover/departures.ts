@@ -75,6 +75,8 @@ export interface TurnTerms {
   readonly onlyUnsettled: boolean;
   /** By slot: for how many more tied agents the shard has file descriptors. */
   readonly spare: readonly number[];
+  /** Shard 0 leaves its core to the mesh worker, and keeps only the agents that are tied to its mailboxes. */
+  readonly sparesFirst?: boolean;
 }
 
 interface Departure {
@@ -126,7 +128,7 @@ export class Departures {
   *#misplaced(active: number, terms: TurnTerms | undefined): Steps<Departure[]> {
     const { sessions, exchange, affinity } = this.#parts;
     const spare = terms && [...terms.spare];
-    const placement = Placement.over(active);
+    const placement = Placement.over(active, terms?.sparesFirst);
     const recent: Departure[] = [];
     const quiet: Departure[] = [];
     for (const session of terms?.onlyUnsettled ? affinity.unsettled : sessions.all()) {

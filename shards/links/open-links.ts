@@ -15,13 +15,15 @@ export interface LinksOptions {
   socketsDir: string;
   /** For 'shared-memory': the node's segment, laid out for `workers` workers. */
   segment?: AttachedSegment;
+  /** For 'shared-memory': another worker that runs in this process. */
+  mate?: number;
   /** For 'shared-memory'. By default a poison record is skipped. */
   onPoison?: OnPoison;
 }
 
 /** The links can be written at once, and read after `start()`. Throws BAD_CONFIG if the options conflict. */
 export async function openLinks(options: LinksOptions): Promise<GaugedLinks> {
-  const { kind, slot, workers, socketsDir, segment, onPoison } = options;
+  const { kind, slot, workers, socketsDir, segment, mate, onPoison } = options;
   if (!Number.isInteger(slot) || slot < 0 || slot >= workers) {
     throw new RangeError(`slot must be 0 to ${workers - 1}, not ${slot}`);
   }
@@ -29,5 +31,5 @@ export async function openLinks(options: LinksOptions): Promise<GaugedLinks> {
   if (segment === undefined || segment.sizes.workers !== workers) {
     throw new FlowbusError('BAD_CONFIG', `Links of kind shared-memory need a segment of ${workers} workers.`);
   }
-  return new RingLinks({ slot, segment, socketsDir, onPoison });
+  return new RingLinks({ slot, segment, socketsDir, mate, onPoison });
 }

@@ -142,6 +142,8 @@ export interface RingLinksOptions {
   slot: number;
   segment: AttachedSegment;
   socketsDir: string;
+  /** Another worker that runs in this process. */
+  mate?: number;
   onPoison?: OnPoison;
 }
 
@@ -179,7 +181,13 @@ export class RingLinks implements GaugedLinks {
         this.#outs.push(null);
         continue;
       }
-      const ringer = new Ringer(segment.words, segment.asleepIndex(peer), socketsDir, peer);
+      const ringer = new Ringer(
+        segment.words,
+        segment.asleepIndex(peer),
+        socketsDir,
+        peer,
+        peer === options.mate,
+      );
       this.#ringers.push(ringer);
       this.#outs.push(new RingOut(this.#writer(peer, true), this.#writer(peer, false), ringer));
     }

@@ -1,5 +1,7 @@
 /** Tells when a shard's event loop has so much work that another shard should help. */
 
+import { gainsFromOwnCore } from './mesh-core.js';
+
 /** The share of the time from which a loop needs help. */
 export const BUSY = 0.5;
 /** A loop that works this share of the time cannot show how much more work there is. */
@@ -26,6 +28,8 @@ const PAIR_SATURATION = 1500;
 export interface BusyReport {
   /** The loop has worked for at least this share of the last `period` ms. */
   busy: number;
+  /** The mesh worker has worked for this share of that period. 0 in any shard but the first. */
+  mesh: number;
   period: number;
   /** How long the loop has been BUSY (ms). A calm sample halves this, so a load in pulses adds up too. */
   duration: number;
@@ -43,9 +47,9 @@ export class BusyWatch {
   /**
    * Takes the share of a period in which the loop did not sleep, and the processor time of the process in it
    * (ms). Reports the lower share of the last two samples. Returns null if the loop needs no help, or if it has
-   * too few `connections` to share.
+   * too few `connections` to share. `mesh` is the mesh worker's part of `busy`.
    */
-  sample(busy: number, period: number, work: number, connections: number): BusyReport | null {
+  sample(busy: number, period: number, work: number, connections: number, mesh = 0): BusyReport | null {
     const samples = this.#samples;
     this.#saturation = busy < SATURATED ? 0 : this.#saturation + period;
     if (busy < BUSY) {
@@ -60,9 +64,9 @@ export class BusyWatch {
     const share = Math.min(...samples.slice(-SATURATED_SAMPLES));
     const needed = share < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
     if (samples.length < needed || this.#work < LEAST_WORK) return null;
-    // A second shard cannot share the work of one agent.
-    const leastConnections = this.#saturation < PAIR_SATURATION ? 3 : 2;
-    if (connections < leastConnections) return null;
-    return { busy: share, period, duration: this.#duration };
+    // A second shard cannot share the work of one agent, but it can part that agent from the mesh worker.
+    const fewest = gainsFromOwnCore(mesh, share - mesh, 2) ? 1 : 2;
+    if (connections < (this.#saturation < PAIR_SATURATION ? 3 : fewest)) return null;
+    return { busy: share, mesh, period, duration: this.#duration };
   }
 }

@@ -4,10 +4,13 @@
  *
  * When the number changes, one shard after the other hands its misplaced agents over (shards/handover/). A shard
  * may also ask for such a turn, for agents that belong with their mailbox.
+ *
+ * In a cluster, shard 0 stays active but takes no agents while the mesh worker needs its core (mesh-core.ts).
  */
 import { backoff, sleep } from '../../lib/repeating.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { BUSY, type BusyReport, SATURATED } from './busy-watch.js';
+import { gainsFromOwnCore, MeshCore } from './mesh-core.js';
 import type { Supervisor } from './supervisor.js';
 import type { WorkerProcess } from './worker-process.js';
 
@@ -59,8 +62,8 @@ export interface ScalerOptions {
   timing: ScalerTiming;
   supervisor: Pick<Supervisor, 'live' | 'wake' | 'processes' | 'connections'>;
   log: Pick<NodeLog, 'info'>;
-  /** New connections must go to the first `active` shards from now on. */
-  onActive(active: number): void;
+  /** New connections must go to the first `active` shards from now on, except to shard 0 if `sparesFirst`. */
+  onActive(active: number, sparesFirst: boolean): void;
   /** The number of active shards has changed. `reason` is a clause. */
   onScaled?(before: number, active: number, reason: string): void;
 }
@@ -68,9 +71,11 @@ export interface ScalerOptions {
 export class Scaler {
   readonly #options: ScalerOptions;
   #active: number;
+  readonly #meshCore = new MeshCore();
   /** The shards that do not know the number of active shards yet, or still have misplaced agents. */
   readonly #unbalanced = new Set<number>();
   #isRebalancing = false;
+  #activations = 0;
   /** The shards that have asked for a turn, until they may ask again. */
   readonly #asking = new Set<number>();
   /** Resolves when all turns so far have ended. */
@@ -95,6 +100,11 @@ export class Scaler {
 
   get active(): number {
     return this.#active;
+  }
+
+  /** Shard 0 leaves its core to the mesh worker. */
+  get sparesFirst(): boolean {
+    return this.#meshCore.isOwn;
   }
 
   start(): void {
@@ -130,11 +140,13 @@ export class Scaler {
    * A shard needs help, so further shards start at once. They get agents only if the load outlasts both
    * LEAST_DURATION and their start.
    */
-  onBusy(slot: number, { busy, period, duration }: BusyReport): void {
+  onBusy(slot: number, { busy, mesh, period, duration }: BusyReport): void {
     const { supervisor, cores, timing } = this.#options;
     const connections = supervisor.live(slot)?.connections ?? 0;
     const begin = performance.now() - period;
     if (slot >= this.#active || begin < this.#settledAt) return;
+    // Only agents can go elsewhere.
+    if (slot === 0 && this.sparesFirst) return;
     // The agents of a dead shard have reconnected to the others. They return only for a load, because they
     // would lose their connections again if that shard kept crashing.
     const restarted = this.#activeShards().find(({ live, readyAt }) => live && readyAt > this.#settledAt);
@@ -143,12 +155,19 @@ export class Scaler {
       return;
     }
     // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
-    const wanted = this.#wake(Math.min(cores, this.#active + (busy < SATURATED ? 1 : connections - 1)));
+    const helpers = busy < SATURATED ? 1 : connections - (gainsFromOwnCore(mesh, busy - mesh, 2) ? 0 : 1);
+    const wanted = this.#wake(Math.min(cores, this.#active + helpers));
     if (duration < (busy < SATURATED ? LEAST_DURATION.busy : LEAST_DURATION.saturated)) return;
+    const reason = `shard ${slot} is ${Math.round(100 * busy)} % busy`;
+    // Another shard may take the agents of shard 0 without a start.
+    if (slot === 0 && !this.sparesFirst && gainsFromOwnCore(...this.#loads(), this.#active)) {
+      this.#activate(this.#active, reason);
+      return;
+    }
     const ready = this.#readyAt(begin, wanted);
     // Waiting for all saves agents a second move, but a shard that does not start must not stop the others.
     if (ready === wanted || this.#readyAt(begin - timing.checkInterval, wanted) > this.#active)
-      this.#grow(ready, `shard ${slot} is ${Math.round(100 * busy)} % busy`);
+      this.#grow(ready, reason);
   }
 
   /** A shard has agents whose tie to a shard has changed. This also happens if the number of shards is fixed. */
@@ -164,7 +183,10 @@ export class Scaler {
     const { supervisor, cores } = this.#options;
     const connections = supervisor.connections();
     this.#meetOrder();
-    this.#need(this.#shardsFor(connections), `the node has ${connections} connections`);
+    this.#need(
+      this.#shardsFor(connections) + Number(this.sparesFirst),
+      `the node has ${connections} connections`,
+    );
     this.#need(Math.min(cores, this.#options.shardsForHandshakes?.() ?? 0), 'TLS handshakes are waiting');
     if (connections >= SPARE_FROM) this.#wake(Math.min(cores, this.#active + 1));
   }
@@ -200,6 +222,8 @@ export class Scaler {
   #check(): void {
     this.#meetOrder();
     this.#shrink();
+    if (this.#meshCore.isNeedless(...this.#loads(), this.#active))
+      this.#activate(this.#active, 'the mesh worker needs no core of its own');
     const isDown = !this.#activeShards().some(({ live }) => live);
     if (isDown && this.#wasDown) this.#need(this.#active + 1, 'no shard takes agents');
     this.#wasDown = isDown;
@@ -207,6 +231,12 @@ export class Scaler {
 
   #activeShards(): WorkerProcess[] {
     return this.#options.supervisor.processes().filter(({ slot }) => slot < this.#active);
+  }
+
+  /** The work of the mesh worker, and that of the active shards, in cores. */
+  #loads(): [mesh: number, agents: number] {
+    const mesh = this.#options.supervisor.live(0)?.meshBusy ?? 0;
+    return [mesh, this.#activeShards().reduce((sum, { busy }) => sum + busy, -mesh)];
   }
 
   #shrink(): void {
@@ -228,10 +258,17 @@ export class Scaler {
     const before = this.#active;
     for (let slot = 0; slot < Math.max(active, this.#active); slot++) this.#unbalanced.add(slot);
     this.#active = active;
+    this.#meshCore.decide(...this.#loads(), active);
+    const { sparesFirst } = this;
     this.#needs.length = 0;
+    this.#activations++;
     this.#settledAt = Number.POSITIVE_INFINITY;
-    log.info({ active }, `${reason}: agents now use ${active} of ${most} shards`);
-    onActive(active);
+    const rest = sparesFirst ? ', and leave shard 0 to the mesh worker' : '';
+    log.info(
+      { active },
+      `${reason}: agents now use ${active - Number(sparesFirst)} of ${most} shards${rest}`,
+    );
+    onActive(active, sparesFirst);
     if (active !== before) onScaled?.(before, active, reason);
     void this.#rebalance();
     clearTimeout(this.#secondRound);
@@ -250,7 +287,7 @@ export class Scaler {
     if (this.#isRebalancing) return;
     clearTimeout(this.#retry);
     this.#isRebalancing = true;
-    const active = this.#active;
+    const activations = this.#activations;
     for (const slot of [...this.#unbalanced]) {
       this.#unbalanced.delete(slot);
       const left = await this.#turn(slot, false);
@@ -258,7 +295,7 @@ export class Scaler {
       if (left > 0) this.#unbalanced.add(slot);
     }
     this.#isRebalancing = false;
-    if (active !== this.#active) return this.#rebalance();
+    if (activations !== this.#activations) return this.#rebalance();
     this.#settledAt = Math.min(this.#settledAt, performance.now());
     if (this.#unbalanced.size > 0)
       this.#retry = setTimeout(() => this.#rebalance(backoff(1, pause, LAST_RETRY)), pause);
@@ -272,7 +309,7 @@ export class Scaler {
       const spare = Array.from({ length: most }, (_, other) =>
         Math.floor(MOST_FILES * maxPerShard - (supervisor.live(other)?.connections ?? 0)),
       );
-      return shard?.rebalance(this.#active, { onlyUnsettled, spare }) ?? 0;
+      return shard?.rebalance(this.#active, { onlyUnsettled, spare, sparesFirst: this.sparesFirst }) ?? 0;
     });
     this.#turns = turn;
     return turn;

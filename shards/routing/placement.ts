@@ -33,8 +33,8 @@ export class Placement {
   }
 
   /** Places by the hash alone, whichever shards are live. */
-  static over(slots: number): Placement {
-    return new Placement(slots, { isLive: () => true, connections: () => 0 });
+  static over(slots: number, sparesFirst = false): Placement {
+    return new Placement(slots, { isLive: (slot) => slot > 0 || !sparesFirst, connections: () => 0 });
   }
 
   /**

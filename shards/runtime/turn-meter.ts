@@ -29,8 +29,13 @@ function cpuTime(): number {
   return (user + system) / 1000;
 }
 
+/** The meter of the worker that runs now. The turns of shard 0 and the mesh worker overlap, because they share a thread. */
+let running: TurnMeter | null = null;
+
 /** All times are monotonic milliseconds. */
 export class TurnMeter {
+  /** The sum of all turns, without the time that another worker took meanwhile. */
+  worked = 0;
   readonly #counters: Float64Array;
   /** Without an initial number, V8 would allocate each fraction that is stored here. */
   #began = 0;
@@ -55,16 +60,17 @@ export class TurnMeter {
 
   /** Charges the time from now on to `occupant`. Without one, the last occupant continues. */
   note(now: number, occupant?: Occupant): void {
+    if (running === this && (occupant === undefined || occupant === this.#occupant)) return;
+    if (running !== null) running.#endPart(now);
+    running = this;
     if (this.#occupant === null) this.#begin(now);
-    else if (occupant === undefined || occupant === this.#occupant) return;
-    else this.#endPart(now, this.#occupant);
-    this.#occupant = occupant ?? UNNAMED;
+    this.#occupant = occupant ?? this.#occupant ?? UNNAMED;
     this.#occupiedAt = now;
   }
 
   end(now: number): void {
     if (this.#occupant === null) return;
-    this.#endPart(now, this.#occupant);
+    if (running === this) this.#endPart(now);
     const ms = now - this.#began;
     if (ms > this.#longestOfSpan) {
       this.#longestOfSpan = ms;
@@ -81,6 +87,7 @@ export class TurnMeter {
 
   /** Discards the turn so far. A starting worker uses this, because it keeps no agent waiting. */
   forget(): void {
+    if (running === this) running = null;
     this.#occupant = null;
     this.#greediest = UNNAMED;
     this.#longestPart = 0;
@@ -114,9 +121,10 @@ export class TurnMeter {
     this.#cpuBefore = cpuTime();
   }
 
-  #endPart(now: number, occupant: Occupant): void {
+  #endPart(now: number): void {
+    this.worked += now - this.#occupiedAt;
     if (now - this.#occupiedAt <= this.#longestPart) return;
     this.#longestPart = now - this.#occupiedAt;
-    this.#greediest = occupant;
+    this.#greediest = this.#occupant!;
   }
 }

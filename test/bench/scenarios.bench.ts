@@ -739,7 +739,7 @@ describe('the bench', function () {
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;
     const own = results.filter(({ bus, account }) => bus === 'flowbus' && account.expected > 0);
-    const costs = ['cpuPerDelivery', 'cpuNear', 'cpuNearMesh', 'cpuFar', 'cpuFarMesh'];
+    const costs = ['cpuPerDelivery', 'cpuNear', 'cpuFar'];
     const times = ['p50', 'p95', 'p99'];
     assert.equal(own.length, 3);
     checkResult(own[0], 'mesh', 'throughput, 4 KiB', ['delivered', ...costs]);
@@ -747,9 +747,8 @@ describe('the bench', function () {
     checkResult(own[2], 'mesh', 'request, 4 KiB', ['requests', ...times, ...costs]);
     for (const result of own) assert.deepEqual(result.notes, []);
     if (process.platform === 'linux') {
-      const [whole, near, nearMesh, far, farMesh] = costs.map((name) => figure(own[0], name));
+      const [whole, near, far] = costs.map((name) => figure(own[0], name));
       assert.ok(Math.abs(whole - near - far) < whole * 1e-4);
-      assert.ok(nearMesh > 0 && nearMesh <= near && farMesh > 0 && farMesh <= far);
     }
     assert.ok(figure(own[1], 'p50') > 0);
     const other = results.find(({ bus }) => bus === 'nats');

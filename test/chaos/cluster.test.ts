@@ -6,7 +6,7 @@ import type { Agent, Message } from '../../lib/client/index.js';
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { FlowbusError } from '../../lib/errors.js';
 import type { MailboxSummary } from '../../lib/mailbox.js';
-import { closeAgents, join } from '../integration/broker/node.js';
+import { closeAgents, join, nameOn } from '../integration/broker/node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
 import { freePort, Member, publishNumbers, startCluster, untilComplete } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -34,7 +34,7 @@ function pidOfMesh(member: Member): string | undefined {
       const parent = / (\d+) /.exec(readFileSync(`/proc/${pid}/stat`, 'latin1').replace(/^.*\) \S/, ''))?.[1];
       return (
         Number(parent) === member.pid &&
-        readFileSync(`/proc/${pid}/cmdline`, 'latin1').includes('mesh-worker')
+        readFileSync(`/proc/${pid}/cmdline`, 'latin1').includes('first-shard')
       );
     } catch {
       return false;
@@ -228,20 +228,18 @@ describe('a cluster that loses nodes', function () {
     );
   });
 
-  it('survives the death of a mesh worker without disconnecting agents', async () => {
+  it('survives the death of a mesh worker without disconnecting the agents of other shards', async () => {
     if (process.platform !== 'linux') return;
     const [publisher, near, far] = await Promise.all([
-      join(a.url, 'publisher'),
-      join(a.url, 'near'),
+      join(a.url, nameOn(1, 'publisher')),
+      join(a.url, nameOn(1, 'near')),
       join(c.url, 'far'),
     ]);
     let disconnects = 0;
     for (const agent of [publisher, near]) agent.on('disconnect', () => disconnects++);
     const got: Record<string, string[]> = { near: [], far: [] };
-    for (const agent of [near, far])
-      await (
-        await agent.subscribe('both', (message) => void got[agent.agentId].push(message.text()))
-      ).everywhere();
+    for (const [name, agent] of Object.entries({ near, far }))
+      await (await agent.subscribe('both', (message) => void got[name].push(message.text()))).everywhere();
     const before = pidOfMesh(a);
     assert.ok(before !== undefined);
     process.kill(Number(before), 'SIGKILL');

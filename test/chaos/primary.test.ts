@@ -18,7 +18,7 @@ import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
 const EXEC = fileURLToPath(new URL('./echo-worker.js', import.meta.url));
-const MESH = fileURLToPath(new URL('../integration/quiet-mesh.js', import.meta.url));
+const MESH = fileURLToPath(new URL('./quiet-mesh.js', import.meta.url));
 const PROGRAM = fileURLToPath(new URL('./primary-program.js', import.meta.url));
 
 interface LogLine {
@@ -554,70 +554,50 @@ describe('the primary', function () {
       delete process.env.QUIET_MESH_LOG;
     });
 
-    it('has the slot after the shards, is not counted as one, and gets no connection', async () => {
+    it('has the slot after the shards, and no process of its own', async () => {
       const node = await start({ links: 'auto' }, { mesh: MESH });
-      const mesh = node.meshProcess();
-      assert.deepEqual([mesh?.slot, mesh?.incarnation, mesh?.live], [2, 1, true]);
       assert.deepEqual(node.meshAddresses, ['127.0.0.1:1']);
       assert.deepEqual([node.shards, node.liveShards, node.processes().length], [2, 2, 2]);
       const { epochs } = await who(node, await agentOn(node, 1));
-      assert.equal(epochs.length, 3);
-      const slots = new Set<number>();
-      for (let number = 0; number < 30; number++) slots.add((await who(node, `a-${number}`)).slot);
-      assert.deepEqual([...slots].sort(), [0, 1]);
-      assert.ok(!seen().includes('connection'));
+      assert.deepEqual(epochs, [1, 1, 1]);
     });
 
-    it('is restarted when it dies, and only the workers notice', async () => {
+    it('ends and starts again with shard 0, and the other shards hear of both ends', async () => {
       const node = await start({}, { mesh: MESH });
-      const pid = node.meshProcess()?.pid;
-      assert.ok(pid !== undefined);
-      process.kill(pid, 'SIGKILL');
-      await until('the end', () => node.meshProcess()?.pid !== pid);
-      assert.equal(node.liveShards, 2);
-      await until('the restart', () => node.meshProcess()?.live === true);
-      const { peers } = await who(node, await agentOn(node, 0));
+      process.kill(node.processes()[0].pid!, 'SIGKILL');
+      await until(
+        'the restart',
+        () => node.processes()[0].incarnation === 2 && node.meshAddresses.length > 0,
+      );
+      const { peers } = await who(node, await agentOn(node, 1));
       assert.deepEqual(
-        peers.filter((peer) => / 2\./.test(peer)),
-        ['up 2.1', 'down 2.1', 'up 2.2'],
+        peers.filter((peer) => peer.startsWith('down')),
+        ['down 0.1', 'down 2.1'],
       );
-      assert.ok(lines.some(({ message }) => message.startsWith('the mesh worker ended (SIGKILL)')));
-    });
-
-    it('does not block the start when it fails or hangs', async () => {
-      process.env.QUIET_MESH = 'says-why';
-      const node = await start({}, { mesh: MESH });
-      assert.deepEqual([node.liveShards, node.meshAddresses], [2, []]);
-      await until('the reason', () =>
-        lines.some(({ message }) => message.startsWith('the mesh worker ended (no place to listen)')),
-      );
-      await node.stop();
-      assert.equal(await node.closed, 0);
-      process.env.QUIET_MESH = 'never-ready';
-      assert.equal((await start({}, { mesh: MESH, timing: { readyTimeout: 2000 } })).liveShards, 2);
+      assert.deepEqual((await who(node, await agentOn(node, 0))).epochs, [2, 1, 2]);
     });
 
     it('delays readiness until it has joined, and drains if the node is stopped earlier', async () => {
       process.env.QUIET_MESH = 'never-joins';
       const starting = launch({}, { mesh: MESH, signals: true });
       const ended = assert.rejects(starting, { code: 'SHUTTING_DOWN' });
-      await until('both shards', () => seen().filter((line) => line.startsWith('up ')).length === 2);
+      await until('both shards', () => seen().includes('up 1.1'));
       assert.ok(!lines.some(({ message }) => message.startsWith('listening on')));
       process.emit('SIGTERM', 'SIGTERM');
       await ended;
-      assert.equal(seen().at(-1), 'drain');
+      assert.equal(seen().at(-1), 'leave');
     });
 
-    it('drains when the shards have ended, and is killed when it takes too long', async () => {
+    it('leaves when the shards have drained, and is killed when it takes too long', async () => {
       const polite = await start({}, { mesh: MESH });
       await polite.stop();
       assert.equal(await polite.closed, 0);
       const told = seen();
-      assert.deepEqual(told.slice(-3).sort(), ['down 0.1', 'down 1.1', 'drain']);
-      assert.equal(told.at(-1), 'drain');
-      process.env.QUIET_MESH = 'never-drains';
+      assert.deepEqual(told.slice(-3).sort(), ['down 0.1', 'down 1.1', 'leave']);
+      assert.equal(told.at(-1), 'leave');
+      process.env.QUIET_MESH = 'never-leaves';
       const stubborn = await start({ drainTimeout: 500 }, { mesh: MESH });
-      const pid = stubborn.meshProcess()?.pid;
+      const [{ pid }] = stubborn.processes();
       await stubborn.stop();
       assert.equal(await stubborn.closed, 1);
       assert.ok(!isAlive(pid));

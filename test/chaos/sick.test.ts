@@ -28,8 +28,11 @@ describe('A sick node of three', function () {
   /** The URL of another node than the home. */
   let other: string;
 
-  async function start(fault: 'kill' | 'full-disk'): Promise<Cluster> {
-    cluster = new Cluster(flowbus(['--shards=1', '--announce=auto']), fault);
+  async function start(fault: 'kill' | 'full-disk', shards = 1): Promise<Cluster> {
+    cluster = new Cluster(
+      flowbus([`--shards=${shards}`, `--min-shards=${shards}`, '--announce=auto']),
+      fault,
+    );
     await cluster.start();
     urls = await urlsOf(cluster);
     await (await join(urls[0])).work(TO.capability, () => 'done');
@@ -117,18 +120,18 @@ describe('A sick node of three', function () {
     await expectRecovery();
   });
 
-  it('gives up its mailbox while its shard does not start', async () => {
-    const journal = joinPath((await start('kill')).dataDirOf(home), 'slot-0', '0000000001.journal');
+  it('gives up its mailbox while a shard does not start', async () => {
+    const journal = joinPath((await start('kill', 2)).dataDirOf(home), 'slot-1', '0000000001.journal');
     renameSync(journal, `${journal}.away`);
     mkdirSync(journal);
     const pids = descendantsOf(cluster!.pidOf(home)!);
     signalAll(
-      pids.filter((pid) => !readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('mesh')),
+      pids.filter((pid) => !readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('first-shard')),
       'SIGKILL',
     );
     await runTask(other);
     await until('the report', async () => (await nodes()).some(({ givesUp }) => givesUp), PATIENT);
-    await expectReport(/shard 0 does not start/);
+    await expectReport(/shard 1 does not start/);
     rmdirSync(journal);
     renameSync(`${journal}.away`, journal);
     await expectRecovery();

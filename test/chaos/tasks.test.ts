@@ -160,8 +160,7 @@ describe('tasks on three nodes with four shards and copies', function () {
 });
 
 function killShards({ pid }: Member): void {
-  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim().split(' ');
-  const shards = children.filter((one) => !readFileSync(`/proc/${one}/cmdline`).includes('mesh-worker'));
+  const shards = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim().split(' ');
   assert.equal(shards.length, 4);
   for (const shard of shards) process.kill(Number(shard), 'SIGKILL');
 }

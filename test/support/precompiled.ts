@@ -85,6 +85,6 @@ export async function precompile(...programs: string[]): Promise<void> {
 export async function mochaGlobalSetup(): Promise<void> {
   const start = fileURLToPath(new URL('./precompiled-start.cjs', import.meta.url));
   process.env.TEST_PRECOMPILED = join(process.env.TEST_RUN_DIR!, 'precompiled');
-  await precompile('programs/shard/main.js', 'programs/mesh-worker/main.js', 'ops/cli/main.js');
+  await precompile('programs/shard/main.js', 'programs/first-shard/main.js', 'ops/cli/main.js');
   process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --require ${JSON.stringify(start)}`;
 }

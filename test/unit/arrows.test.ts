@@ -245,12 +245,7 @@ describe('import arrows', () => {
     // A door's own command loads it when it runs.
     const imports = (source: string): string[] =>
       texts.includes(source) ? loadedBy(source) : importsOf(source.replace(/^import type\b[^;]*;/gm, ''));
-    for (const entry of [
-      'ops/cli/bundle-entry.ts',
-      'shards/worker.ts',
-      'ops/mesh-worker.ts',
-      'ops/routes.ts',
-    ]) {
+    for (const entry of ['ops/cli/bundle-entry.ts', 'ops/shard.ts', 'ops/first-shard.ts', 'ops/routes.ts']) {
       const { files, packages } = reached(entry, imports);
       assert.deepEqual([...files, ...packages].filter(isOfDoors), [], entry);
     }
@@ -259,7 +254,7 @@ describe('import arrows', () => {
   it('the bundles keep the doors in chunks that no program loads at its start', () => {
     const doorsIn = (chunk: string): string[] =>
       (JSON.parse(readFileSync(`${chunk}.map`, 'utf8')).sources as string[]).filter(isOfDoors);
-    for (const program of ['cli', 'shard', 'mesh-worker']) {
+    for (const program of ['cli', 'shard', 'first-shard']) {
       const folder = join(ROOT, 'dist/programs', program);
       const loaded = new Set(['main.js']);
       for (const chunk of loaded)

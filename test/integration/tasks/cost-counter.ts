@@ -8,7 +8,7 @@ import { DatabaseSync, StatementSync } from 'node:sqlite';
 import { GCProfiler, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { isMainThread } from 'node:worker_threads';
 
-export type Party = 'shard' | 'thread' | 'mesh' | 'worker' | 'asker';
+export type Party = 'shard' | 'thread' | 'worker' | 'asker';
 
 /** The work since the previous reading. */
 export interface Reading {

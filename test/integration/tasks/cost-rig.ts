@@ -27,7 +27,7 @@ export interface Layout {
   shards: number;
 }
 
-/** The shards are summed up, and so are their threads and the mesh workers. */
+/** The shards are summed up with their mesh workers, and so are their threads. */
 export type Counts = Record<keyof Traffic | keyof Written | `${Party}.${keyof Reading}`, number>;
 
 /** The primary would otherwise send its periodic questions to all shards of the cluster (ms). */
@@ -74,7 +74,6 @@ export class Rig {
     if (this.#isCluster) await Promise.all([this.#startNode(1), this.#startNode(2)]);
     await this.parties.untilThere('shard', this.#nodes.length * this.#shards);
     if (this.#isCluster) {
-      await this.parties.untilThere('mesh', this.#nodes.length);
       await this.#untilAllSee(
         'links between all nodes',
         ({ state, journal }) => state === 'alive' && journal === true,
@@ -124,7 +123,7 @@ export class Rig {
         'a copy of each mailbox',
         ({ node, mailboxes, uncopied }) => uncopied === 0 && (node !== this.#names[0] || mailboxes! > 0),
       );
-    for (const party of ['shard', 'mesh', ...AGENTS] as const) await this.parties.tell(party, 'holdTime');
+    for (const party of ['shard', ...AGENTS] as const) await this.parties.tell(party, 'holdTime');
   }
 
   /** The worker hears nothing until `work` is done. */
@@ -171,7 +170,7 @@ export class Rig {
             meshPort: await freePort(),
             join: this.#nodes[0]?.meshAddresses ?? [],
           },
-          { ...options, mesh: programOf('cost-mesh-program') },
+          { ...options, mesh: options.exec },
         )
       : startBroker(config, options));
   }

@@ -2,6 +2,8 @@
 import { syncBuiltinESMExports } from 'node:module';
 import { setImmediate as turn } from 'node:timers/promises';
 import threads from 'node:worker_threads';
+import { readBootData } from '../../../shards/processes/primary-channel.js';
+import { hasMeshWorker } from '../../../shards/processes/worker-protocol.js';
 import { countMovedBuffers, countStatements, serve } from './cost-counter.js';
 import { holdableIntervals, steppedClock } from './cost-time.js';
 
@@ -47,7 +49,8 @@ if (threads.isMainThread) {
   });
   // A shard needs its intervals to stop.
   socket.on('close', intervals.release);
-  await import(new URL('../../../programs/shard/main.js', import.meta.url).href);
+  const program = hasMeshWorker(readBootData()) ? 'first-shard' : 'shard';
+  await import(new URL(`../../../programs/${program}/main.js`, import.meta.url).href);
 } else {
   serve('thread');
   await import(process.argv[2]);

@@ -227,6 +227,21 @@ describe('MeshLinks', () => {
     assert.deepEqual(a.life.unacknowledged, []);
   });
 
+  it('keeps the stream of a silent peer that is excused, but not for ever', () => {
+    const excuseFor = (time: number) => {
+      for (const end = world.now + time; world.now < end && a.links.isAttached('b'); world.now += 250) {
+        a.links.excuse('b');
+        a.links.tick();
+      }
+    };
+    cable.open();
+    cable.flow();
+    excuseFor(LINK_TIMING.excused);
+    assert.equal(a.links.isAttached('b'), true);
+    excuseFor(LINK_TIMING.silence + 500);
+    assert.equal(a.links.isAttached('b'), false);
+  });
+
   it('measures the round trip and counts the traffic', () => {
     cable.open();
     cable.flow();

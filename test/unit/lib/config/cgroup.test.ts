@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { mock } from 'node:test';
-import { memoryLimit, usableCores, usableMemory } from '../../../../lib/config/cgroup.js';
+import { hasCpuQuota, memoryLimit, usableCores, usableMemory } from '../../../../lib/config/cgroup.js';
 
 const MIB = 1024 * 1024;
 
@@ -22,6 +22,11 @@ describe('the limits of a container', () => {
     assert.equal(usableCores(machine('0::/pod/app\n', nested), 64), 2);
     const old = { 'cpu/cpu.cfs_quota_us': '400000\n', 'cpu/cpu.cfs_period_us': '100000\n' };
     assert.equal(usableCores(machine('5:cpuset:/\n4:cpu,cpuacct:/docker/ab12\n', old), 64), 4);
+  });
+
+  it('tells a CPU quota that is larger than the machine from none', () => {
+    const hasQuota = (limit: string) => hasCpuQuota(machine('0::/\n', { 'cpu.max': `${limit} 100000` }));
+    assert.deepEqual([hasQuota('6400000'), hasQuota('max')], [true, false]);
   });
 
   it('takes all cores and all free memory where nothing limits them', () => {

@@ -23,12 +23,12 @@ const SPECS = Array.from(
 );
 
 /** The choices of a worker that knows these running shards, and this many mailboxes. */
-function choices(running: readonly number[], mailboxes: number, noRoom: number[] = [], specs = SPECS) {
+function choices(running: readonly number[], mailboxes: number, noRoom: number[] = []) {
   const asleep = SLOTS.filter((slot) => !running.includes(slot));
   const sleepers = new Sleepers(asleep, [], new Chores());
   sleepers.noRoom(noRoom);
   const choice = new HomeChoice(SLOTS.length, sleepers, { countIn: (slot) => (slot === 0 ? mailboxes : 0) });
-  return specs.map((spec) => choice.slotFor(spec));
+  return SPECS.map((spec) => choice.slotFor(`group:${spec.name}:${spec.pattern}`));
 }
 
 const used = (slots: number[]): number[] => [...new Set(slots)].sort();
@@ -44,11 +44,6 @@ describe('the shard of a new mailbox', () => {
     assert.deepEqual(used(choices([0], MAILBOXES_PER_SHARD)), [0, 1]);
     assert.deepEqual(used(choices([0], 3 * MAILBOXES_PER_SHARD)), SLOTS);
     assert.deepEqual(used(choices([0], 1000, [1, 3])), [0, 2]);
-  });
-
-  it('does not depend on the running shards for a copy', () => {
-    const copies = SPECS.map((spec) => ({ ...spec, kind: 'copy', of: {} }) as ConsumeSpec);
-    assert.deepEqual(choices([0], 0, [], copies), choices(SLOTS, 1000, [], copies));
   });
 
   it('is claimed by at most one of two shards that know each other, whatever else they know', () => {

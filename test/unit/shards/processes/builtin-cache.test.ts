@@ -17,14 +17,14 @@ largest`;
 
 describe('a worker that resets the flag for its young generation', () => {
   /** V8 reports both halves of the young generation. On Node.js 26 they exceed the limit by some pages. */
-  function mebibytesOf(memory: number, isShard: boolean): number {
-    const options = nodeOptions(memory * MIB, isShard);
+  function mebibytesOf(memory: number): number {
+    const options = nodeOptions(memory * MIB);
     const size = Number(execFileSync(process.execPath, [...options, '--print', PROGRAM])) / MIB / 2;
     // The generation grows by doubling.
     return 2 ** Math.round(Math.log2(size));
   }
 
   it('keeps the limit that it started with, which is higher for a shard with much memory', () => {
-    assert.deepEqual([mebibytesOf(8192, true), mebibytesOf(512, true), mebibytesOf(8192, false)], [8, 2, 2]);
+    assert.deepEqual([mebibytesOf(8192), mebibytesOf(512)], [8, 2]);
   });
 });

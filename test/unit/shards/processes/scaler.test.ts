@@ -73,8 +73,8 @@ describe('Scaler', () => {
 
   afterEach(() => scaler.stop());
 
-  function report(busy: number, { period = 0, duration = 2000 } = {}): void {
-    scaler.onBusy(0, { busy, period, duration });
+  function report(busy: number, { period = 0, duration = 2000, mesh = 0 } = {}): void {
+    scaler.onBusy(0, { busy, mesh, period, duration });
   }
 
   /** Reports a load, starts the shards that it wakes, and reports the load again. */

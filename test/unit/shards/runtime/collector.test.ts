@@ -19,7 +19,7 @@ describe('the garbage collector of a worker', () => {
     mock.method(v8, 'setFlagsFromString', (flag: string) => flags.push(flag));
     syncBuiltinESMExports();
     const timers = mock.method(globalThis, 'setInterval').mock;
-    tuneCollector();
+    tuneCollector(0);
     clearInterval(timers.calls[0].result);
     const flagsAt = (used: number, total: number) => {
       flags.length = 0;
@@ -41,7 +41,7 @@ describe('the garbage collector of a worker', () => {
     mock.method(performance, 'now', () => 0);
     syncBuiltinESMExports();
     const timers = mock.method(globalThis, 'setInterval').mock;
-    tuneCollector();
+    tuneCollector(0);
     clearInterval(timers.calls[0].result);
     const growthAfter = (isShort: boolean): string | undefined => {
       noteShortage(isShort);
@@ -64,7 +64,7 @@ describe('the garbage collector of a worker', () => {
     mock.method(process, 'cpuUsage', () => ({ user, system: 0 }));
     syncBuiltinESMExports();
     const timers = mock.method(globalThis, 'setInterval').mock;
-    tuneCollector();
+    tuneCollector(0);
     clearInterval(timers.calls[0].result);
     const [check] = timers.calls[0].arguments;
     check();

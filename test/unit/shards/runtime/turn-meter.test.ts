@@ -31,6 +31,16 @@ describe('TurnMeter', () => {
     assert.deepEqual([counters[C.longTurns], counters[C.turnLongest], lines], [2, 0.05, []]);
   });
 
+  it('charges each of two workers in one process with its own time only', () => {
+    const mesh = new TurnMeter(new Float64Array(COUNTER_CELLS));
+    mesh.note(0, 'a node');
+    meter.note(1, 'an agent');
+    meter.end(61);
+    mesh.note(61, 'sending');
+    mesh.end(63);
+    assert.deepEqual([mesh.worked, meter.worked], [3, 60]);
+  });
+
   it('names the client that had most of a long turn', () => {
     meter.note(0, 'expiry');
     meter.note(5, { occupant: 'agent greedy' });

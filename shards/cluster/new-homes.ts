@@ -1,0 +1,46 @@
+/**
+ * The gateway's choice of a shard for a new mailbox or copy. That choice follows the load, so it could change between
+ * two requests for one name, and two shards would each create it. So the gateway keeps its first choice.
+ *
+ * - Only the gateway asks for copies, and a shard keeps any copy that it is asked for.
+ * - A shard creates a mailbox that the gateway asks for if only shard 0 outranks it. Shard 0 cannot create the same one
+ *   for another worker: they ask it only while the gateway is down, and shard 0 lives and dies with the gateway.
+ * - A restarted gateway has forgotten its choices. It chooses again once all shards have listed what they have.
+ */
+import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
+import { HomeChoice } from '../mailboxes/home-choice.js';
+import type { MailboxTable } from '../mailboxes/mailbox-table.js';
+import type { Sleepers } from '../routing/sleepers.js';
+
+/** By the time that this many further names were asked for, a shard has listed the first. */
+const KEPT_CHOICES = 16_384;
+
+export class NewHomes {
+  /** Shard 0 leaves its core to the mesh worker. */
+  sparesFirst = false;
+  readonly #shards: number;
+  readonly #table: Pick<MailboxTable, 'countIn' | 'hasHeard'>;
+  readonly #sleepers: Sleepers;
+  readonly #choice: HomeChoice;
+  readonly #chosen = new Map<string, number>();
+
+  constructor(shards: number, sleepers: Sleepers, table: Pick<MailboxTable, 'countIn' | 'hasHeard'>) {
+    this.#shards = shards;
+    this.#table = table;
+    this.#sleepers = sleepers;
+    this.#choice = new HomeChoice(shards, sleepers, table);
+  }
+
+  /** For a name that no shard has listed. Returns -1 if a copy must wait. A shard itself refuses a mailbox that must. */
+  slotFor(spec: ConsumeSpec): number {
+    if (spec.of !== undefined)
+      for (let slot = 0; slot < this.#shards; slot++) if (!this.#table.hasHeard(slot)) return -1;
+    const name = nameOf(spec);
+    const slot = this.#chosen.get(name) ?? this.#choice.slotFor(name, this.sparesFirst);
+    // The map's order is that of the last requests.
+    this.#chosen.delete(name);
+    this.#chosen.set(name, slot);
+    if (this.#chosen.size > KEPT_CHOICES) this.#chosen.delete(this.#chosen.keys().next().value!);
+    return this.#sleepers.hostFor(slot);
+  }
+}
