@@ -163,7 +163,7 @@ export async function runBeside(
     const conditions = {
       version,
       ...(checkout !== null && { checkout }),
-      ...(setup.tlsFile && { transport: 'TLS' }),
+      ...((setup.tlsFile || nodes > 1) && { transport: 'TLS' }),
       ...(nodes > 1 && { nodes }),
       ...(task.isStored && { flushes: flushesOf(bus, setup.fsync) }),
       ...task.conditions,

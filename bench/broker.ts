@@ -43,7 +43,8 @@ export class BrokerProcess {
     checkout,
     ...setup
   }: ServerOptions & { bus: BusName; checkout: string | null }): Promise<BrokerProcess> {
-    const role = await Role.start<BrokerOperations>('broker', null, checkout);
+    // In a cluster, our own role starts the other checkout's command line.
+    const role = await Role.start<BrokerOperations>('broker', null, setup.cluster === null ? checkout : null);
     try {
       const before = now();
       const server = await role.ask('start', setup, START_LIMIT);

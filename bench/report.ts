@@ -68,6 +68,8 @@ const LABELS: Readonly<Record<string, string>> = {
   cpuPerRequest: 'broker CPU per request',
   tasks: 'finished tasks',
   coldTasks: 'finished tasks in the first 3 s',
+  cpuPerCall: 'CPU of all servers per call',
+  cpuPerRecovered: 'broker CPU of the start, per message',
   cpuPerTask: 'broker CPU per task',
   allCpuPerTask: 'CPU of all processes per task',
   latenessP50: 'of which: sent late, P50',
@@ -177,6 +179,15 @@ export function formatValue(value: number | null, unit: Unit): string {
     case 'cores':
       return `${digits(value)} cores`;
   }
+}
+
+/** The heads of two cells of `cpuCell`. */
+export const CPU_HEADS = ['CPU of flowbus', 'CPU of the peer'];
+
+/** The servers' CPU time for one unit of the work. Empty if the peer is not installed. */
+export function cpuCell(result: Result | undefined): string {
+  const figure = result?.figures.find(({ name }) => name.startsWith('cpuPer'));
+  return figure === undefined ? '' : formatValue(figure.median, figure.unit);
 }
 
 /** The ratio, and the two ends of its interval. */

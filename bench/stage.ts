@@ -1,11 +1,11 @@
 /** A stage holds the processes of one run: a broker or a cluster, and their clients. */
-import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { cpuOf, type Memory, memoryOf } from './accounting.js';
 import { BrokerProcess } from './broker.js';
-import type { BusName, ClientName, ServerOptions, StartOptions } from './buses/bus.js';
+import type { Access, BusName, ClientName, Credentials, ServerOptions, StartOptions } from './buses/bus.js';
+import { flowbusCredentials } from './buses/deployed.js';
 import { GO_CLIENT } from './buses/nats-go.js';
 import { besideRestate } from './buses/restate.js';
 import { tokenOf } from './buses/tokens.js';
@@ -40,6 +40,8 @@ export interface Setup extends Omit<ServerOptions, 'cluster'> {
   checkout: string | null;
   /** With more than one, publishers use the first node, and subscribers the second. */
   nodes: number;
+  /** The authority of `tlsFile`. A cluster has its own. */
+  ca?: string;
 }
 
 /** `data` is the data directory. With null the bus stores nothing. */
@@ -79,9 +81,17 @@ function partsOf(nodes: readonly BrokerProcess[]): Record<string, readonly numbe
   };
 }
 
-/** Starts the nodes of a cluster, and waits until they are linked. They have a secret, as nodes on several machines must. */
-async function startNodes({ bus, nodes: count, ...rest }: Setup, folder: string): Promise<BrokerProcess[]> {
-  const secret = randomBytes(32).toString('hex');
+export async function credentialsOf(bus: BusName, folder: string): Promise<Credentials> {
+  return bus === 'flowbus'
+    ? flowbusCredentials(folder)
+    : (await import('./buses/nats.js')).natsCredentials(folder);
+}
+
+/** Starts the nodes of a cluster, and waits until they are linked. */
+async function startNodes(
+  { bus, nodes: count, ...rest }: Setup,
+  credentials: Credentials,
+): Promise<BrokerProcess[]> {
   const nodes: BrokerProcess[] = [];
   try {
     while (nodes.length < count) {
@@ -92,7 +102,7 @@ async function startNodes({ bus, nodes: count, ...rest }: Setup, folder: string)
         bus,
         ...rest,
         data,
-        cluster: { node, join: others, secret, folder },
+        cluster: { name: node, join: others, size: count, credentials, checkout: rest.checkout },
       });
       nodes.push(broker);
       if (broker.address === null) throw new Error(`The bench does not know how ${bus} makes a cluster.`);
@@ -116,6 +126,7 @@ export class Stage {
   /** How long the broker took to start (ms). */
   readonly startedIn: number;
   readonly checkout: string | null;
+  readonly #ca: string | undefined;
   readonly #nodes: readonly BrokerProcess[];
   /** The publishers' node. */
   readonly #near: BrokerProcess;
@@ -125,8 +136,9 @@ export class Stage {
   readonly #parts: Readonly<Record<string, readonly number[]>>;
   readonly #roles: Pick<Role<Operations>, 'pid' | 'hold' | 'release' | 'end'>[] = [];
 
-  private constructor({ bus, checkout }: Setup, nodes: readonly BrokerProcess[]) {
+  private constructor({ bus, checkout, ca }: Setup, nodes: readonly BrokerProcess[]) {
     const [near, far = near] = nodes;
+    this.#ca = ca;
     this.#nodes = nodes;
     this.bus = bus;
     this.checkout = checkout;
@@ -138,10 +150,16 @@ export class Stage {
     this.#pids = this.#parts.cpuPerDelivery;
   }
 
-  static async open(setup: Setup): Promise<Stage> {
-    const { nodes, ...rest } = setup;
-    if (nodes > 1) return new Stage(setup, await withData((folder) => startNodes(setup, folder)));
-    return new Stage(setup, [await BrokerProcess.start({ ...rest, cluster: null })]);
+  /** A cluster needs `credentials`, whose folder must last until `close`. */
+  static async open(setup: Setup, credentials: Credentials | null): Promise<Stage> {
+    if (credentials === null)
+      return new Stage(setup, [await BrokerProcess.start({ ...setup, cluster: null })]);
+    return new Stage({ ...setup, ca: credentials.ca }, await startNodes(setup, credentials));
+  }
+
+  /** The token is made here, so that no client has the token library in its heap. */
+  async accessOf(name: string): Promise<Access> {
+    return { ca: this.#ca, token: this.#nodes.length > 1 ? await tokenOf(name) : undefined };
   }
 
   get url(): string {
@@ -179,7 +197,7 @@ export class Stage {
     for (const role of [...this.#nodes.map((node) => node.role), ...this.#roles]) role.release();
   }
 
-  /** Like `cpu`, but split by node and mesh worker. */
+  /** Like `cpu`, but split by node. */
   usage(): Usage {
     const parts = Object.entries(this.#parts);
     // Each process is read once. Otherwise a tick between two readings keeps the parts from adding up.
@@ -241,13 +259,25 @@ export class Stage {
   /** Starts and connects a publisher. */
   async publisher(name: string, speaks: ClientName = this.bus): Promise<Client<PublisherOperations>> {
     const role = await this.role<PublisherOperations>('publisher', programOf(speaks));
-    await role.ask('connect', { speaks, url: this.#near.url, name, checkout: this.checkout });
+    await role.ask('connect', {
+      speaks,
+      url: this.#near.url,
+      name,
+      access: await this.accessOf(name),
+      checkout: this.checkout,
+    });
     return { role, name };
   }
 
   async subscriber(name: string, speaks: ClientName = this.bus): Promise<Client<SubscriberOperations>> {
     const role = await this.role<SubscriberOperations>('subscriber', programOf(speaks));
-    await role.ask('connect', { speaks, url: this.#far.url, name, checkout: this.checkout });
+    await role.ask('connect', {
+      speaks,
+      url: this.#far.url,
+      name,
+      access: await this.accessOf(name),
+      checkout: this.checkout,
+    });
     return { role, name };
   }
 
@@ -313,15 +343,20 @@ export async function withData<T>(run: (data: string) => Promise<T>): Promise<T>
 }
 
 /** Opens a stage for `run`, and closes it even if `run` fails. */
-export async function onStage<T>(setup: Setup, run: (stage: Stage) => Promise<T>): Promise<T> {
-  const stage = await Stage.open(setup);
-  try {
-    const result = await run(stage);
-    await stage.check();
-    return result;
-  } finally {
-    await stage.close();
-  }
+export function onStage<T>(setup: Setup, run: (stage: Stage) => Promise<T>): Promise<T> {
+  const play = async (credentials: Credentials | null): Promise<T> => {
+    const stage = await Stage.open(setup, credentials);
+    try {
+      const result = await run(stage);
+      await stage.check();
+      return result;
+    } finally {
+      await stage.close();
+    }
+  };
+  return setup.nodes === 1
+    ? play(null)
+    : withData(async (folder) => play(await credentialsOf(setup.bus, folder)));
 }
 
 /** Like `onStage`, for several stages at once. */

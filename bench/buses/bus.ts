@@ -110,22 +110,44 @@ export interface ServerOptions extends StartOptions {
   tlsFile?: string;
 }
 
-/** How a server joins a cluster. Only flowbus and NATS use it. */
-export interface Membership {
-  /** The node's unique name. */
-  node: string;
-  /** The addresses of other nodes. Empty for the first node. */
-  join: readonly string[];
-  /** Only for flowbus: the mesh secret. */
-  secret: string;
-  /** Only for NATS: a folder that the nodes share while they start, for their certificate. */
+/** What the servers of one cluster share. */
+export interface Credentials {
+  /** It holds their certificate and their secrets. */
   folder: string;
+  /** The authority of that certificate, in PEM. */
+  ca: string;
+}
+
+/** What a client needs for a server with TLS, and for one that requires a token. */
+export interface Access {
+  ca?: string | undefined;
+  token?: string | undefined;
+}
+
+/** Where a server of a cluster listens. */
+export interface Place {
+  readonly name: string;
+  readonly port: number;
+  /** The address at which it listens for the other servers, the one that it tells them, and theirs. */
+  readonly listen: string;
+  readonly announce: string;
+  readonly join: readonly string[];
+}
+
+/** How a server joins a cluster. Only flowbus and NATS use it. For the first server, `join` is empty. */
+export interface Membership extends Pick<Place, 'name' | 'join'> {
+  /** The number of servers that the cluster will have. */
+  size: number;
+  credentials: Credentials;
+  /** Only for flowbus: another built checkout, whose broker runs. Null means this one. */
+  checkout: string | null;
 }
 
 export interface Bus {
   /** Resolves when the server is ready. Rejects with `BusMissing` if it is not installed. */
   start(options: ServerOptions): Promise<BusServer>;
-  connect(url: string, name: string): Promise<BusClient>;
+  /** Only flowbus and `nats` use `access`. Only flowbus uses `checkout`, for the SDK of another build. */
+  connect(url: string, name: string, access?: Access, checkout?: string | null): Promise<BusClient>;
 }
 
 /** The bus is not on this machine; the message says how to get it. */

@@ -2,13 +2,8 @@
  * flowbus: the SDK with its defaults. The node and the signing of tokens load on demand, because a user's
  * agent has neither in its heap, and the size of the heap decides how often V8 collects it.
  */
-import {
-  type Agent,
-  connect,
-  type Message,
-  type Priority,
-  type PublishOptions,
-} from '../../lib/client/index.js';
+import { pathToFileURL } from 'node:url';
+import type { Agent, Message, Priority, PublishOptions } from '../../lib/client/index.js';
 import {
   type AssuredClient,
   type Bus,
@@ -132,17 +127,25 @@ class FlowbusClient implements BusClient {
   }
 }
 
+/** The SDK of another built checkout, or with null of this one. A process loads only the SDK that it measures. */
+export function sdkOf(checkout: string | null): Promise<typeof import('../../lib/client/index.js')> {
+  if (checkout === null) return import('../../lib/client/index.js');
+  return import(pathToFileURL(`${checkout}/dist/lib/client/index.js`).href);
+}
+
 export async function connectWithToken(url: string, name: string): Promise<BusClient> {
   const { tokenOf } = await import('./tokens.js');
-  return new FlowbusClient(await connect(url, { agentId: name, token: await tokenOf(name) }), name);
+  return flowbus.connect(url, name, { token: await tokenOf(name) });
 }
 
 export const flowbus: Bus = {
   async start(options) {
-    return (await import('./flowbus-node.js')).start(options);
+    if (options.cluster === null) return (await import('./flowbus-node.js')).start(options);
+    return (await import('./flowbus-member.js')).startMember(options, options.cluster);
   },
 
-  async connect(url, name) {
-    return new FlowbusClient(await connect(url, { agentId: name }), name);
+  async connect(url, name, access, checkout = null) {
+    const { connect } = await sdkOf(checkout);
+    return new FlowbusClient(await connect(url, { agentId: name, ...access }), name);
   },
 };

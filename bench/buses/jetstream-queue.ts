@@ -6,6 +6,7 @@ import { AckPolicy, type JsMsg, jetstream, jetstreamManager, RetentionPolicy } f
 import { connect, type NatsConnection, nanos } from '@nats-io/transport-node';
 import { retried } from '../clock.js';
 import { STORE_TIMEOUT } from './bus.js';
+import { natsAccess } from './nats.js';
 import { DAY_IN_SECONDS, NAME, type QueueOptions, type TaskQueue } from './queue.js';
 
 const REPLICAS = 3;
@@ -37,8 +38,8 @@ async function createStreams(connection: NatsConnection, concurrency: number): P
   });
 }
 
-export async function jetStreamQueue({ url }: QueueOptions): Promise<TaskQueue> {
-  const connection = await connect({ servers: url });
+export async function jetStreamQueue({ url, access }: QueueOptions): Promise<TaskQueue> {
+  const connection = await connect({ servers: url, ...natsAccess(access) });
   const client = jetstream(connection, { timeout: STORE_TIMEOUT });
   const store = (kind: 'job' | 'result', id: string, value: object): Promise<unknown> =>
     client.publish(`${kind}.${id}`, JSON.stringify(value), { msgID: id });

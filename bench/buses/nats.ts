@@ -1,20 +1,25 @@
 /** nats-server, over TCP and over WebSocket, with nats.js. */
 import { execFileSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { type Msg, type NatsConnection, wsconnect } from '@nats-io/nats-core';
 import { connect as tcpConnect } from '@nats-io/transport-node';
 import { WebSocket } from 'ws';
 import {
+  type Access,
   type AssuredClient,
   type Bus,
   type BusClient,
   type BusServer,
+  type Credentials,
   type Membership,
   Notes,
   type ObjectClient,
+  type Place,
   type ServerOptions,
   WINDOW,
 } from './bus.js';
-import { freePort, listens, startProgram } from './program.js';
+import { freePort, listens, newPlace, startProgram } from './program.js';
+import { SECRET } from './tokens.js';
 
 const REQUEST_TIMEOUT = 10_000;
 
@@ -133,30 +138,46 @@ export async function startNats(program: string | null, webSocket: boolean, more
 const NEW_CERTIFICATE =
   'req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -addext subjectAltName=IP:127.0.0.1 -keyout key -out cert';
 
-/** Starts a server with a route to each node in `join`. Routes have TLS, because flowbus encrypts between nodes too. */
+/** The certificate of `flowbus deploy` is only for servers, and a route also presents its certificate as a client. */
+export function natsCredentials(folder: string): Credentials {
+  execFileSync('openssl', NEW_CERTIFICATE.split(' '), { cwd: folder, stdio: 'pipe' });
+  return { folder, ca: readFileSync(`${folder}/cert`, 'utf8') };
+}
+
+/** Like a deployed flowbus node, the server has TLS and requires a secret, for clients and for routes. */
+export function memberSettings({ name, listen, announce, join }: Place, { folder }: Credentials): string[] {
+  const tls = `tls { cert_file: "${folder}/cert", key_file: "${folder}/key", ca_file: "${folder}/cert" }`;
+  const password = encodeURIComponent(SECRET);
+  // JetStream refuses a server without routes, and a route to the server itself is harmless.
+  const routes = (join.length > 0 ? join : [listen]).map(
+    (other) => `"nats-route://bench:${password}@${other}"`,
+  );
+  return [
+    `server_name: ${name}`,
+    tls,
+    `authorization { token: "${SECRET}" }`,
+    `cluster { name: bench, listen: "${listen}", advertise: "${announce}", routes: [${routes}], ${tls}`,
+    `  authorization { user: bench, password: "${SECRET}" } }`,
+  ];
+}
+
+/** The options of nats.js for a server that has `memberSettings`. Without `ca`, there are none. */
+export function natsAccess({ ca }: Access = {}): { tls?: { ca: string }; token?: string } {
+  return ca === undefined ? {} : { tls: { ca }, token: SECRET };
+}
+
 export async function startMember(
   program: string | null,
-  { node, join, folder }: Membership,
+  cluster: Membership,
   more: readonly string[] = [],
 ): Promise<BusServer> {
-  if (join.length === 0) execFileSync('openssl', NEW_CERTIFICATE.split(' '), { cwd: folder, stdio: 'pipe' });
-  const tls = `tls { cert_file: "${folder}/cert", key_file: "${folder}/key", ca_file: "${folder}/cert" }`;
-  const [port, monitor] = [await freePort(), await freePort()];
-  const address = `127.0.0.1:${port}`;
-  // JetStream refuses a server without routes, and a route to the server itself is harmless.
-  const routes = (join.length > 0 ? join : [address])
-    .map((other) => JSON.stringify(`nats-route://${other}`))
-    .join(', ');
-  const server = await startNats(program, false, [
-    `server_name: ${node}`,
-    `http: "127.0.0.1:${monitor}"`,
-    `cluster { name: bench, listen: "${address}", routes: [${routes}], ${tls} }`,
-    ...more,
-  ]);
+  const [place, monitor] = [await newPlace(cluster), await freePort()];
+  const settings = [...memberSettings(place, cluster.credentials), `http: "127.0.0.1:${monitor}"`, ...more];
+  const server = await startNats(program, false, settings);
   return {
     ...server,
     member: {
-      address,
+      address: place.listen,
       async linked() {
         const response = await fetch(`http://127.0.0.1:${monitor}/routez`);
         return ((await response.json()) as { num_routes: number }).num_routes > 0;
@@ -168,7 +189,8 @@ export async function startMember(
 export const nats: Bus = {
   start: ({ program, cluster }: ServerOptions) =>
     cluster === null ? startNats(program, false) : startMember(program, cluster),
-  connect: async (url, name) => new NatsClient(await tcpConnect({ servers: url, name }), name),
+  connect: async (url, name, access) =>
+    new NatsClient(await tcpConnect({ servers: url, name, ...natsAccess(access) }), name),
 };
 
 export const natsWebSocket: Bus = {

@@ -6,10 +6,10 @@ import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { sleep } from '../clock.js';
-import { BusMissing, type BusServer } from './bus.js';
+import { BusMissing, type BusServer, type Membership, type Place } from './bus.js';
 
 /** How long a server may take to start, and how often to check (ms). */
-const START_LIMIT = 10_000;
+const START_LIMIT = 30_000;
 const POLL_INTERVAL = 20;
 
 /** Rejects if the `wanted` port is taken. */
@@ -20,6 +20,16 @@ export async function freePort(wanted = 0): Promise<number> {
   server.close();
   await once(server, 'close');
   return port;
+}
+
+export async function newPlace({ name, join }: Membership): Promise<Place> {
+  const listen = `127.0.0.1:${await freePort()}`;
+  return { name, port: await freePort(), listen, announce: listen, join };
+}
+
+/** The environment of a server. The user's own settings of flowbus would change what is measured. */
+export function serverEnvironment(): NodeJS.ProcessEnv {
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('FLOWBUS_')));
 }
 
 /** Returns the version of `program`. Throws `BusMissing` if it is not installed. */
@@ -67,20 +77,26 @@ export interface Program {
   /** `file` is the path of the configuration file. */
   args(file: string): readonly string[];
   isReady(pid: number): boolean | Promise<boolean>;
+  /** Its log is shown. It stops in order, because a killed node leaves its shared memory behind. */
+  isFlowbus?: true;
   url: string;
 }
 
-/** Starts `program` in a temporary folder, which `stop` removes. Its output is discarded. */
+/** Starts `program` in a temporary folder, which `stop` removes. A peer's output is discarded. */
 export async function startProgram(program: Program): Promise<BusServer> {
   const version = versionOf(program);
   const folder = mkdtempSync(join(tmpdir(), 'flowbus-peer-'));
   const file = join(folder, 'settings');
   writeFileSync(file, program.settings);
   const [command, ...args] = [...(program.launcher ?? []), program.name, ...program.args(file)];
-  const child = spawn(command, args, { cwd: folder, stdio: 'ignore' });
+  const child = spawn(command, args, {
+    cwd: folder,
+    env: serverEnvironment(),
+    stdio: ['ignore', 'ignore', program.isFlowbus ? 2 : 'ignore'],
+  });
   const gone = once(child, 'exit');
   const stop = async (): Promise<void> => {
-    child.kill('SIGKILL');
+    child.kill(program.isFlowbus ? 'SIGTERM' : 'SIGKILL');
     await gone;
     rmSync(folder, { recursive: true, force: true });
   };

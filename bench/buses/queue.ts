@@ -1,5 +1,5 @@
 /** The interface that the bench needs from a task queue. Each queue keeps a finished task for a day. */
-import type { BusName } from './bus.js';
+import type { Access, BusName } from './bus.js';
 
 export const NAME = 'bench';
 export const DAY_IN_SECONDS = 86_400;
@@ -14,8 +14,8 @@ export interface QueueOptions {
    * labels and a tenant.
    */
   durable: boolean;
-  /** Only for flowbus: the authority of the broker's certificate. */
-  ca?: string | undefined;
+  /** Only for flowbus and JetStream. */
+  access: Access;
 }
 
 export interface TaskQueue {

@@ -1,10 +1,9 @@
 /** Tasks with a result on flowbus and on BullMQ, and the choice among all task queues. */
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import type { Job } from 'bullmq';
 import type { RunningTask } from '../../lib/client/index.js';
-import type { ClusterNode } from '../../lib/mesh.js';
 import { now, sleep } from '../clock.js';
+import type { Access } from './bus.js';
+import { sdkOf } from './flowbus.js';
 import { DAY_IN_SECONDS, NAME, type QueueOptions, type TaskQueue } from './queue.js';
 
 /** How long a new mailbox may take to get its copy, and how often to check (ms). */
@@ -30,16 +29,15 @@ export async function taskQueueOf(options: QueueOptions): Promise<TaskQueue> {
  * Creates the mailbox on a flowbus cluster, and chooses the nodes of the longest way: the worker's node has the copy,
  * and the asker's has nothing, if there is such a node. Left to chance, the way could differ between contestants.
  */
-export async function longestWay(urls: readonly string[]): Promise<[worker: string, asker: string]> {
+export async function longestWay(
+  urls: readonly string[],
+  access: Access,
+): Promise<[worker: string, asker: string]> {
   if (urls.length === 1) return [urls[0], urls[0]];
-  const { connect } = await import('../../lib/client/index.js');
-  const founder = await connect(urls[0]);
+  const [{ connect }, { nodesAt }] = [await sdkOf(null), await import('./deployed.js')];
+  const founder = await connect(urls[0], access);
   await founder.work(NAME, () => null).finally(() => founder.close());
-  const statusOf = async (url: string) => {
-    const response = await fetch(`${url.replace(/^ws/, 'http')}/v1/cluster`);
-    // A node lists itself first.
-    return { url, ...((await response.json()) as { nodes: ClusterNode[] }).nodes[0] };
-  };
+  const statusOf = async (url: string) => ({ url, ...(await nodesAt(url, access.ca))[0] });
   for (const limit = now() + COPY_LIMIT; now() < limit; await sleep(POLL_INTERVAL)) {
     const nodes = await Promise.all(urls.map(statusOf));
     const home = nodes.find(({ mailboxes, uncopied }) => mailboxes === 1 && uncopied === 0);
@@ -49,12 +47,8 @@ export async function longestWay(urls: readonly string[]): Promise<[worker: stri
   throw new Error(`The mailbox of the tasks has no copy after ${COPY_LIMIT} ms.`);
 }
 
-async function flowbusQueue({ url, checkout, durable, ca }: QueueOptions): Promise<TaskQueue> {
-  const { connect }: typeof import('../../lib/client/index.js') =
-    checkout === null
-      ? await import('../../lib/client/index.js')
-      : await import(pathToFileURL(join(checkout, 'dist/lib/client/index.js')).href);
-  const agent = await connect(url, url.startsWith('wss:') ? { ca } : {});
+async function flowbusQueue({ url, checkout, durable, access }: QueueOptions): Promise<TaskQueue> {
+  const agent = await (await sdkOf(checkout)).connect(url, access);
   const ask = async (id: string, input: object): Promise<unknown> => {
     const task = await agent.task({ capability: NAME }, input, durable ? { id, ...DURABLE } : { id });
     return (await task.result()).json();

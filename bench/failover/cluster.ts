@@ -6,8 +6,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { removeStaleSegments } from '../../shards/memory/segment.js';
-import { childrenOf } from '../accounting.js';
-import { freePort } from '../buses/program.js';
+import { childrenOf, cpuOf } from '../accounting.js';
+import type { Place } from '../buses/bus.js';
+import { freePort, serverEnvironment } from '../buses/program.js';
 import { now, sleep } from '../clock.js';
 import { signal } from '../role.js';
 import { fillDisk, mountDisk, shortenJournals, unmountDisk } from './disks.js';
@@ -27,15 +28,6 @@ const POLL_INTERVAL = 200;
 /** This many characters of each server's log are kept. */
 const LOG_TAIL = 2000;
 
-export interface Place {
-  readonly name: string;
-  readonly port: number;
-  /** The address at which it listens for the other servers, the one that it tells them, and theirs. */
-  readonly listen: string;
-  readonly announce: string;
-  readonly join: readonly string[];
-}
-
 export interface Servers {
   command(place: Place): string[];
   /** The name of the home or leader. It is undefined, or the call rejects, while a server or a copy is missing. */
@@ -53,6 +45,8 @@ export class Cluster {
   readonly #running = new Map<number, ChildProcess>();
   readonly #logs = NAMES.map(() => '');
   #isStopped = false;
+  /** The CPU time (ms) of the children of killed servers. The system adds it to no process of ours. */
+  #orphansCpu = 0;
 
   /**
    * Call `stop` in any case. `isDetached` gives each server a session, and so its own share of the processor, like a
@@ -71,6 +65,12 @@ export class Cluster {
   /** The first process of a server. Undefined while the server is down. */
   pidOf(node: number): number | undefined {
     return this.#running.get(node)?.pid;
+  }
+
+  /** The CPU time of all servers so far (ms), including those that have ended. This process must have no other children. */
+  cpu(): number {
+    const { user, system } = process.cpuUsage();
+    return cpuOf([process.pid])! - (user + system) / 1000 + this.#orphansCpu;
   }
 
   dataDirOf(node: number): string {
@@ -158,8 +158,7 @@ export class Cluster {
   #spawn(node: number): void {
     if (this.#isStopped) return;
     const [program, ...args] = this.#servers.command(this.#places[node]);
-    const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('FLOWBUS_'));
-    const env = { ...Object.fromEntries(inherited), TMPDIR: this.#folder };
+    const env = { ...serverEnvironment(), TMPDIR: this.#folder };
     const child = spawn(program, args, {
       cwd: this.#folder,
       env,
@@ -173,8 +172,10 @@ export class Cluster {
 
   async #end(node: number, how: 'SIGKILL' | 'SIGTERM'): Promise<void> {
     const child = this.#running.get(node)!;
-    if (how === 'SIGKILL') signalTree(child.pid!, how);
-    else child.kill(how);
+    if (how === 'SIGKILL') {
+      this.#orphansCpu += cpuOf(childrenOf(child.pid!) ?? []) ?? 0;
+      signalTree(child.pid!, how);
+    } else child.kill(how);
     await once(child, 'close');
   }
 }

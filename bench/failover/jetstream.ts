@@ -1,7 +1,8 @@
 /**
- * Three nats-servers with their defaults, and one stream in files with three replicas. By default nats.js repeats no
+ * Three nats-servers with TLS and secrets, and one stream in files with three replicas. By default nats.js repeats no
  * publish, and pings every two minutes. Here it gets the patience of the flowbus SDK, and leaves a silent server as fast.
  */
+import { writeFileSync } from 'node:fs';
 import {
   AckPolicy,
   type JetStreamManager,
@@ -10,6 +11,8 @@ import {
 } from '@nats-io/jetstream';
 import { connect, type NatsConnection } from '@nats-io/transport-node';
 import { FAILOVER_PATIENCE, outagePause } from '../../lib/client/connection/outage.js';
+import type { Credentials } from '../buses/bus.js';
+import { memberSettings, natsAccess } from '../buses/nats.js';
 import { now, sleep } from '../clock.js';
 import { type Caller, type Contestant, startingAt } from './load.js';
 
@@ -28,8 +31,12 @@ const CLIENT = {
   maxReconnectAttempts: -1,
 };
 
-async function managing<T>(port: number, use: (manager: JetStreamManager) => Promise<T>): Promise<T> {
-  const connection = await connect({ servers: `127.0.0.1:${port}` });
+async function managing<T>(
+  port: number,
+  ca: string,
+  use: (manager: JetStreamManager) => Promise<T>,
+): Promise<T> {
+  const connection = await connect({ servers: `127.0.0.1:${port}`, ...natsAccess({ ca }) });
   try {
     return await use(await jetstreamManager(connection, { timeout: TRY_LIMIT }));
   } finally {
@@ -59,23 +66,24 @@ function publisherOn(connection: NatsConnection): Caller {
   };
 }
 
-export function jetstream(program: string): Contestant {
+export function jetstream(program: string, credentials: Credentials): Contestant {
+  const { folder, ca } = credentials;
   return {
-    command: ({ name, port, listen, announce, join }) => [
-      ...[program, '-a', '127.0.0.1', '-p', String(port), '-n', name, '-js', '-sd', name],
-      ...['--cluster_name', NAME, '--cluster', `nats://${listen}`, '--cluster_advertise', announce],
-      ...['--routes', join.map((address) => `nats://${address}`).join()],
-    ],
+    command(place) {
+      const file = `${folder}/${place.name}.conf`;
+      writeFileSync(file, memberSettings(place, credentials).join('\n'));
+      return [program, '-c', file, '-a', '127.0.0.1', '-p', String(place.port), '-js', '-sd', place.name];
+    },
     async leader(ports) {
       const [{ cluster }] = await Promise.all(
-        ports.map((port) => managing(port, ({ streams }) => streams.info(NAME))),
+        ports.map((port) => managing(port, ca, ({ streams }) => streams.info(NAME))),
       );
       const current = cluster?.replicas?.filter(({ current, offline }) => current && !offline);
       return current?.length === ports.length - 1 ? cluster?.leader : undefined;
     },
     async connect(cluster, onMessage) {
       await cluster.until(() =>
-        managing(cluster.ports[0], async ({ streams, consumers }) => {
+        managing(cluster.ports[0], ca, async ({ streams, consumers }) => {
           await streams.add({ name: NAME, subjects: [NAME], num_replicas: 3 });
           return consumers.add(NAME, { durable_name: NAME, ack_policy: AckPolicy.Explicit });
         }),
@@ -83,7 +91,7 @@ export function jetstream(program: string): Contestant {
       const servers = cluster.ports.map((port) => `127.0.0.1:${port}`);
       const publishes: Caller[] = [];
       for (const node of servers.keys()) {
-        const join = () => connect({ ...CLIENT, servers: startingAt(servers, node) });
+        const join = () => connect({ ...CLIENT, ...natsAccess({ ca }), servers: startingAt(servers, node) });
         const [worker, caller] = [await cluster.until(join), await cluster.until(join)];
         const consumer = await cluster.until(() => jetstreamOf(worker).consumers.get(NAME, NAME));
         await consumer.consume({

@@ -4,6 +4,7 @@ import { busOf } from '../buses/index.js';
 import { serve } from './serve.js';
 
 let server: BusServer | null = null;
+let starting: Promise<BusServer> | null = null;
 
 function running(): BusServer {
   if (server === null) throw new Error('it was not started');
@@ -16,7 +17,8 @@ const operations = {
     bus,
     ...options
   }: ServerOptions & { bus: BusName }): Promise<{ url: string; version: string; address: string | null }> {
-    server = await (await busOf(bus)).start(options);
+    starting = busOf(bus).then((one) => one.start(options));
+    server = await starting;
     return { url: server.url, version: server.version, address: server.member?.address ?? null };
   },
 
@@ -35,5 +37,6 @@ const operations = {
 export type BrokerOperations = typeof operations;
 
 serve(operations, async () => {
-  await server?.stop();
+  // A server program that is still starting would outlive this process.
+  await (await starting?.catch(() => null))?.stop();
 });

@@ -1,7 +1,9 @@
 /** The role that starts a cluster, runs its clients, and lets one fault hit its home or leader. */
+import type { Credentials } from '../buses/bus.js';
+import { startFlags } from '../buses/deployed.js';
 import { now, sleep } from '../clock.js';
 import type { Fault } from '../failover/cluster.js';
-import { flowbus, startFlags } from '../failover/flowbus.js';
+import { flowbus } from '../failover/flowbus.js';
 import { jetstream } from '../failover/jetstream.js';
 import { type Call, longestPause, makeCalls } from '../failover/load.js';
 import { accountOf, type Run } from '../scenario.js';
@@ -16,13 +18,14 @@ const DELIVERY_LIMIT = 60_000;
 
 interface Plan {
   setup: Setup;
+  credentials: Credentials;
   fault: Fault;
   rate: number;
   warmup: number;
   seconds: number;
 }
 
-function runOf(all: readonly Call[], hit: number, from: number): Run {
+function runOf(all: readonly Call[], hit: number, from: number, cpuPerCall: number): Run {
   const calls = all.filter(({ ended }) => ended >= from);
   const errors = calls.flatMap(({ error }) => error ?? []);
   const [pauseThere, one, other] = [0, 1, 2].map((step) => longestPause(calls, (hit + step) % 3, from));
@@ -34,6 +37,7 @@ function runOf(all: readonly Call[], hit: number, from: number): Run {
       pauseElsewhere: one === null || other === null ? null : Math.max(one, other),
       pauseThere,
       slowest: calls.reduce((most, { due, ended }) => Math.max(most, ended - due), 0),
+      cpuPerCall,
     },
     account: accountOf(0, []),
     notes: [...new Set(errors)].map((error) => `calls failed with ${error}`),
@@ -42,9 +46,11 @@ function runOf(all: readonly Call[], hit: number, from: number): Run {
 
 const operations = {
   /** Returns a run for each kind of call. */
-  async measure({ setup, fault, rate, warmup, seconds }: Plan): Promise<Record<string, Run>> {
+  async measure({ setup, credentials, fault, rate, warmup, seconds }: Plan): Promise<Record<string, Run>> {
     const contestant =
-      setup.bus === 'flowbus' ? flowbus(startFlags(setup)) : jetstream(setup.program ?? 'nats-server');
+      setup.bus === 'flowbus'
+        ? flowbus(startFlags(setup), credentials)
+        : jetstream(setup.program ?? 'nats-server', credentials);
     const cluster = await startCluster(contestant, fault);
     const arrived = new Set<number>();
     const callers = await contestant.connect(cluster, (n) => arrived.add(n));
@@ -55,11 +61,13 @@ const operations = {
     const asking = callers.tasks && makeCalls(callers.tasks, rate / PUBLISHES_PER_TASK, () => end);
     await sleep(warmup * 1000);
     const hit = await cluster.leader();
-    const from = now();
+    const [from, cpuBefore] = [now(), cluster.cpu()];
     await cluster.hit(hit);
     end = Math.max(now(), from + seconds * 1000);
     const [published, asked] = await Promise.all([publishing, asking]);
-    const publishes = runOf(published, hit, from);
+    const calls = [...published, ...(asked ?? [])].filter(({ ended }) => ended >= from);
+    const cpuPerCall = (1000 * (cluster.cpu() - cpuBefore)) / calls.length;
+    const publishes = runOf(published, hit, from, cpuPerCall);
     // Only flowbus's deliveries are checked. Waiting for JetStream's redeliveries would add nothing to the table.
     if (asked === undefined) return { publishes };
 
@@ -68,7 +76,7 @@ const operations = {
     const received = (): number => acked.filter(({ n }) => arrived.has(n)).length;
     for (const limit = now() + DELIVERY_LIMIT; received() < acked.length && now() < limit;) await sleep(100);
     publishes.account = accountOf(acked.length, [received()]);
-    return { tasks: runOf(asked, hit, from), publishes };
+    return { tasks: runOf(asked, hit, from, cpuPerCall), publishes };
   },
 };
 

@@ -1,6 +1,6 @@
 /** Several pairs of agents in one process. In each pair one agent sends at a fixed rate, and the other receives. */
 import type { BusClient, ClientName } from '../buses/bus.js';
-import { connectTo } from '../buses/index.js';
+import { clientOf } from '../buses/index.js';
 import { now, sleep } from '../clock.js';
 import { type Percentiles, Recorder } from './latency.js';
 import { serve } from './serve.js';
@@ -64,8 +64,8 @@ const operations = {
   }): Promise<void> {
     for (let number = 0; number < count; number++) {
       const to = `${prefix}-receiver-${number}`;
-      const receiver = await connectTo(bus, url, to);
-      const sender = await connectTo(bus, url, `${prefix}-sender-${number}`);
+      const receiver = await clientOf({ speaks: bus, url, name: to });
+      const sender = await clientOf({ speaks: bus, url, name: `${prefix}-sender-${number}` });
       pairs.push({ sender, receiver, to, topic: `bench.${prefix}.${number}`, sent: 0, isHeld: false });
     }
   },

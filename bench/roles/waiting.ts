@@ -1,11 +1,12 @@
 /** The role that fills three nodes with suspended tasks, kills their home, and then lets all tasks end. */
 import { randomBytes } from 'node:crypto';
-import { connect, type RunningTask } from '../../lib/client/index.js';
+import type { RunningTask } from '../../lib/client/index.js';
 import { privateMemoryOf } from '../accounting.js';
-import type { StartOptions } from '../buses/bus.js';
+import type { Credentials, StartOptions } from '../buses/bus.js';
+import { startFlags } from '../buses/deployed.js';
 import { now, sleep } from '../clock.js';
 import type { Cluster } from '../failover/cluster.js';
-import { flowbus, soundNodes, startFlags, urlsOf } from '../failover/flowbus.js';
+import { agentOn, flowbus, soundNodes, urlsOf } from '../failover/flowbus.js';
 import { accountOf, type Run } from '../scenario.js';
 import { startCluster, stopCluster } from './own-cluster.js';
 import { serve } from './serve.js';
@@ -35,9 +36,9 @@ async function inParallel<T, R>(items: readonly T[], run: (item: T) => Promise<R
 }
 
 /** The numbers of the three nodes by their roles, once the standby is filled. */
-function rolesIn(cluster: Cluster): Promise<{ home: number; copy: number; standby: number }> {
+function rolesIn(cluster: Cluster, ca: string): Promise<{ home: number; copy: number; standby: number }> {
   return cluster.until(async () => {
-    const nodes = await soundNodes(cluster.ports);
+    const nodes = await soundNodes(cluster.ports, ca);
     if (nodes === undefined || nodes.some(({ cold }) => cold)) return undefined;
     const home = nodes.findIndex(({ mailboxes }) => mailboxes);
     const copy = nodes.findIndex(({ copies }) => copies);
@@ -46,12 +47,11 @@ function rolesIn(cluster: Cluster): Promise<{ home: number; copy: number; standb
 }
 
 const operations = {
-  async measure(plan: WaitingPlan): Promise<Run> {
-    const secret = `--mesh-secret=${randomBytes(32).toString('hex')}`;
-    const cluster = await startCluster(flowbus([...startFlags(plan), secret]), 'kill');
-    const urls = await urlsOf(cluster);
-    const join = async () => (await connect(urls)).on('disconnect', () => {});
-    const [asker, worker] = [await join(), await join()];
+  async measure({ credentials, ...plan }: WaitingPlan & { credentials: Credentials }): Promise<Run> {
+    const { ca } = credentials;
+    const cluster = await startCluster(flowbus(startFlags(plan), credentials), 'kill');
+    const urls = await urlsOf(cluster, ca);
+    const [asker, worker] = [await agentOn(urls, 'asker', ca), await agentOn(urls, 'worker', ca)];
 
     const memoryOf = (node: number): number | null => {
       const pid = cluster.pidOf(node);
@@ -85,7 +85,7 @@ const operations = {
     for (const task of tasks)
       for (await task.refresh(); !task.suspended; await task.refresh()) await sleep(POLL_INTERVAL);
 
-    const { home, copy, standby } = await rolesIn(cluster);
+    const { home, copy, standby } = await rolesIn(cluster, ca);
     await sleep(plan.seconds * 1000);
     const [memoryHome, memoryCopy, memoryStandby] = [home, copy, standby].map(memoryOf);
 

@@ -3,7 +3,7 @@ import { Option } from 'commander';
 import { installedBuses, runBeside, type Task } from '../beside.js';
 import type { BusName } from '../buses/bus.js';
 import { integer, names, runsFlag } from '../flags.js';
-import { aligned, formatSize, formatValue } from '../report.js';
+import { aligned, CPU_HEADS, cpuCell, formatSize, formatValue } from '../report.js';
 import type { CommonOptions, Figure, FigureShape, Result, Run, Scenario } from '../scenario.js';
 import { onStage, type Stage, withData } from '../stage.js';
 import { PIECES_PER_SECOND, runStreams } from '../streams.js';
@@ -31,7 +31,7 @@ interface Work {
   /** Seconds. With 0 the work measures a cold start, and `--warmup` does not apply. */
   warmup: number;
   shown: readonly FigureShape[];
-  /** Figures that only the JSON has. */
+  /** Further figures. The table shows only the CPU time among them. */
   more: readonly FigureShape[];
   /** Gives the servers a data directory. */
   stores?: boolean;
@@ -137,6 +137,7 @@ function rowsOf({ name, peer, shown }: Work, results: readonly Result[]): string
     ...(theirs === undefined
       ? ['', '']
       : [formatValue(theirs.figures[at].median, unit), ratioCell(ratios.figures[at])]),
+    ...[ours, theirs].map(cpuCell),
   ]);
 }
 
@@ -174,7 +175,7 @@ export const agents: Scenario = {
     return results;
   },
   table(results, { streams, runs }: AgentsOptions) {
-    const head = ['work', 'peer', 'flowbus', 'the peer', 'ratio (lowest–highest)'];
+    const head = ['work', 'peer', 'flowbus', 'the peer', 'ratio (lowest–highest)', ...CPU_HEADS];
     const lines = [
       `runs: ${runs} · above 1, flowbus is ahead`,
       ...aligned([head, ...worksOf(streams).flatMap((work) => rowsOf(work, results))], 2),

@@ -240,8 +240,12 @@ function recoverTask(options: AssuredOptions): Task {
       { name: 'start', unit: 'ms' },
       { name: 'startEmpty', unit: 'ms' },
       { name: 'memoryFull', unit: 'bytes' },
+      { name: 'cpuPerRecovered', unit: 'ns' },
     ],
-    compared: [{ name: 'start', better: 'less' }],
+    compared: [
+      { name: 'start', better: 'less' },
+      { name: 'cpuPerRecovered', better: 'less' },
+    ],
     without: [],
     run: (server, index) =>
       withData(async (data) => {
@@ -253,9 +257,15 @@ function recoverTask(options: AssuredOptions): Task {
           return stage.startedIn;
         });
         return onStage(setup, async (stage) => {
+          const { cpu } = stage.cpu();
+          const cpuPerRecovered = cpu === null ? null : (cpu * 1e6) / recover;
           const memoryFull = stage.memory()?.bytes ?? null;
           const { account, notes } = await consumeAll(stage, recover, index);
-          return { values: { start: stage.startedIn, startEmpty, memoryFull }, account, notes: [...notes] };
+          return {
+            values: { start: stage.startedIn, startEmpty, memoryFull, cpuPerRecovered },
+            account,
+            notes: [...notes],
+          };
         });
       }),
   };

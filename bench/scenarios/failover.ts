@@ -15,6 +15,7 @@ import {
   type Scenario,
   ScenarioRefused,
 } from '../scenario.js';
+import { credentialsOf, withData } from '../stage.js';
 
 const SECONDS = 15;
 const WARMUP = 2;
@@ -33,6 +34,7 @@ const FIGURES: readonly FigureShape[] = [
   { name: 'pauseElsewhere', unit: 'ms' },
   { name: 'pauseThere', unit: 'ms' },
   { name: 'slowest', unit: 'ms' },
+  { name: 'cpuPerCall', unit: 'us' },
 ];
 
 /** Counts are sums over the runs, so that no median hides a failure. */
@@ -42,7 +44,8 @@ function rowOf({ case: name, bus, conditions, figures }: Result): string[] {
   const times = figures
     .filter(({ unit }) => unit === 'ms')
     .map(({ median }) => (median === null ? 'no end' : `${(median / 1000).toFixed(2)} s`));
-  return [name, `${bus} ${conditions.version}`, String(calls), String(failed), share, ...times];
+  const cpu = formatValue(figures.at(-1)!.median, 'us');
+  return [name, `${bus} ${conditions.version}`, String(calls), String(failed), share, ...times, cpu];
 }
 
 export const failover: Scenario = {
@@ -76,8 +79,11 @@ export const failover: Scenario = {
         const runs: Record<string, Run>[] = [];
         while (runs.length < options.runs) {
           log(`failover ${fault}: ${label}, run ${runs.length + 1} of ${options.runs}`);
-          const role = await Role.start<FailoverOperations>('failover');
-          runs.push(await role.ask('measure', { setup, fault, ...load }, limit).finally(() => role.end()));
+          await withData(async (folder) => {
+            const plan = { setup, credentials: await credentialsOf(setup.bus, folder), fault, ...load };
+            const role = await Role.start<FailoverOperations>('failover');
+            runs.push(await role.ask('measure', plan, limit).finally(() => role.end()));
+          });
         }
         const conditions = { version, 'publishes per s': load.rate, 'measured s': load.seconds };
         const what = { bus: setup.bus, scenario: 'failover', conditions, figures: FIGURES };
@@ -94,7 +100,7 @@ export const failover: Scenario = {
   table(results, { runs }) {
     const head = ['', '', 'calls', 'failed', 'succeeded', 'pause elsewhere', 'pause there', 'slowest call'];
     const lines = [
-      ...aligned([head, ...results.map(rowOf)], 2),
+      ...aligned([[...head, 'CPU per call'], ...results.map(rowOf)], 2),
       'A pause is the longest time without a success, for the client of the node that is hit (there) or of another.',
       ...results.flatMap(({ case: name, bus, notes }) =>
         notes.map((note) => `note: ${name}, ${bus}: ${note}`),

@@ -57,8 +57,6 @@ export const mesh: Scenario = {
     new Option('--rate <n>', 'messages per second in open loop')
       .argParser(integer(1, 1_000_000))
       .default(RATE),
-    // Nodes always have a secret, but scripts may still ask for it.
-    new Option('--secret').hideHelp(),
     baseFlag(),
     natsServersFlag(),
     runsFlag().default(3),

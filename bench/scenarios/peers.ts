@@ -53,10 +53,12 @@ const REQUEST: PeersTask = {
     { name: 'requests', unit: 'per second' },
     { name: 'p50', unit: 'us' },
     { name: 'p99', unit: 'us' },
+    { name: 'cpuPerRequest', unit: 'us' },
   ],
   compared: [
     { name: 'requests', better: 'more' },
     { name: 'p50', better: 'less' },
+    { name: 'cpuPerRequest', better: 'less' },
   ],
   without: ['nats-go', 'redis', 'mosquitto', 'aedes'],
   run: (stage, options, index) =>
@@ -69,10 +71,14 @@ const TASKS: readonly PeersTask[] = [
   load(1, 1, 1),
   {
     name: `latency at ${RATE}/s`,
-    figures: ['p50', 'p95', 'p99', 'p999', 'jitter'].map((name) => ({ name, unit: 'us' })),
+    figures: [
+      ...['p50', 'p95', 'p99', 'p999', 'jitter'].map((name) => ({ name, unit: 'us' }) as const),
+      { name: 'cpuPerDelivery', unit: 'ns' },
+    ],
     compared: [
       { name: 'p50', better: 'less' },
       { name: 'p99', better: 'less' },
+      { name: 'cpuPerDelivery', better: 'less' },
     ],
     without: ['nats-go'],
     run: (stage, options, index) =>
@@ -84,7 +90,10 @@ const TASKS: readonly PeersTask[] = [
     name: 'large request',
     // This fits into the default `max_payload` of nats-server, 1 MiB. It is too large for the defaults of socket.io.
     payload: 1_000_000,
-    compared: [{ name: 'p50', better: 'less', multiple: 'timeMultiple' }],
+    compared: [
+      { name: 'p50', better: 'less', multiple: 'timeMultiple' },
+      { name: 'cpuPerRequest', better: 'less', multiple: 'cpuMultiple' },
+    ],
     without: [...REQUEST.without, 'socket.io'],
   },
 ];

@@ -3,7 +3,7 @@ import { Option } from 'commander';
 import { type Entrant, installedBuses, onNodes, runBeside } from '../beside.js';
 import type { BusName, Fsync } from '../buses/bus.js';
 import { integers, names, runsFlag } from '../flags.js';
-import { aligned, formatValue, pairedCells } from '../report.js';
+import { aligned, CPU_HEADS, cpuCell, formatValue, pairedCells } from '../report.js';
 import type { CommonOptions, Result, Scenario } from '../scenario.js';
 import { caseOf, MANY, MAX_PAYLOAD } from './tasks.js';
 
@@ -34,7 +34,7 @@ function rowsOf(name: string, results: readonly Result[]): string[][] {
   // Each result begins with the rate.
   const rateOf = ({ figures }: Result): string => formatValue(figures[0].median, 'per second');
   const own = [name, String(ours.conditions.flushes)];
-  if (peers.length === 0) return [[...own, '', '', rateOf(ours), '', '', '', '']];
+  if (peers.length === 0) return [[...own, '', '', rateOf(ours), '', '', '', '', cpuCell(ours), '']];
   return peers.map((peer, at) => [
     ...own,
     `${PEERS[peer.bus as Peer]} (${peer.bus === 'bullmq' ? 'Redis ' : ''}${peer.conditions.version})`,
@@ -42,6 +42,7 @@ function rowsOf(name: string, results: readonly Result[]): string[][] {
     rateOf(ours),
     rateOf(peer),
     ...pairedCells(ratios[at].figures[0].paired ?? null),
+    ...[ours, peer].map(cpuCell),
   ]);
 }
 
@@ -91,7 +92,7 @@ export const queues: Scenario = {
     const rows = cases.flatMap((one) => rowsOf(one.case, results));
     const lines = [
       `runs: ${runs} · above 1, flowbus is ahead`,
-      ...aligned([[...head, 'ratio', '95 % from', 'to'], ...rows], 4),
+      ...aligned([[...head, 'ratio', '95 % from', 'to', ...CPU_HEADS], ...rows], 4),
       ...[...new Set(results.flatMap(({ notes }) => notes))].map((note) => `note: ${note}`),
     ];
     return ['queues', ...lines.map((line) => `  ${line}`.trimEnd())];

@@ -1,6 +1,5 @@
 /** Measures tasks from the ask to the result by the paired method, beside BullMQ on Redis and another build. */
-import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, writeFileSync } from 'node:fs';
+import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
 import { Option } from 'commander';
 import {
@@ -12,6 +11,7 @@ import {
   runBeside,
   withBase,
 } from '../beside.js';
+import { flowbusCredentials } from '../buses/deployed.js';
 import { longestWay } from '../buses/task-queues.js';
 import { baseFlag, integer, integers, payloadFlag } from '../flags.js';
 import { alternate, type Burst, type Contestant, roundsIn } from '../paired.js';
@@ -51,7 +51,6 @@ interface TasksOptions extends CommonOptions {
 type Load = Omit<TasksOptions, 'outstanding' | 'durable'> & {
   outstanding: number;
   durable: boolean;
-  ca?: string;
   /** Each input and each result has a text of its own. Default: only in a cluster. */
   isVaried?: boolean;
 };
@@ -69,15 +68,19 @@ interface Taskers extends Contestant<Sample> {
 
 /** Starts a worker and an asker. The load begins with the first burst, so that the first seconds are cold ones. */
 async function taskersOn(stage: Stage, load: Load): Promise<Taskers> {
-  const { outstanding, durable, payload, finished, ca } = load;
+  const { outstanding, durable, payload, finished } = load;
   // Equal texts would hide what it costs to copy the archive to another node.
   const { isVaried = load.nodes > 1 } = load;
   // JetStream chooses its leaders at random.
-  const urls = stage.bus === 'jetstream' ? stage.urls.slice(-2) : await longestWay(stage.urls);
+  const urls =
+    stage.bus === 'jetstream'
+      ? stage.urls.slice(-2)
+      : await longestWay(stage.urls, await stage.accessOf('founder'));
   const [worker, asker] = await Promise.all(
-    urls.map(async (url) => {
+    urls.map(async (url, at) => {
+      const access = await stage.accessOf(['worker', 'asker'][at]);
       const role = await stage.role<TaskerOperations>('tasker');
-      await role.ask('connect', { bus: stage.bus, url, checkout: stage.checkout, durable, isVaried, ca });
+      await role.ask('connect', { bus: stage.bus, url, checkout: stage.checkout, durable, isVaried, access });
       return role;
     }),
   );
@@ -185,16 +188,13 @@ function runWithTls(
   ...[scenario, load, [plain, ...others], log]: Parameters<typeof runTasks>
 ): Promise<Result[]> {
   return withData(async (folder) => {
-    const { newAuthority, newCertificate } = await import('../../ops/deploy/certificates.js');
-    const authority = await newAuthority('bench');
-    const tlsFile = join(folder, 'tls.pem');
-    writeFileSync(tlsFile, await newCertificate(authority, '127.0.0.1'));
+    const { ca } = await flowbusCredentials(folder);
     const buses = [
-      { ...plain, setup: { ...plain.setup, tlsFile } },
+      { ...plain, setup: { ...plain.setup, tlsFile: join(folder, 'tls.pem'), ca } },
       { ...plain, label: 'plaintext' },
       ...others,
     ];
-    return runTasks(scenario, { ...load, ca: new X509Certificate(authority).toString() }, buses, log);
+    return runTasks(scenario, load, buses, log);
   });
 }
 
@@ -216,10 +216,7 @@ export const tasks: Scenario = {
     new Option('--finished <n>', 'tasks that finish before the warm-up')
       .argParser(integer(0, 1_000_000))
       .default(0),
-    new Option(
-      '--nodes <n>',
-      'nodes of a cluster with replicas: 2. Asker and worker connect to different ones',
-    )
+    new Option('--nodes <n>', 'nodes of a deployed cluster. Asker and worker connect to different ones')
       .argParser(integer(1, 9))
       .default(1),
     new Option('--tls', 'flowbus has TLS, and runs beside itself and BullMQ in plaintext').conflicts([

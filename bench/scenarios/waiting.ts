@@ -1,5 +1,6 @@
 /** Measures the memory that suspended tasks take on three nodes, and the pause when their home is killed. */
 import { Option } from 'commander';
+import { flowbusCredentials } from '../buses/deployed.js';
 import { integer, payloadFlag, runsFlag } from '../flags.js';
 import { Role } from '../role.js';
 import type { WaitingOperations, WaitingPlan } from '../roles/waiting.js';
@@ -11,6 +12,7 @@ import {
   ScenarioRefused,
   shardConditions,
 } from '../scenario.js';
+import { withData } from '../stage.js';
 
 /** Longer than the workers take to return their freed memory to the system. */
 const SECONDS = 30;
@@ -50,10 +52,13 @@ export const waiting: Scenario = {
       },
       figures: FIGURES,
     };
-    const result = await repeat(what, options.runs, log, async () => {
-      const role = await Role.start<WaitingOperations>('waiting');
-      return role.ask('measure', plan, TIMEOUT).finally(() => role.end());
-    });
+    const result = await repeat(what, options.runs, log, () =>
+      withData(async (folder) => {
+        const credentials = await flowbusCredentials(folder);
+        const role = await Role.start<WaitingOperations>('waiting');
+        return role.ask('measure', { ...plan, credentials }, TIMEOUT).finally(() => role.end());
+      }),
+    );
     return [result];
   },
 };

@@ -124,7 +124,15 @@ describe('the bench', function () {
       const { code, out, err } = await run(args, { PATH: own });
       assert.equal(code, 0, err);
       const [head, ...rows] = cellsOf(out);
-      assert.deepEqual(head, ['work', 'peer', 'flowbus', 'the peer', 'ratio (lowest–highest)']);
+      assert.deepEqual(head, [
+        'work',
+        'peer',
+        'flowbus',
+        'the peer',
+        'ratio (lowest–highest)',
+        'CPU of flowbus',
+        'CPU of the peer',
+      ]);
       assert.match(out, /note: nats is skipped: nats-server is not installed; ops\/install-peers/);
       return rows.filter(([first]) => !first.startsWith('note: '));
     };
@@ -137,17 +145,17 @@ describe('the bench', function () {
     assert.deepEqual(
       rows.map(([work, peer, ...figures]) => [work, peer, figures.length]),
       [
-        ['1 KiB of bytes: rate', 'NATS, Go client', 1],
-        ['4 KiB of bytes: rate', 'NATS, Go client', 1],
-        ['16 KiB of bytes: rate', 'NATS, Go client', 1],
-        ['2 KiB of JSON: rate', 'NATS, nats.js', 1],
-        ['request with 2 KiB of JSON: P50', 'NATS, nats.js', 1],
-        ['16 KiB of JSON: rate', 'NATS, nats.js', 1],
-        ['request with 16 KiB of JSON: P50', 'NATS, nats.js', 1],
-        ['64 B from a cold start: rate', 'NATS, Go client', 1],
-        ['64 B at 10000/s: P50', 'NATS, nats.js', 1],
-        ['64 B at 10000/s: P99', 'NATS, nats.js', 1],
-        ['delay of text, 20 tasks at 50 pieces/s: P95', 'live messages on flowbus', 3],
+        ['1 KiB of bytes: rate', 'NATS, Go client', 2],
+        ['4 KiB of bytes: rate', 'NATS, Go client', 2],
+        ['16 KiB of bytes: rate', 'NATS, Go client', 2],
+        ['2 KiB of JSON: rate', 'NATS, nats.js', 2],
+        ['request with 2 KiB of JSON: P50', 'NATS, nats.js', 2],
+        ['16 KiB of JSON: rate', 'NATS, nats.js', 2],
+        ['request with 16 KiB of JSON: P50', 'NATS, nats.js', 2],
+        ['64 B from a cold start: rate', 'NATS, Go client', 2],
+        ['64 B at 10000/s: P50', 'NATS, nats.js', 2],
+        ['64 B at 10000/s: P99', 'NATS, nats.js', 2],
+        ['delay of text, 20 tasks at 50 pieces/s: P95', 'live messages on flowbus', 5],
       ],
     );
     for (const [work, , ours] of rows) assert.match(ours, work.endsWith('rate') ? /^\d.*\/s$/ : /^\d.* µs$/);
@@ -159,7 +167,11 @@ describe('the bench', function () {
       assert.equal(result.account.expected, 100);
     }
     assert.equal(figure(ratio, 'p95'), figure(live, 'p95') / figure(tasks, 'p95'));
-    const [, , ours, theirs, times] = rows.at(-1)!;
+    const [, , ours, theirs, times, ...cpus] = rows.at(-1)!;
+    assert.deepEqual(
+      cpus,
+      [tasks, live].map((result) => formatValue(figure(result, 'cpuPerDelivery'), 'ns')),
+    );
     assert.deepEqual(
       [ours, theirs],
       [tasks, live].map((result) => formatValue(figure(result, 'p95'), 'us')),
@@ -271,6 +283,11 @@ describe('the bench', function () {
     );
     const [own, other, , ratio] = results;
     assert.equal(figure(ratio, 'delivered'), figure(own, 'delivered') / figure(other, 'delivered'));
+    for (const { case: name, figures } of results)
+      assert.ok(
+        figures.some((one) => one.name.startsWith('cpuPer')),
+        name,
+      );
     for (const { conditions } of [own, other]) assert.match(String(conditions.version), /^\d+\.\d+\.\d+/);
   });
 
@@ -374,6 +391,8 @@ describe('the bench', function () {
       ['flowbus', 'flowbus', ...(NATS_SERVER ? ['jetstream'] : [])],
     );
     for (const result of results) assert.ok(figure(result, 'pauseElsewhere') > 500, out);
+    // Without the time of the killed server, the difference would be negative.
+    for (const result of results) assert.ok(figure(result, 'cpuPerCall') > 0, out);
   });
 
   it('waiting: reads the memory of home, copy and standby, and ends all tasks after the kill', async () => {
@@ -417,7 +436,12 @@ describe('the bench', function () {
     assert.deepEqual(others, []);
     checkResult(publish, 'assured', 'publish, 8 in flight', stored);
     checkResult(pace, 'assured', '500/s', [...latencies, 'cpuPerDelivery']);
-    checkResult(recover, 'assured', 'recover 300 messages', ['start', 'startEmpty', 'memoryFull']);
+    checkResult(recover, 'assured', 'recover 300 messages', [
+      'start',
+      'startEmpty',
+      'memoryFull',
+      'cpuPerRecovered',
+    ]);
     assert.ok(figure(publish, 'stored') > 0 && figure(pace, 'p50') > 0 && figure(pace, 'storedP50') > 0);
     assert.deepEqual([pace.account.expected, recover.account.expected], [200, 300]);
     assert.deepEqual(
@@ -439,7 +463,8 @@ describe('the bench', function () {
       assert.deepEqual([tasks, flushes], [`100 kB, ${row[0]}, 64 in flight`, row[1]]);
       if (!isInstalled) return assert.match(out, new RegExp(`note: ${peer} is skipped`));
       assert.deepEqual([name.split(' ')[0].toLowerCase(), theirFlushes], [peer, row[2]]);
-      assert.match(figures.join(), /\/s,.+\/s,/);
+      // On a busy machine, a run this short may finish no task.
+      assert.match(figures.join(), /\/s,.+\/s,.*(,([\d.]+ µs|unknown)){2}$/);
     });
 
   it('queues: gives Restate no network but loopback, and turns its telemetry off', async function () {
@@ -548,7 +573,7 @@ describe('the bench', function () {
       const ended = once(child, 'exit');
       let pids: number[] = [];
       try {
-        // Each contestant has two agents. A node has a primary process, a shard, and in a cluster a mesh worker.
+        // Each contestant has two agents. A node has a primary process and a shard, and in a cluster a role above them.
         const each = scenario === 'mesh' ? 8 : 4;
         const stopped = (): string => {
           pids = descendantsOf(child.pid!);
@@ -735,7 +760,7 @@ describe('the bench', function () {
 
   it('mesh: delivers messages and requests between two nodes, and splits their CPU time', async () => {
     const work = ['--tasks', 'throughput,latency,request', '--payload', '4096', '--rate', '1000'];
-    const { code, out, err } = await run(['mesh', ...BRIEF, ...work, '--secret', '--json']);
+    const { code, out, err } = await run(['mesh', ...BRIEF, ...work, '--json']);
     assert.equal(code, 0, err);
     const { results } = JSON.parse(out) as Report;
     const own = results.filter(({ bus, account }) => bus === 'flowbus' && account.expected > 0);
