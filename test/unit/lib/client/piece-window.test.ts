@@ -37,6 +37,16 @@ describe('The window of pieces', () => {
     assert.equal(reads.length, 0);
   });
 
+  it('lets dense text wait at most a millisecond for company', async () => {
+    write(100);
+    await turn();
+    const end = performance.now() + 1;
+    while (performance.now() < end);
+    write(100);
+    await turn();
+    assert.equal(sent, 200);
+  });
+
   it('leaves at most 1,024 pieces unconfirmed, and sends more when a read is answered or fails', async () => {
     write(2000);
     await turn();
