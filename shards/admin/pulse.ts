@@ -58,7 +58,7 @@ export class Pulse {
     if (gateway?.up) this.#gatewayUpAt = now;
     if (disk === null || (now < this.#dueAt && disk.fault === this.#fault)) return;
     this.#fault = disk.fault;
-    this.#dueAt = now + INTERVAL;
+    if (gateway!.up) this.#dueAt = now + INTERVAL;
     this.#askedAt ??= now;
     gateway!.tell(encodeControlMessage({ t: 'pulse', disk, archiveLosses: this.#archiveLosses() }));
   }

@@ -72,6 +72,7 @@ export class OwnStatus {
   #round = 0;
   /** The number of other nodes that can take mailboxes. */
   #otherHosts = 0;
+  #couldGiveUp = false;
   #archiveLosses: readonly ArchiveLoss[] = [];
   /** The latest counts of each shard, by slot. */
   readonly #counts = new Map<number, MailboxCounts>();
@@ -172,6 +173,12 @@ export class OwnStatus {
     const { clock, counters } = this.#exchange;
     this.#tellTime(clock);
     this.#health.check(clock);
+    const { canGiveUp } = this.#health;
+    // The next answer to a pulse may be a second away, and a full disk would refuse calls until then.
+    if (canGiveUp !== this.#couldGiveUp)
+      for (const peer of this.#exchange.peers)
+        peer?.tell(encodeControlMessage({ t: 'pulse-heard', canGiveUp }));
+    this.#couldGiveUp = canGiveUp;
     counters[C.nodeSick] = Number(this.#health.sickness !== null);
     this.membership?.check(knowsAllMailboxes);
   }

@@ -40,6 +40,7 @@ describe('A sick node of three', function () {
     home = await cluster.leader();
     other = urls[(home + 1) % 3];
     await (await join(other)).work(TO.capability, () => 'done');
+    assert.equal(await new Command(['cluster', 'wait'], other).exit(), 0);
     return cluster;
   }
 
