@@ -34,7 +34,7 @@ export class Follower implements Watcher {
   #after: number;
   /** The record at its last look. */
   #seen: TaskRecord | null = null;
-  /** The bytes of the task's packed pieces that it has had since its last answer. */
+  /** The bytes of the task's packed pieces that it has had since the record last changed. */
   #shown = 0;
   #isEnded = false;
 
@@ -47,7 +47,8 @@ export class Follower implements Watcher {
   ) {
     this.#awaitedText = awaitedText;
     this.task = task;
-    this.wait = call.wait ?? 0;
+    // A read that follows gets a heartbeat after each wait. Reads that began together must not all get theirs in one turn.
+    this.wait = (call.wait ?? 0) * (call.follow ? 1 - Math.random() / 2 : 1);
     this.#index = index;
     this.#caller = caller;
     this.#call = call;
@@ -89,7 +90,8 @@ export class Follower implements Watcher {
   #pushSteps(isDue: boolean): boolean {
     const { task } = this;
     const record = task.safe!;
-    if (record === this.#seen && !isDue) return true;
+    const isNews = record !== this.#seen;
+    if (!isNews && !isDue) return true;
     this.#seen = record;
     const isOver = hasEnded(record);
     // A follower may come from the other side of a partition, where the task had more steps.
@@ -102,7 +104,7 @@ export class Follower implements Watcher {
     if (this.#isAsker && isOver && isUpToDate && record.steps === task.record.steps)
       this.#index.markRead(task);
     const more = (this.#call.follow && isUpToDate && !isOver) || undefined;
-    this.#shown = 0;
+    if (isNews) this.#shown = 0;
     return this.#reply.answer({ task: record, steps, after: this.#after, more }) && more === true;
   }
 

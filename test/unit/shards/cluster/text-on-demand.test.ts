@@ -7,6 +7,8 @@ import type { Body, TaskAnswer } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { GOODBYE } from '../../../../shards/control/leaving.js';
 import type { Shard } from '../../../../shards/shard.js';
+import { Follower } from '../../../../shards/tasks/follower.js';
+import { until } from '../../../support/until.js';
 import type { Node } from '../cluster.js';
 import {
   type Agent,
@@ -109,6 +111,43 @@ describe('the home of a task with live text', () => {
     piece('b', 2);
     await checkAfter(750);
     assert.deepEqual(both, ['(b)', 'b']);
+  });
+
+  it('repeats no piece with the heartbeat of a follower', async () => {
+    await store('a', 1);
+    const shown: string[] = [];
+    let answers = 0;
+    const read: ReadCall = {
+      call: 'read',
+      task,
+      after: 2,
+      follow: true,
+      live: true,
+      patient: true,
+      wait: 20,
+    };
+    home.exchange.tick();
+    home.taskRouter.call(
+      { mailbox: MAILBOX, caller: { name: 'boss' }, call: read, room: 65_536 },
+      {
+        answer: () => ++answers < 4,
+        pieces: (packed) => shown.push(...unpackPieces(packed).map(textOf)) > 0,
+        fail: assert.fail,
+      },
+    );
+    piece('b', 2);
+    await until('three heartbeats', () => answers === 4);
+    assert.deepEqual(shown, ['b']);
+  });
+
+  it('spreads the heartbeats of followers that came together over the second half of their wait', () => {
+    const waitOf = (follow: boolean): number => {
+      const query = { caller: { name: 'boss' }, call: { call: 'read', follow, wait: 10_000 }, room: 65_536 };
+      return Reflect.construct(Follower, [null, { record: {} }, query]).wait;
+    };
+    const waits = Array.from({ length: 100 }, () => waitOf(true));
+    assert.ok(waits.every((wait) => wait >= 5000 && wait <= 10_000) && new Set(waits).size > 50);
+    assert.equal(waitOf(false), 10_000);
   });
 
   it('stores them before it answers a single read, up to the first hole', async () => {
