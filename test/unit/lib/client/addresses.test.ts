@@ -48,15 +48,15 @@ describe('the addresses that an agent learns', () => {
     assert.equal(addresses.urls(0).length, MAX_ADDRESSES);
   });
 
-  it('tries the target of a move, then its own URLs, and then the learned ones', async () => {
+  it('tries the target of a move, its own URLs, the learned ones, and that target last', async () => {
     const tried: string[] = [];
-    const settings = checkOptions({ reconnect: { minDelay: 1, maxDelay: 1, attempts: 5 } });
-    const dialer = new BrokerDialer(['a', 'b'], settings, async (url) => {
-      tried.push(url);
+    const settings = checkOptions({ reconnect: { minDelay: 1, maxDelay: 1, attempts: 6 } });
+    const dialer = new BrokerDialer(['ws://a', 'ws://b'], settings, async (url) => {
+      tried.push(new URL(url).host);
       return { code: 'DISCONNECTED', message: 'refused', reconnect: true };
     });
-    await dialer.again(false, ['c', 'd'], 'target');
-    assert.deepEqual(tried, ['target', 'a', 'b', 'c', 'd', 'a']);
+    await dialer.again(false, ['ws://target', 'ws://c', 'ws://d'], 'ws://target');
+    assert.deepEqual(tried, ['target', 'a', 'b', 'c', 'd', 'target', 'a']);
   });
 
   it('refuses an option that names no hosts', () => {
