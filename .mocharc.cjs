@@ -3,6 +3,8 @@ if (process.env.LIKE) require('./test/support/other-system.cjs');
 
 const CLEAN = ['leftovers', 'no-extra-certificates'];
 const PRECOMPILED = [...CLEAN, 'support/precompiled'];
+// npm may need the machine's extra certificates.
+const FOR_NPM = ['leftovers', 'support/precompiled'];
 const FOR_CHAOS = [...PRECOMPILED, 'chaos/precompiled-helpers'];
 
 // One file of test/integration/ for each way into the broker: the SDK, JSON, HTTP and the command line.
@@ -97,14 +99,12 @@ const SUITES = {
   package: {
     files: ['package/npm.package', 'package/**/!(npm).package'],
     jobs: 2,
-    // npm may need the machine's extra certificates.
-    hooks: ['leftovers', 'support/precompiled'],
+    hooks: FOR_NPM,
   },
-  // Its hooks are those of `package`, because npm installs the last release.
   upgrade: {
     files: ['upgrade/deploy.upgrade', 'upgrade/rolling.upgrade', 'upgrade/!(deploy|rolling).upgrade'],
     jobs: 2,
-    hooks: ['leftovers', 'support/precompiled'],
+    hooks: FOR_NPM,
   },
   browser: { files: BROWSER, grep: '^(?!.*\\(alone\\))', jobs: 2 },
   'browser-alone': { files: BROWSER, fgrep: '(alone)' },

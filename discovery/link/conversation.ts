@@ -27,8 +27,9 @@ export class Conversation implements FrameReceiver, Wire {
   isOver = false;
   /** Monotonic milliseconds. */
   readonly begunAt: number;
-  /** The last input, and the last sign of life. That may also be an excuse. */
+  /** When the last bytes came. */
   readAt: number;
+  /** When the last bytes or the last excuse came. */
   heardAt: number;
   /** -Infinity before the first ping. */
   pingedAt = Number.NEGATIVE_INFINITY;

@@ -11,7 +11,7 @@ const LIBRARIES = ['preact', 'uplot', ...TANSTACK.map((name) => `@tanstack/${nam
 const withoutDecode = ({ onResolve }: PluginBuild): void =>
   onResolve({ filter: /^\.\/decode\.js$/ }, () => ({ external: true, sideEffects: false }));
 
-async function bundle(folder: string, libraries: string[]): Promise<string> {
+async function bundlePage(folder: string, libraries: string[]): Promise<string> {
   const { outputFiles } = await build({
     entryPoints: [`ops/dashboard/${folder}/main.tsx`, `ops/dashboard/${folder}/style.css`],
     outdir: 'dist',
@@ -28,6 +28,9 @@ async function bundle(folder: string, libraries: string[]): Promise<string> {
 }
 
 export async function bundleDashboard(): Promise<void> {
-  const [dashboard, link] = await Promise.all([bundle('page', LIBRARIES), bundle('link', ['preact'])]);
+  const [dashboard, link] = await Promise.all([
+    bundlePage('page', LIBRARIES),
+    bundlePage('link', ['preact']),
+  ]);
   write(TARGET, `export const DASHBOARD = ${dashboard};\nexport const LINK = ${link};\n`);
 }

@@ -88,7 +88,7 @@ function withClassNames(text: string): string {
   return text.replace(/^(?=\/\/# sourceMappingURL=)/m, [...renames].join(''));
 }
 
-async function bundle(
+async function bundleFolder(
   path: string,
   entryPoints: Record<string, string>,
   plugin: Plugin,
@@ -126,8 +126,8 @@ async function bundle(
 export async function bundlePrograms(): Promise<void> {
   await Promise.all([
     ...Object.entries(PROGRAMS).map(([name, main]) =>
-      bundle(`dist/programs/${name}`, { main }, requireCommonJs, REQUIRE),
+      bundleFolder(`dist/programs/${name}`, { main }, requireCommonJs, REQUIRE),
     ),
-    bundle('dist/sdk', SDK, getBuiltins),
+    bundleFolder('dist/sdk', SDK, getBuiltins),
   ]);
 }

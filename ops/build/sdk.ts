@@ -48,7 +48,6 @@ async function bundleCommonJs(): Promise<void> {
     ...FOR_NODE,
     entryPoints: ENTRIES.map((entry) => `dist/lib/client/${entry}.js`),
     outdir: 'dist/cjs/lib/client',
-    // A hash in the name would leave the chunks of earlier builds behind.
     chunkNames: '[name]',
     format: 'esm',
     bundle: true,

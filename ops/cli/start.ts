@@ -24,7 +24,7 @@ import { createLogger } from '../../lib/telemetry/log.js';
 import { wildcardWarning } from '../../lib/topics/topic.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { checkoutDataDir } from '../checkout-data.js';
-import { MESH_WORKER } from '../programs.js';
+import { FIRST_SHARD } from '../programs.js';
 import { dashboardUrl, OPS_ROUTES } from '../routes.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { DEFAULT_URL, refuseClientOptions } from './options.js';
@@ -225,7 +225,7 @@ async function start(options: StartOptions, output: Output): Promise<number> {
     adoptsReplicas: !given.includes('replicas'),
     given,
     routes: OPS_ROUTES,
-    ...(isInMesh(config) && { mesh: MESH_WORKER }),
+    ...(isInMesh(config) && { mesh: FIRST_SHARD }),
   }).catch((error: unknown) => {
     if (error instanceof FlowbusError && error.code === 'SHUTTING_DOWN') return null;
     throw error;

@@ -36,7 +36,6 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const nodes = await deployment.nodes();
   await deployment.awaitComplete(nodes);
   await restartInTurn(deployment, nodes, plans);
-  // Nodes of an earlier release may not know all rights of the operator's new token.
   await folder.writeEnvironment();
   // A restarted node has left its mailboxes to their copies, and a new node has none. A new cluster has nothing to move.
   const needsRebalance =

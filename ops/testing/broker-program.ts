@@ -7,7 +7,7 @@ import { type BrokerConfig, isInMesh, makeConfig, prepareDataDir } from '../../l
 import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
 import { startNode } from '../../shards/processes/primary.js';
-import { MESH_WORKER } from '../programs.js';
+import { FIRST_SHARD } from '../programs.js';
 import { OPS_ROUTES } from '../routes.js';
 import type { Started } from './index.js';
 
@@ -22,7 +22,7 @@ const folder = mkdtempSync(join(tmpdir(), 'flowbus-test-'));
 try {
   const given = makeConfig({ port: 0, shards: 1, logLevel: 'silent', dataDir: folder, ...settings });
   const config = { ...given, dataDir: prepareDataDir(given.dataDir ?? folder) };
-  const options = { signals: true, routes: OPS_ROUTES, ...(isInMesh(config) && { mesh: MESH_WORKER }) };
+  const options = { signals: true, routes: OPS_ROUTES, ...(isInMesh(config) && { mesh: FIRST_SHARD }) };
   const node = await startNode(config, createLogger(config), options);
   tell({ url: node.url });
   await Promise.race([left, node.closed]);

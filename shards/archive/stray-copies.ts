@@ -45,7 +45,7 @@ export class StrayCopies {
   }
 
   #eraseInFile(last: number, count: number): number | null {
-    // Most pages have none, and then other shards need not wait for the lock. The first call brings the file up to date.
+    // Most pages have no stray bytes, and need no lock. A call with Infinity always locks, which copies the log into the file.
     if (last <= this.#pages && this.#dirtyGaps(last, count).next().done) return Math.max(0, last - count);
     let end = last;
     const isErased = this.#log.bypass(() => {

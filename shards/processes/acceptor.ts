@@ -104,7 +104,7 @@ export class Acceptor {
   readonly #onData: (this: Socket, chunk: Buffer) => void;
   readonly #onClose: (this: Socket) => void;
   readonly #waiting = new Map<PendingConnection, NodeJS.Timeout>();
-  readonly #handshakes = new HandshakeQueue((pending) => this.#offer(pending));
+  readonly #handshakeQueue = new HandshakeQueue((pending) => this.#offer(pending));
   readonly #refused = new Map<ErrorCode, number>();
   #report: NodeJS.Timeout | undefined;
   /** False until the node has started. Otherwise the first shard to be ready would get every connection. */
@@ -150,7 +150,7 @@ export class Acceptor {
 
   /** The number of shards that the waiting TLS handshakes could keep busy. */
   get shardsWanted(): number {
-    return this.#handshakes.shardsWanted;
+    return this.#handshakeQueue.shardsWanted;
   }
 
   /** Hands the waiting connections to the shards. Later connections do not wait. */
@@ -200,7 +200,7 @@ export class Acceptor {
       this.#refusePending(pending, 'SHUTTING_DOWN', 'the node is stopping');
     }
     this.#waiting.clear();
-    this.#handshakes.refill();
+    this.#handshakeQueue.refill();
     return new Promise((resolve) => setImmediate(resolve));
   }
 
@@ -262,7 +262,7 @@ export class Acceptor {
     const overload = this.#overload(true);
     if (overload !== undefined) this.#refuse(socket, null, 'OVERLOADED', overload);
     else if (
-      !this.#handshakes.add({
+      !this.#handshakeQueue.add({
         socket,
         head: NOTHING,
         agentId: null,
@@ -285,7 +285,7 @@ export class Acceptor {
   /** Says why the node has no room for another connection. Undefined if it has room. */
   #overload(mayUseReserve: boolean): string | undefined {
     const { maxConnections, maxPerShard, supervisor } = this.#options;
-    const connections = supervisor.connections() + this.#handshakes.size;
+    const connections = supervisor.connections() + this.#handshakeQueue.size;
     if (maxConnections - this.#waiting.size - connections <= (mayUseReserve ? -RESERVED : 0))
       return `the node has its ${maxConnections} connections (maxConnections)`;
     const live = supervisor.processes().filter((shard) => shard.live).length;

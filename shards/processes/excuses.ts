@@ -16,9 +16,9 @@ interface Pinged {
 }
 
 /** Call this after each ping. */
-export function excuseIfSilent(process: Pinged): void {
-  if (process.excuses.length === 0) return;
-  setTimeout(() => process.unanswered > 0 && process.excuses.forEach(send), LATE_PONG).unref();
+export function excuseIfSilent(worker: Pinged): void {
+  if (worker.excuses.length === 0) return;
+  setTimeout(() => worker.unanswered > 0 && worker.excuses.forEach(send), LATE_PONG).unref();
 }
 
 function send({ host, port, text }: Excuse): void {

@@ -37,7 +37,7 @@ const MOST_FILES = 0.75;
 const ASKED_RETRY = 500;
 /**
  * A rebalancing misses the agents that are still in their handshake or hello. So another follows after `delay` ms.
- * Among more `connections` those few do not matter, and it would move most agents of a burst with TLS.
+ * A node with more than `connections` skips that round, which would move most agents of a TLS burst.
  */
 const SECOND_ROUND = { delay: 2000, connections: 256 };
 
@@ -145,7 +145,7 @@ export class Scaler {
     const connections = supervisor.live(slot)?.connections ?? 0;
     const begin = performance.now() - period;
     if (slot >= this.#active || begin < this.#settledAt) return;
-    // Only agents can go elsewhere.
+    // Shard 0 has given its agents away already, and the mesh worker cannot move.
     if (slot === 0 && this.sparesFirst) return;
     // The agents of a dead shard have reconnected to the others. They return only for a load, because they
     // would lose their connections again if that shard kept crashing.

@@ -33,7 +33,7 @@ export class NodeEvents {
     });
   }
 
-  /** `worker` is `shard 2` or `the mesh worker`. */
+  /** `worker` is a name such as `shard 2`. */
   replaced(worker: string, reason: string): void {
     this.#record.note({
       kind: 'process',

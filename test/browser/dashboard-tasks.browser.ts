@@ -6,7 +6,7 @@ import type { Agent, RunningTask } from '../../lib/client/index.js';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import type { Grant } from '../../lib/security/grant.js';
 import { Encoding } from '../../lib/wire/frame.js';
-import { MESH_WORKER } from '../../ops/programs.js';
+import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, startBroker } from '../integration/broker/node.js';
@@ -65,7 +65,7 @@ describe("the dashboard's tasks", function () {
   let worker: Agent;
 
   before(async () => {
-    const options = { routes: OPS_ROUTES, mesh: MESH_WORKER };
+    const options = { routes: OPS_ROUTES, mesh: FIRST_SHARD };
     node = await startSecured({ meshPort: 0, node: 'node-a', dataDir: tempDir('a') }, options);
     nodes.push(node);
     const second = {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { MailboxSummary } from '../../lib/mailbox.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
-import { MESH_WORKER } from '../../ops/programs.js';
+import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
@@ -82,7 +82,7 @@ describe("the dashboard's first page", () => {
           join: nodes[0]?.meshAddresses ?? [],
         };
         nodes.push(
-          await startBroker({ ...config, dataDir: tempDir(name) }, { routes: OPS_ROUTES, mesh: MESH_WORKER }),
+          await startBroker({ ...config, dataDir: tempDir(name) }, { routes: OPS_ROUTES, mesh: FIRST_SHARD }),
         );
       }
       const read = async (path: string) =>

@@ -8,7 +8,7 @@ import type { Agent, Message } from '../../lib/client/index.js';
 import type { LetterSummary } from '../../lib/dead-letter.js';
 import type { Grant } from '../../lib/security/grant.js';
 import type { ActivityPage } from '../../lib/telemetry/activity.js';
-import { MESH_WORKER } from '../../ops/programs.js';
+import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
@@ -41,7 +41,7 @@ describe('the dashboard of a cluster with tokens', function () {
   let root: string;
 
   before(async () => {
-    const options = { routes: OPS_ROUTES, mesh: MESH_WORKER };
+    const options = { routes: OPS_ROUTES, mesh: FIRST_SHARD };
     const config = { meshPort: 0 };
     node = await startSecured({ ...config, node: 'node-a', dataDir: tempDir('a') }, options);
     nodes.push(node);

@@ -5,7 +5,7 @@ import type { BrokerConfig } from '../../lib/config/index.js';
 import type { LetterDetail, LetterPage, LetterSummary } from '../../lib/dead-letter.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { Grant } from '../../lib/security/grant.js';
-import { MESH_WORKER as mesh } from '../../ops/programs.js';
+import { FIRST_SHARD as mesh } from '../../ops/programs.js';
 import { ROUTES } from '../../shards/connections/http/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, nameOn } from '../integration/broker/node.js';

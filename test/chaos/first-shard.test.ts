@@ -5,7 +5,7 @@ import { mkdirSync, readFileSync, renameSync, rmdirSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join as joinPath } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { MESH_WORKER } from '../../ops/programs.js';
+import { FIRST_SHARD } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, fetchPage, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
@@ -124,7 +124,7 @@ describe('A mesh worker in the process of shard 0', function () {
   async function start(config: object, options = {}): Promise<RunningNode> {
     const node = await startBroker(
       { node: `n${nodes.length}`, ...config },
-      { mesh: MESH_WORKER, ...options },
+      { mesh: FIRST_SHARD, ...options },
     );
     nodes.push(node);
     return node;

@@ -5,7 +5,7 @@ import type { Message } from '../../lib/client/index.js';
 import type { LetterDetail, LetterPage, LetterSummary } from '../../lib/dead-letter.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { JobPage } from '../../lib/telemetry/jobs.js';
-import { MESH_WORKER as mesh } from '../../ops/programs.js';
+import { FIRST_SHARD as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';

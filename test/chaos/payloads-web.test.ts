@@ -10,7 +10,7 @@ import { promisify } from 'node:util';
 import { deflateSync, gzipSync } from 'node:zlib';
 import type { Grant } from '../../lib/security/grant.js';
 import type { JsonContent } from '../../lib/wire/json.js';
-import { MESH_WORKER as mesh } from '../../ops/programs.js';
+import { FIRST_SHARD as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, nameOn } from '../integration/broker/node.js';
 import {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { TICKET_LEASE } from '../../lib/wire/quota.js';
-import { MESH_WORKER } from '../../ops/programs.js';
+import { FIRST_SHARD } from '../../ops/programs.js';
 import { heaviest } from '../../shards/control/rendezvous.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, nameOn } from '../integration/broker/node.js';
@@ -64,7 +64,7 @@ describe('quotas under faults', () => {
 
   it('hold for two nodes together, and through the death of their home', async () => {
     const [first, second] = heaviest(GPU.name, ['a', 'b']) === 'a' ? 'ab' : 'ba';
-    const [mesh, options] = [{ meshPort: 0, shards: 2 }, { mesh: MESH_WORKER }];
+    const [mesh, options] = [{ meshPort: 0, shards: 2 }, { mesh: FIRST_SHARD }];
     const home = await start({ ...mesh, node: first }, options);
     const other = await start({ ...mesh, node: second, join: home.meshAddresses }, options);
     const [near, far, late] = await Promise.all([

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import type { Message } from '../../lib/client/index.js';
 import type { ActivityPage } from '../../lib/telemetry/activity.js';
 import type { RecoveryPage, ShownEntry } from '../../lib/telemetry/recovery.js';
-import { MESH_WORKER as mesh } from '../../ops/programs.js';
+import { FIRST_SHARD as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { RecoveryRecord } from '../../shards/recovery/record.js';
 import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';

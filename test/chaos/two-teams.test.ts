@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
-import { MESH_WORKER as mesh } from '../../ops/programs.js';
+import { FIRST_SHARD as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { type Attempt, DOORS } from '../integration/security/doors.js';

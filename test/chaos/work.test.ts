@@ -5,7 +5,7 @@ import type { Agent } from '../../lib/client/index.js';
 import type { ActivityPage } from '../../lib/telemetry/activity.js';
 import type { WorkPage, WorkRow } from '../../lib/telemetry/work.js';
 import type { TaskPage, TaskRecord, Waiting } from '../../lib/wire/task.js';
-import { MESH_WORKER } from '../../ops/programs.js';
+import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, pidOf } from '../integration/broker/node.js';
@@ -22,7 +22,7 @@ describe('the summary of work, and why tasks wait', function () {
   let worker: Agent;
 
   before(async () => {
-    const options = { routes: OPS_ROUTES, mesh: MESH_WORKER };
+    const options = { routes: OPS_ROUTES, mesh: FIRST_SHARD };
     for (const node of ['a', 'b']) {
       const join = nodes[0]?.meshAddresses ?? [];
       nodes.push(

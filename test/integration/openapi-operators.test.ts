@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import type { Agent, Message } from '../../lib/client/index.js';
 import { ACTION_NAMES } from '../../lib/telemetry/recovery.js';
-import { MESH_WORKER } from '../../ops/programs.js';
+import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -256,7 +256,7 @@ describe("the operators' routes in docs/openapi.yaml, on three nodes with tokens
   async function addNode(node: string): Promise<void> {
     const cluster = { node, meshPort: 0, join: nodes[0]?.meshAddresses ?? [], replicas: 2 };
     const config = { ...cluster, shards: 1, dataDir: tempDir(node), rightsFile };
-    nodes.push(await startSecured(config, { mesh: MESH_WORKER, timing: { roundInterval: 400 } }));
+    nodes.push(await startSecured(config, { mesh: FIRST_SHARD, timing: { roundInterval: 400 } }));
   }
 
   before(async () => {

@@ -10,7 +10,7 @@ import {
   describeTrouble,
   type Release,
 } from '../../lib/telemetry/activity.js';
-import { MESH_WORKER as mesh } from '../../ops/programs.js';
+import { FIRST_SHARD as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, fetchPage, join, metric, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, type Ready, Run } from '../integration/cli/run.js';

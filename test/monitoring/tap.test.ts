@@ -5,7 +5,7 @@ import type { Agent } from '../../lib/client/index.js';
 import type { Grant } from '../../lib/security/grant.js';
 import { conversationOf, type TappedMessage } from '../../lib/telemetry/tap.js';
 import { readTap } from '../../ops/dashboard/page/read-tap.js';
-import { MESH_WORKER as mesh } from '../../ops/programs.js';
+import { FIRST_SHARD as mesh } from '../../ops/programs.js';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { closeAgents, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import {

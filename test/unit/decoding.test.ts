@@ -17,7 +17,10 @@ function sourcesWith(pattern: RegExp): string[] {
 
 describe("the decoding of users' files", () => {
   it('is one call of a library', () => {
-    assert.deepEqual(sourcesWith(/legacyHookDecode|@exodus\/bytes/), ['lib/wire/text.ts']);
+    assert.deepEqual(sourcesWith(/legacyHookDecode|@exodus\/bytes/), [
+      'lib/wire/text.ts',
+      'ops/build/embedded.ts',
+    ]);
   });
 
   it('has no detection of our own', () => {

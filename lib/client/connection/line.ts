@@ -29,7 +29,7 @@ export class Line implements CallSender {
   readonly calls = new Calls(this);
   /** The connection or the attempt at one. Null between them. */
   connection: BrokerConnection | null = null;
-  /** From the consent to an invitation until the next welcome, or until a second node has failed too. The user sees no break. */
+  /** The agent follows an invitation, and the user sees no break. The next welcome or `strand` in moving.ts ends that. */
   isMoving = false;
   /** The name of the last broker's node. */
   node = '';

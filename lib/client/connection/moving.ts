@@ -68,7 +68,7 @@ export class Moving {
     if (this.isDeciding || this.target !== null) return;
     const { line, mover } = this;
     const end = performance.now() + MOVE_ANSWER_TIME;
-    // The text of a task that it follows would draw it back.
+    // An invited agent stays while it follows a task, because the task's text would earn it a new invitation.
     const isIdle = (): boolean => mover.isIdle() && !(this.wasInvited && mover.hasTaskCalls());
     this.isDeciding = true;
     const isReachable = url !== null && (await opens(this.open, url));
@@ -120,7 +120,7 @@ export class Moving {
     this.spare = null;
   }
 
-  /** Another node than the target has failed too. So this is an outage, which fails queries and has events. */
+  /** The target and one more node have failed. The move is now an outage: queries fail, and `disconnect` fires. */
   strand(message: string): void {
     if (!this.line.isMoving) return;
     this.line.isMoving = false;

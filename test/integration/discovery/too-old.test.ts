@@ -3,7 +3,7 @@ import { noise } from '@libp2p/noise';
 import { tcp } from '@libp2p/tcp';
 import { multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
-import { MESH_WORKER } from '../../../ops/programs.js';
+import { FIRST_SHARD } from '../../../ops/programs.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { unnumberedAbilities } from '../../support/unnumbered.js';
@@ -24,7 +24,7 @@ describe('a node that meets a node of 0.4.0', () => {
     const old = await startMember('old', { port, identityDir, admits: () => ++dials > 0 });
     const starting = startBroker(
       { node: 'new', shards: 1, meshPort: 0, join: [`127.0.0.1:${port}`] },
-      { mesh: MESH_WORKER },
+      { mesh: FIRST_SHARD },
     );
     await until('a link', () => old.gateway.life('new') !== null);
     const batch = unnumberedAbilities(0xff4b_b40d);

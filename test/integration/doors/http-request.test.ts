@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { request } from 'node:http';
 import type { Agent, Message } from '../../../lib/client/index.js';
-import { MESH_WORKER } from '../../../ops/programs.js';
+import { FIRST_SHARD } from '../../../ops/programs.js';
 import { startBroker, type TestBroker } from '../../../ops/testing/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { until } from '../../support/until.js';
@@ -32,7 +32,7 @@ describe('a request over HTTP', () => {
   }
 
   before(async () => {
-    node = await startSecured({ meshPort: 0 }, { mesh: MESH_WORKER });
+    node = await startSecured({ meshPort: 0 }, { mesh: FIRST_SHARD });
     other = await startBroker({
       node: 'other',
       authSecret: SECRET,
