@@ -145,8 +145,6 @@ export class Scaler {
     const connections = supervisor.live(slot)?.connections ?? 0;
     const begin = performance.now() - period;
     if (slot >= this.#active || begin < this.#settledAt) return;
-    // Shard 0 has given its agents away already, and the mesh worker cannot move.
-    if (slot === 0 && this.sparesFirst) return;
     // The agents of a dead shard have reconnected to the others. They return only for a load, because they
     // would lose their connections again if that shard kept crashing.
     const restarted = this.#activeShards().find(({ live, readyAt }) => live && readyAt > this.#settledAt);
@@ -154,6 +152,9 @@ export class Scaler {
       this.#activate(this.#active, `shard ${restarted.slot} has restarted`);
       return;
     }
+    // The mesh worker cannot move, and shard 0 has given its agents away, unless another shard is down.
+    const isOneDown = this.#activeShards().filter(({ live }) => live).length < this.#active;
+    if (slot === 0 && this.sparesFirst && !isOneDown) return;
     // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
     const helpers = busy < SATURATED ? 1 : connections - (gainsFromOwnCore(mesh, busy - mesh, 2) ? 0 : 1);
     const wanted = this.#wake(Math.min(cores, this.#active + helpers));

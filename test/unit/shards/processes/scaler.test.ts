@@ -14,6 +14,7 @@ class FakeShard {
   readyAt = performance.now();
   connections = 0;
   busy = 0;
+  meshBusy = 0;
   /** The answers to the next calls of `rebalance`. */
   left: number[] = [];
   terms: TurnTerms[] = [];
@@ -173,6 +174,35 @@ describe('Scaler', () => {
     await until('the turns of both shards', () => turns.length === 4);
     report(0.6);
     assert.deepEqual([turns.length, scaler.active], [4, 2]);
+  });
+
+  describe('while shard 0 leaves its core to the mesh worker', () => {
+    beforeEach(async () => {
+      begin(2);
+      Object.assign(shards[0], { busy: 0.8, meshBusy: 0.4 });
+      report(0.8, { mesh: 0.4 });
+      await until('the turns of both shards', () => turns.length === 4);
+      assert.equal(scaler.sparesFirst, true);
+      [turns.length, woken.length] = [0, 0];
+    });
+
+    it('starts no shard for the load of shard 0', () => {
+      report(1, { mesh: 0.9 });
+      assert.deepEqual(woken, []);
+    });
+
+    it('returns the agents that shard 0 has taken from a restarted shard', async () => {
+      ready(1);
+      report(1, { mesh: 0.4 });
+      await new Promise(setImmediate);
+      assert.equal(turns[0], '0 begins for 2');
+    });
+
+    it('starts further shards for the agents of a shard that stays down', () => {
+      shards[1].live = false;
+      report(1, { mesh: 0.4 });
+      assert.notDeepEqual(woken, []);
+    });
   });
 
   it('starts no more shards than the busy one has connections', () => {
