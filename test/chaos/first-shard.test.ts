@@ -143,11 +143,16 @@ describe('A mesh worker in the process of shard 0', function () {
     assert.equal(node.processes()[0].incarnation, 1);
   });
 
-  it('counts the memory of that process once', async () => {
+  it('counts the memory and the restarts of that process once', async () => {
     const node = await start({ shards: 1, meshPort: await freePort() });
     const of = (name: string, worker: string) => metric(node, `flowbus_${name}`, `worker="${worker}"`);
     await until('the memory', async () => (await of('resident_memory_bytes', '0')) > 0);
     assert.equal(await of('resident_memory_bytes', 'mesh'), 0);
+    process.kill(node.processes()[0].pid!, 'SIGKILL');
+    await until('the restart', () =>
+      node.processes().some(({ incarnation, live }) => incarnation > 1 && live),
+    );
+    assert.deepEqual([await of('restarts_total', '0'), await of('restarts_total', 'mesh')], [1, 0]);
   });
 
   it('gets the core of that shard under load, and loses no message (alone)', async () => {
