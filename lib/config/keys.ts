@@ -90,7 +90,7 @@ const SETTINGS = {
     kind.integer(1, MAX_SHARDS),
     shardsPerMachine,
     "one per core, within a container's quota, and at most one per 256MiB of memory",
-    'maximum number of shards, each a worker process; they start when the load or a mailbox needs them, or all at once with replicas 2',
+    'maximum number of shards, each a worker process; they start when the load or a mailbox needs them',
   ),
   minShards: setting(
     kind.integer(1, MAX_SHARDS),

@@ -282,7 +282,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   longTurns: counter('long_turns', 'Turns of the event loop that took more than 10 ms.'),
   rss: gauge('resident_memory_bytes', 'Resident memory.'),
   heapUsed: gauge('heap_used_bytes', 'Used part of the JavaScript heap.'),
-  startedAt: gauge('start_time_seconds', 'When this worker process started (Unix time).'),
+  startedAt: gauge('start_time_seconds', 'When the process of this worker started (Unix time).'),
   beatAt: gauge(
     'beat_time_seconds',
     'When the event loop last ran (Unix time). An old value means a stuck or dead worker.',
@@ -321,7 +321,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   httpFailures: counter('http_requests', HTTP, { status: '5xx' }),
   cpuUser: counter('cpu_seconds', CPU, { mode: 'user' }),
   cpuSystem: counter('cpu_seconds', CPU, { mode: 'system' }),
-  restarts: counter('restarts', 'Times a worker process was replaced.'),
+  restarts: counter('restarts', 'Times the process of this worker was replaced.'),
   mailboxes: gauge('mailboxes', 'Mailboxes.'),
   mailboxMessages: gauge('mailbox_messages', 'Messages in mailboxes, including those in flight.'),
   mailboxBytes: gauge('mailbox_bytes', 'Bytes of the messages in mailboxes.'),
