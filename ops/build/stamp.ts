@@ -4,7 +4,8 @@ import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { filesIn, sources } from './files.ts';
 
 const STAMP = 'dist/stamp';
-const MANIFESTS = ['package.json', 'package-lock.json', 'tsconfig.json'];
+/** The last one lists the installed packages. Those may lag behind the lock file, and the bundles hold some. */
+const MANIFESTS = ['package.json', 'package-lock.json', 'tsconfig.json', 'node_modules/.package-lock.json'];
 
 function fingerprint(paths: string[]): string {
   const hash = createHash('sha256');

@@ -41,6 +41,14 @@ describe('the build', () => {
     assert.deepEqual([builds(), builds()], [true, false]);
   });
 
+  it('runs again after npm has installed other packages, because the bundles hold some', () => {
+    mkdirSync(join(cwd, 'node_modules'));
+    write('node_modules/.package-lock.json', 'old packages');
+    assert.ok(builds());
+    write('node_modules/.package-lock.json', 'newer packages');
+    assert.deepEqual([builds(), builds()], [true, false]);
+  });
+
   it('runs again after a build that failed, or during which a source changed', () => {
     const edit = `process.getBuiltinModule('fs').writeFileSync('lib/a.ts', '')`;
     assert.deepEqual([builds('throw 1'), builds(edit), builds()], [true, true, true]);
