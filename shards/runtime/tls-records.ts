@@ -55,6 +55,17 @@ export function recordSize(bytes: Buffer, at: number): number {
   return RECORD_HEADER + bytes.readUInt16BE(at + 3);
 }
 
+/** A copy with memory of its own. The bytes of a received state are views, which keep their whole message alive. */
+export function copyOfState(state: TlsState): TlsState {
+  const [reading, writing] = [state.reading, state.writing].map(({ secret, key, iv, count }) => ({
+    secret: new Uint8Array(secret),
+    key: new Uint8Array(key),
+    iv: new Uint8Array(iv),
+    count,
+  }));
+  return { ...state, reading, writing, unfinished: new Uint8Array(state.unfinished) };
+}
+
 /** The cipher of one direction. Each record advances `keys.count`. */
 export class RecordCipher {
   /** A record has this many bytes besides its plaintext. */
