@@ -70,8 +70,8 @@ export class StrayCopies {
     const lockPage = LOCK_BYTE / pageSize + 1;
     const pagesPerMap = Math.floor(pageSize / ENTRY) + 1;
     let loadedMap = 0;
-    // The first page has only the schema.
-    for (let page = Math.max(2, last - count + 1); page <= last; page++) {
+    // Backwards, because a vacuum may move a page towards the start meanwhile. The first page has only the schema.
+    for (let page = last; page >= Math.max(2, last - count + 1); page--) {
       let mapPage = page - ((page - 2) % pagesPerMap);
       if (mapPage === lockPage) mapPage++;
       if (page <= mapPage || page === lockPage) continue;
