@@ -28,6 +28,16 @@ describe('the simulator (long)', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds no broken promise in 10 runs in which shards restart slowly among new mailboxes', async () => {
+    const { status, text } = await simulate('--scenario', 'homes', '--from', '20', '--runs', '10');
+    assert.equal(status, 0, text);
+  });
+
+  it('finds no broken promise in 6 runs of tasks in which shards stall and die', async () => {
+    const { status, text } = await simulate('--scenario', 'stalls', '--from', '1', '--runs', '6');
+    assert.equal(status, 0, text);
+  });
+
   it('loses no task when a node crashes while it retires, and is lost later', async () => {
     const { status, text } = await simulate('--scenario', 'tasks', '--seed', '1051');
     assert.equal(status, 0, text);

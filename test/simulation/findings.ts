@@ -48,6 +48,7 @@ export const RIGHT = {
   'task-shared': 'One worker has a task at a time, unless it is cut off from the home of the task.',
   'needless-attempt': 'A healthy worker keeps its task, also when the shard or the node of the task is lost.',
   'sick-node-keeps-work': 'With replicas 2, a node that cannot store gives up its mailboxes within 15 s.',
+  'on-two-shards': 'A node has each mailbox, and each copy, on one shard.',
   'step-runs-again': 'A step whose result is stored never runs again, unless a fresh retry asks for that.',
   'promise-lost': 'The first value of a promise stands, and reaches each task that waits for it in time.',
   'replay-differs': 'Each run of a durable handler gets the same results, answers and notes.',

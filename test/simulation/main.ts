@@ -94,7 +94,7 @@ async function main(): Promise<number> {
     choice: {
       scenario: oneOf('scenario', values.scenario, SCENARIO_NAMES) ?? fault?.scenario,
       nodes: number('nodes', values.nodes),
-      shards: number('shards', values.shards),
+      shards: number('shards', values.shards) ?? fault?.shards,
       fsync: oneOf('fsync', values.fsync, ['always', 'interval', 'never'] as const),
       without: values.without?.split(',').map((name) => oneOf('without', name, ACTION_NAMES)!),
     },

@@ -32,7 +32,6 @@ const USUAL_BUFFER = 16 * 1024 * 1024;
 /** The delay (ms) and the attempt limit for retrying a call after a temporary error. */
 const RETRY_DELAY = 300;
 const MAX_ATTEMPTS = 100;
-const GROUP = 'workers';
 const ALARM = { do: 'publish', priority: 'critical', count: 1, pause: 0, size: 0 } as const;
 /** The interval between a worker's calls to `working()` (ms). */
 const WORKING_INTERVAL = 10_000;
@@ -416,7 +415,9 @@ export class SimulatedAgent {
   async #join(client: Speaker, presence: AgentModel, pattern: string): Promise<void> {
     if (this.#work.has(pattern)) return;
     this.#work.add(pattern);
-    await this.#repeat(() => client.work(pattern, GROUP, (heard) => this.#fulfil(presence, heard)));
+    // The hash of the name decides on which node and shard the group's mailbox is.
+    const group = `workers-${this.#stage.world.seed}`;
+    await this.#repeat(() => client.work(pattern, group, (heard) => this.#fulfil(presence, heard)));
   }
 
   async #ask(

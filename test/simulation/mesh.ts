@@ -2,6 +2,7 @@
  * A simulation of the mesh that `lib/mesh.ts` describes. Each link keeps its order. During a partition,
  * batches wait on their link. They are lost if one node dies or declares the other dead.
  */
+import { LINK_TIMING } from '../../discovery/link/links.js';
 import {
   type ClusterNode,
   MAX_NODE_UNSENT,
@@ -69,12 +70,14 @@ interface View {
   state: NodeState;
   /** When it entered that state (ms since the epoch). */
   since?: number;
+  /** When the node itself was last heard, and when it or its primary was (ms). */
+  readAt: number;
   heardAt: number;
   link: Link | null;
   readonly records: Map<string, Uint8Array>;
 }
 
-/** A process with a gateway. */
+/** A gateway, in the process of shard 0. */
 interface Station {
   readonly name: string;
   readonly process: Process;
@@ -103,6 +106,8 @@ export class SimulatedMesh {
   readonly #partings: Span[];
   /** Live messages that were published in these times may be lost. */
   readonly #losses: Span[];
+  /** By node: until when its primary is paused (ms). */
+  readonly #frozenUntil = new Map<string, number>();
   /** The dead nodes whose mailboxes a node that has started since does not know. */
   readonly #unheard = new Set<string>();
   /** When the latest of those came back. */
@@ -153,9 +158,10 @@ export class SimulatedMesh {
     for (const other of this.#stations.keys()) if (other !== name) this.#lose(pairOf(name, other));
   }
 
-  /** To the model, a node that is paused for `time` ms is partitioned from all others. */
-  notePause(name: string, time: number): void {
+  /** A whole node is paused for `time` ms. To the model, it is partitioned from all others. */
+  freeze(name: string, time: number): void {
     const { now } = this.#world;
+    this.#frozenUntil.set(name, Math.max(now + time, this.#frozenUntil.get(name) ?? 0));
     for (const other of this.#stations.keys())
       if (other !== name) this.#partings.push({ pair: pairOf(name, other), from: now, to: now + time });
   }
@@ -237,7 +243,18 @@ export class SimulatedMesh {
   }
 
   #runs({ process }: Station): boolean {
-    return !process.isDead && !(this.isReplicated && process.stillUntil > this.#world.now);
+    return !process.isDead && process.stillUntil <= this.#world.now;
+  }
+
+  /** Whether the primary of `other` speaks for its stalled gateway. That needs their link, and a new connection. */
+  #isExcused(station: Station, other: Station, { readAt }: View): boolean {
+    const { now } = this.#world;
+    return (
+      now - readAt < LINK_TIMING.excused &&
+      now >= (this.#frozenUntil.get(other.name) ?? 0) &&
+      this.#isLinked(station.name, other.name) &&
+      !this.#isParted(station.name, other.name)
+    );
   }
 
   /** Starts a period of loss. It covers messages in flight, and messages held back by a current partition. */
@@ -283,10 +300,11 @@ export class SimulatedMesh {
       const rumour = isHeard ? 'alive' : this.#rumourOf(other, station);
       if (rumour === undefined) return;
       const heardAt = rumour === 'dead' ? now - DEAD : now;
-      view = { state: 'joining', heardAt, link: null, records: new Map() };
+      view = { state: 'joining', readAt: heardAt, heardAt, link: null, records: new Map() };
       station.views.set(other.name, view);
     }
-    if (isHeard) view.heardAt = now;
+    if (isHeard) view.readAt = now;
+    if (isHeard || this.#isExcused(station, other, view)) view.heardAt = now;
     const silence = now - view.heardAt;
     const suspectAfter = this.isReplicated ? FAILOVER_AFTER : SUSPECT;
     const state = silence < suspectAfter ? 'alive' : silence < DEAD ? 'suspect' : 'dead';

@@ -1,8 +1,9 @@
 /**
  * A simulated node. It runs the real shards, connections and gateway on simulated links, sockets, disk and
- * mesh. No other file of the simulator knows the broker's internals.
+ * mesh. In a cluster, the gateway runs in the process of shard 0.
  */
-import { existsSync, readFileSync, writeFileSync, writeSync } from 'node:fs';
+import assert from 'node:assert/strict';
+import { existsSync, mkdirSync, readFileSync, writeFileSync, writeSync } from 'node:fs';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { deserialize, serialize } from 'node:v8';
@@ -12,11 +13,12 @@ import { SlowWatch } from '../../shards/agents/slow-watch.js';
 import { carryOut, Store } from '../../shards/archive/store.js';
 import type { Runner } from '../../shards/archive/store-thread.js';
 import { Gateway } from '../../shards/cluster/gateway.js';
+import type { NewHomes } from '../../shards/cluster/new-homes.js';
 import type { MoveMessage } from '../../shards/connections/moved-socket.js';
 import { History, historyName } from '../../shards/history/history.js';
 import { Retained } from '../../shards/history/retained.js';
 import { DamageLog } from '../../shards/journal/damage-log.js';
-import { hasRecords, journalDir } from '../../shards/journal/directory.js';
+import { diskOf, hasRecords, journalDir } from '../../shards/journal/directory.js';
 import { FLUSHED_FILE } from '../../shards/journal/flushed-sizes.js';
 import { PADDING } from '../../shards/journal/padding.js';
 import { segmentBytes } from '../../shards/memory/layout.js';
@@ -35,6 +37,7 @@ import { onFlushesIn, setFreeBytesIn } from './open-files.js';
 import type { DiskFault, Sickness } from './plan.js';
 import { Random } from './random.js';
 import type { End } from './sockets.js';
+import { Twins } from './twins.js';
 import { Process, type World } from './world.js';
 
 /** As in the worker of a shard (ms). */
@@ -53,13 +56,15 @@ const FREE_WHEN: Partial<Record<Sickness, number>> = { cramped: 2 ** 21, full: 0
 const RESTART = [80, 200] as const;
 /** The time until the other workers learn that a process was killed (ms). */
 const NOTICE = [1, 5] as const;
+/** The time from the readiness of shard 0 until the mesh listens (ms). */
+const LISTEN = [1, 50] as const;
 
 /** The time that a socket takes from shard to shard, and the pause before agents are tried again (ms). */
 const MOVE = [0.1, 3] as const;
 const RETRY = 20;
 const RETRIES = 5;
 
-/** A worker process, as the primary sees it. */
+/** A shard or a gateway, as the primary sees it. */
 interface Worker {
   readonly process: Process;
   readonly exchange: Exchange;
@@ -68,7 +73,7 @@ interface Worker {
   isReady: boolean;
   /** `carried` is null for a new connection. */
   accept(end: End, carried: MoveMessage['carried'] | null): void;
-  rebalance(active: number): Promise<number>;
+  rebalance(active: number, sparesFirst: boolean): Promise<number>;
   peerDown(slot: number, incarnation: number): void;
   /** Closes its files. */
   close(): void;
@@ -84,6 +89,10 @@ export class SimulatedNode {
   retainedBytes = STORE_BYTES;
   /** The least and the most time of a flush (ms). */
   flushTime: readonly [number, number] = [0.1, 3];
+  /** The least and the most time that a shard needs to read a journal with records (ms). */
+  recoveryTime: readonly [number, number] | null = null;
+  /** Called if two shards have the same mailbox or copy. */
+  onTwins: (text: string) => void = (text) => assert.fail(text);
   readonly #world: World;
   readonly #config: BrokerConfig;
   readonly #linkSettings: LinkSettings;
@@ -99,7 +108,11 @@ export class SimulatedNode {
         throw new Error(`A node without damage reports ${JSON.stringify(line)}`);
     },
   };
+  readonly #twins = new Twins((text) => this.onTwins(`${this.name} has ${text}`));
   #placement: Placement;
+  /** Shard 0 leaves its core to the gateway. */
+  #sparesFirst = false;
+  #newHomes: NewHomes | null = null;
   /** The shards that have not been needed since the node started. */
   readonly #asleep = new Set<number>();
   /** Ends with the last change of the active shards. */
@@ -164,34 +177,50 @@ export class SimulatedNode {
     return this.#config.resumeWindow;
   }
 
-  /** The number of worker processes. */
-  get size(): number {
-    return this.#workers.length;
-  }
-
   async start(): Promise<void> {
     this.#incarnations.fill(0);
     this.#budget.clear();
-    this.#links = new NodeLinks(this.#world, this.name, this.size, this.#linkSettings);
+    this.#sparesFirst = false;
+    this.#links = new NodeLinks(this.#world, this.name, this.#workers.length, this.#linkSettings);
     this.#segment = this.#newSegment();
     const { shards, minShards, dataDir } = this.#config;
+    // The primary does this before it starts a worker.
+    mkdirSync(dataDir!, { recursive: true });
+    diskOf(dataDir!);
     this.#placement = this.#placementOver(Math.min(minShards, shards));
     this.#asleep.clear();
     for (let slot = minShards; slot < shards; slot++) if (!hasRecords(dataDir!, slot)) this.#asleep.add(slot);
-    await Promise.all(this.#workers.map((_, slot) => (this.#asleep.has(slot) ? null : this.#begin(slot))));
+    await Promise.all(this.#awake.map((slot) => this.#begin(slot)));
     await this.#world.sleep(0);
   }
 
-  /** Makes the first `active` shards serve the agents, as the primary does when the load changes. */
-  spread(active: number): Promise<void> {
-    this.#spreading = this.#spreading.then(() => this.#spread(1 + (active % this.#config.shards)));
+  /** The shards that have a process, or are about to get one. */
+  get #awake(): number[] {
+    return [...Array(this.#config.shards).keys()].filter((slot) => !this.#asleep.has(slot));
+  }
+
+  /** The workers in the process of a shard. */
+  #slotsWith(shard: number): number[] {
+    return shard === 0 && this.#mesh !== null ? [0, this.#config.shards] : [shard];
+  }
+
+  /**
+   * Makes the first `active` shards serve the agents, as the primary does when the load changes. With `sparesFirst`,
+   * agents and new mailboxes leave shard 0 to the gateway.
+   */
+  spread(active: number, sparesFirst: boolean): Promise<void> {
+    this.#spreading = this.#spreading.then(() =>
+      this.#spread(1 + (active % this.#config.shards), sparesFirst),
+    );
     return this.#spreading;
   }
 
-  async #spread(active: number): Promise<void> {
+  async #spread(active: number, sparesFirst: boolean): Promise<void> {
     if (this.#workers[0] === null) return;
     await Promise.all([...this.#asleep].filter((slot) => slot < active).map((slot) => this.#wake(slot)));
     if (!this.#workers.slice(0, active).every((worker) => worker?.isReady)) return;
+    this.#sparesFirst = sparesFirst && active > 1 && this.#mesh !== null;
+    if (this.#newHomes !== null) this.#newHomes.sparesFirst = this.#sparesFirst;
     this.#placement = this.#placementOver(active);
     for (let tries = 0, left = 1; left > 0 && tries < RETRIES; tries++) {
       await this.#world.sleep(tries * RETRY);
@@ -205,7 +234,7 @@ export class SimulatedNode {
     if (!worker.isReady || worker.process.isDead) return 0;
     const left = await new Promise<number>((resolve) => {
       this.#rebalancing = { worker, end: () => resolve(0) };
-      this.#world.after(0, () => worker.rebalance(active).then(resolve), worker.process);
+      this.#world.after(0, () => worker.rebalance(active, this.#sparesFirst).then(resolve), worker.process);
     });
     await this.#world.sleep(0);
     return left;
@@ -220,8 +249,10 @@ export class SimulatedNode {
   }
 
   #placementOver(active: number): Placement {
+    const isSpared = (slot: number): boolean =>
+      slot === 0 && this.#sparesFirst && this.#workers.slice(1, active).some((other) => other?.isReady);
     return new Placement(active, {
-      isLive: (slot) => this.#workers[slot]?.isReady === true,
+      isLive: (slot) => this.isRunning(slot) && !isSpared(slot),
       connections: (slot) => this.#workers[slot]?.ends.size ?? 0,
     });
   }
@@ -245,9 +276,9 @@ export class SimulatedNode {
   }
 
   #killAll(): boolean {
-    const awake = [...this.#workers.keys()].filter((slot) => !this.#asleep.has(slot));
-    if (!awake.every((slot) => this.#workers[slot]?.isReady)) return false;
-    for (const slot of awake) this.#kill(slot);
+    const workers = this.#awake.flatMap((shard) => this.#slotsWith(shard));
+    if (!workers.every((slot) => this.isRunning(slot))) return false;
+    for (const slot of workers) this.#kill(slot);
     this.#asleep.clear();
     return true;
   }
@@ -298,24 +329,26 @@ export class SimulatedNode {
     return this.#workers[slot]?.isReady === true;
   }
 
-  /** Kills a process like `kill -9`. The other workers are notified, and a new process replaces it after `delay` ms. */
+  /** Kills a shard's process like `kill -9`. The other workers are notified, and a new process replaces it after `delay` ms. */
   async crash(slot: number, delay = 0): Promise<void> {
     if (!this.#workers[slot]?.isReady) return;
     const incarnation = this.#incarnations[slot];
-    this.#kill(slot);
-    for (const other of this.#workers)
-      if (other !== null)
-        this.#world.after(
-          this.#delays.between(...NOTICE),
-          () => other.peerDown(slot, incarnation),
-          other.process,
-        );
+    const slots = this.#slotsWith(slot);
+    for (const dead of slots) this.#kill(dead);
+    for (const other of this.#workers) {
+      if (other === null) continue;
+      let notice = 0;
+      for (const dead of slots) {
+        notice += this.#delays.between(...NOTICE);
+        this.#world.after(notice, () => other.peerDown(dead, incarnation), other.process);
+      }
+    }
     await this.#world.sleep(delay + this.#delays.between(...RESTART));
     await this.#begin(slot);
     await this.#world.sleep(0);
   }
 
-  /** Pauses a process for `time` ms, unless it is already paused. */
+  /** Pauses a shard's process for `time` ms, unless it is already paused. */
   async pause(slot: number, time: number): Promise<void> {
     const process = this.#workers[slot]?.process;
     const { now } = this.#world;
@@ -410,6 +443,7 @@ export class SimulatedNode {
     process.isDead = true;
     if (this.#rebalancing?.worker.process === process) this.#rebalancing.end();
     this.#workers[slot] = null;
+    this.#twins.forget(slot);
     this.#links.kill(slot);
     for (const end of ends) end.orphan();
     // Close the dead process's files, as the kernel would. Its writes fail from now on.
@@ -417,29 +451,37 @@ export class SimulatedNode {
     if (slot === this.#config.shards) this.#mesh!.left(this.name);
   }
 
-  /** `asleep` lists the shards that slept when the process was forked. */
-  async #begin(slot: number, asleep = [...this.#asleep]): Promise<void> {
-    const boot = (): ShardBoot => ({ ...this.#boot(slot), asleep });
-    const isShard = slot < this.#config.shards;
-    const process = new Process(`${isShard ? `shard ${slot}` : 'the gateway'} of ${this.name}`);
-    await this.#world.as(process, () =>
-      isShard ? this.#runShard(boot(), process) : this.#runGateway(boot(), process),
-    );
-    process.isServing = true;
-    // The primary tells the workers of each other.
-    const tell = (to: number, of: number): void => {
-      const worker = this.#workers[to]!;
-      this.#world.after(
-        this.#delays.between(0.1, 1),
-        () => worker.exchange.sleepers.ready(of),
-        worker.process,
-      );
-    };
-    for (const [other, worker] of this.#workers.entries()) {
-      if (other === slot || !worker?.isReady) continue;
-      tell(other, slot);
-      tell(slot, other);
+  /**
+   * Starts the process of a shard. Resolves when its workers are ready, or it is killed. `asleep` lists the shards that
+   * slept when the process was forked.
+   */
+  async #begin(shard: number, asleep = [...this.#asleep]): Promise<void> {
+    const world = this.#world;
+    const process = new Process(`shard ${shard} of ${this.name}`);
+    const slots = this.#slotsWith(shard);
+    const [boot, meshBoot] = slots.map((slot): ShardBoot => ({ ...this.#boot(slot), asleep }));
+    // As in ops/first-shard.ts, the gateway hears the primary at once, but starts only when the shard is ready.
+    const startGateway = meshBoot && world.as(process, () => this.#openGateway(meshBoot, process));
+    if (this.recoveryTime !== null && hasRecords(this.dataDir, shard)) {
+      const time = this.#delays.magnitude(...this.recoveryTime);
+      process.stillUntil = world.now + time;
+      await world.sleep(time);
     }
+    await world.as(process, () => this.#runShard(boot, process));
+    process.isServing = true;
+    // The primary tells the processes of each other.
+    const tell = (to: number, of: number): void => {
+      for (const slot of this.#slotsWith(to)) {
+        const worker = this.#workers[slot]!;
+        world.after(this.#delays.between(0.1, 1), () => worker.exchange.sleepers.ready(of), worker.process);
+      }
+    };
+    for (const other of this.#awake) {
+      if (other === shard || !this.isRunning(other)) continue;
+      tell(other, shard);
+      tell(shard, other);
+    }
+    await startGateway?.();
   }
 
   #serve(slot: number, worker: Worker): void {
@@ -491,6 +533,7 @@ export class SimulatedNode {
       },
     });
     this.#recover(slot, process, shard);
+    this.#twins.watch(shard, () => process.isDead);
     // Wait only for the other shards. The gateway syncs in its own time.
     const living = [...this.#workers.keys()].filter(
       (peer) => peer !== slot && peer < config.shards && !boot.asleep!.includes(peer),
@@ -506,7 +549,12 @@ export class SimulatedNode {
         end._handle.readStart();
         if (carried === null) end.resume();
       },
-      rebalance: (active) => shard.departures.rebalance(active),
+      rebalance: (active, sparesFirst) =>
+        shard.departures.rebalance(active, {
+          onlyUnsettled: false,
+          spare: this.#workers.map(() => Number.POSITIVE_INFINITY),
+          sparesFirst,
+        }),
       peerDown: (peer, incarnation) => shard.peerDown(peer, incarnation),
       close: () => this.#keepingFlushedSizes(slot, () => shard.mailboxes.close()),
     };
@@ -522,8 +570,10 @@ export class SimulatedNode {
     worker.isReady = true;
   }
 
-  async #runGateway(boot: ShardBoot, process: Process): Promise<void> {
+  /** Returns the function that starts the gateway. It resolves when the gateway has joined, or is killed. */
+  #openGateway(boot: ShardBoot, process: Process): () => Promise<void> {
     const { slot } = boot;
+    const { promise: hasEnded, resolve: end } = Promise.withResolvers<void>();
     const { buffer, offset } = this.#segment.metrics(slot);
     const gateway = new Gateway(
       { ...boot, probe: () => this.#probe(process) },
@@ -541,9 +591,31 @@ export class SimulatedNode {
       accept: (end) => end.destroy(),
       rebalance: async () => 0,
       peerDown: (peer, incarnation) => gateway.peerDown(peer, incarnation),
-      close: () => {},
+      close: end,
     };
     this.#serve(slot, worker);
+    this.#newHomes = gateway.mailboxes.newHomes;
+    this.#newHomes.sparesFirst = this.#sparesFirst;
+    if (this.#world.seed % 3 > 0) this.#waver(this.#newHomes);
+    return () => {
+      const join = (): void => void this.#join(gateway, worker).then(end);
+      this.#world.after(this.#delays.between(...LISTEN), join, process);
+      return hasEnded;
+    };
+  }
+
+  /** A change of the load rarely falls between two requests for one name by itself. So it may follow each choice. */
+  #waver(newHomes: NewHomes): void {
+    const slotFor = newHomes.slotFor.bind(newHomes);
+    newHomes.slotFor = (...request) => {
+      const slot = slotFor(...request);
+      newHomes.sparesFirst = this.#delays.chance(0.5);
+      return slot;
+    };
+  }
+
+  async #join(gateway: Gateway, worker: Worker): Promise<void> {
+    const { process } = worker;
     gateway.attach(this.#mesh!.join(this.name, process, gateway));
     const started = gateway.start();
     setInterval(() => gateway.check(), CHECK_INTERVAL);

@@ -103,13 +103,13 @@ export type Damage = (typeof DAMAGES)[number];
 export type NodeAction =
   /** Scripts set a retained value `count` times, each on its own connection and on the next node. */
   | { readonly do: 'set'; readonly topic: string; readonly priority: Priority; readonly count: number }
-  /** From now on the agents use `1 + active % shards` shards, and are handed over. */
-  | { readonly do: 'spread'; readonly active: number }
+  /** From now on the agents use `1 + active % shards` shards, and are handed over. In a cluster they may spare shard 0. */
+  | { readonly do: 'spread'; readonly active: number; readonly sparesFirst: boolean }
   /** The node moves its mailboxes to other nodes. The operator cancels that after `patience` ms, if given. */
   | { readonly do: 'retire'; readonly patience?: number }
-  /** A process is killed and replaced. */
+  /** A shard's process is killed and replaced. That of shard 0 has the gateway too. */
   | { readonly do: 'crash'; readonly slot: number }
-  /** A process is paused for `time` ms. */
+  /** A shard's process is paused for `time` ms. */
   | { readonly do: 'pause'; readonly slot: number; readonly time: number }
   /** The machine loses power, and restarts after `time` ms. */
   | { readonly do: 'fall'; readonly time: number }
@@ -127,7 +127,7 @@ export type NodeAction =
   | { readonly do: 'deafen' | 'mute'; readonly other: number; readonly time: number }
   /** The node is killed, and restarts after `time` ms with damaged files. A snapshot is `age` ms older. One node gets all the damage of a run. */
   | { readonly do: 'damage'; readonly kind: Damage; readonly age: number; readonly time: number }
-  /** All processes of the node are paused. */
+  /** All processes of the node are paused, so its primary sends no excuses. */
   | { readonly do: 'freeze'; readonly time: number }
   /** Like `fall`, but the first such node of a run returns with an empty disk. */
   | { readonly do: 'wipe'; readonly time: number };
@@ -208,10 +208,19 @@ export function draw(seed: number, choice: Choice = {}): Plan {
 /** Lets some plans begin with one shard, and change the number of shards around their other actions. */
 function byNeed(plan: Plan, shape: Scenario, random: Random): Plan {
   if (!random.chance(shape.byNeedShare)) return plan;
+  const loads = new Random(plan.seed, 'load of the mesh');
   const spreads = plan.actions
     .filter(() => random.chance(shape.spreads))
     .map(({ at }) => Math.max(0, at + random.between(-3, 3)))
-    .map((at): Action => ({ at, node: random.below(ANY), do: 'spread', active: random.below(ANY) }));
+    .map(
+      (at): Action => ({
+        at,
+        node: random.below(ANY),
+        do: 'spread',
+        active: random.below(ANY),
+        sparesFirst: loads.chance(0.5),
+      }),
+    );
   const actions = [...plan.actions, ...spreads].sort((a, b) => a.at - b.at);
   return { ...plan, config: { ...plan.config, minShards: 1 }, actions };
 }

@@ -19,6 +19,8 @@ export interface Relapse extends Replacement {
   readonly finding: FindingKind;
   /** A scenario in which the fault is frequent. */
   readonly scenario: ScenarioName;
+  /** The number of shards per node, if the fault is rare with other numbers. */
+  readonly shards?: number;
   /** The test searches from this seed on. It showed the fault when it was chosen, which saves time. */
   readonly seed: number;
 }
@@ -278,6 +280,25 @@ export const RELAPSES: Record<string, Relapse> = {
     file: 'shards/control/placement.js',
     right: 'if (!isDamaged(placement, keeper, reach))',
     wrong: 'if (true)',
+  },
+  /** The gateway chooses a shard anew for each request, although the load has changed since the first. */
+  'choice-forgotten': {
+    finding: 'on-two-shards',
+    scenario: 'retirements',
+    shards: 2,
+    seed: 11,
+    file: 'shards/cluster/new-homes.js',
+    right: 'this.#chosen.get(name) ?? ',
+    wrong: '',
+  },
+  /** A restarted gateway chooses a shard for a copy before all shards have listed theirs. */
+  'lists-not-awaited': {
+    finding: 'on-two-shards',
+    scenario: 'homes',
+    seed: 23,
+    file: 'shards/cluster/new-homes.js',
+    right: '!this.#table.hasHeard(slot)',
+    wrong: 'false',
   },
   /** A home that is cut off answers reads by itself. */
   'cut-off-home-answers': {

@@ -54,13 +54,12 @@ function describeJob(time: number, job: JobKind): string {
 function describeNode(plan: Plan, action: Extract<Action, { node: number }>): string {
   const { nodes, config } = plan;
   const node = `n${action.node % nodes}`;
-  const processOf = (slot: number): string =>
-    `process ${slot % (config.shards! + (nodes > 1 ? 1 : 0))} of ${node}`;
+  const processOf = (slot: number): string => `shard ${slot % config.shards!} of ${node}`;
   switch (action.do) {
     case 'set':
       return `scripts set ${action.topic} ${action.count} times from ${node} on, ${action.priority}, one after the other`;
     case 'spread':
-      return `${node} hands its agents over to ${1 + (action.active % config.shards!)} shards`;
+      return `${node} hands its agents over to ${1 + (action.active % config.shards!)} shards${action.sparesFirst && nodes > 1 ? ', and spares shard 0' : ''}`;
     case 'retire':
       return `${node} retires${action.patience === undefined ? '' : `, for at most ${action.patience.toFixed(0)} ms`}`;
     case 'crash':

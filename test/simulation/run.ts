@@ -96,6 +96,8 @@ class Run {
       const node = new SimulatedNode(world, name, PORT + i, config, plan.links, plan.nodes > 1 ? mesh : null);
       if ('blackout' in SCENARIOS[plan.scenario].weights) slowDown(node);
       if (plan.scenario === 'damage' && plan.seed % 2 === 0) node.segmentBytes = 16 * 1024;
+      node.recoveryTime = SCENARIOS[plan.scenario].recoveries;
+      node.onTwins = (text) => model.found('on-two-shards', text);
       network.listen(node.port, (end) => node.accept(end));
       return node;
     });
@@ -173,23 +175,24 @@ class Run {
       this.#stage.model.priorities.onFault('time' in action ? action.time : 0);
       if (action.do !== 'sicken') this.#sicknesses.disturb('time' in action ? action.time : 0);
     }
+    const shards = this.#plan.config.shards!;
     switch (action.do) {
       case 'set':
         return this.#set(node, action);
       case 'spread':
-        return node.spread(action.active);
+        return node.spread(action.active, action.sparesFirst);
       case 'retire':
         // A single node is no cluster.
         return this.#plan.nodes > 1 ? this.#operator.retire(node.port, action.patience) : undefined;
       case 'crash':
         this.#endSessions(node);
         this.#stage.model.work.onKill(node.failingSince);
-        return node.crash(action.slot % node.size);
+        return node.crash(action.slot % shards);
       case 'pause':
-        return node.pause(action.slot % node.size, action.time);
+        return node.pause(action.slot % shards, action.time);
       case 'freeze':
-        this.#stage.mesh.notePause(node.name, action.time);
-        for (let slot = 0; slot < node.size; slot++) await node.pause(slot, action.time);
+        this.#stage.mesh.freeze(node.name, action.time);
+        for (let slot = 0; slot < shards; slot++) await node.pause(slot, action.time);
         return this.#stage.world.sleep(action.time);
       case 'isolate':
       case 'deafen':
@@ -208,12 +211,7 @@ class Run {
         return node.spoilDisk(action.fault, action.time);
       case 'sicken':
         if (action.kind === 'dead-shard') this.#endSessions(node);
-        return this.#sicknesses.strike(
-          node,
-          action.kind,
-          action.slot % this.#plan.config.shards!,
-          action.time,
-        );
+        return this.#sicknesses.strike(node, action.kind, action.slot % shards, action.time);
       case 'part': {
         const other = this.#nodeOf(action.other);
         if (other !== node) await this.#stage.mesh.part(node.name, other.name, action.time);

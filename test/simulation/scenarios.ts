@@ -50,6 +50,8 @@ export interface Scenario {
   readonly hangs: Range;
   /** How long a shard is paused. After two seconds the others go on without it, and agents miss messages. */
   readonly pauses: Range;
+  /** How long a restarted shard reads its journal, or null for no time. */
+  readonly recoveries: Range | null;
   /** How long a node or a disk is down, or a partition lasts. */
   readonly outages: Range;
   readonly priorities: readonly Priority[];
@@ -88,6 +90,7 @@ const CALM: Scenario = {
   answers: [0, 5],
   hangs: [0, 0],
   pauses: [10, 1500],
+  recoveries: null,
   outages: [10, 15_000],
   priorities: ['normal'],
   whenSlow: ['hold'],
@@ -265,6 +268,40 @@ export const SCENARIOS = {
     outages: [2000, 30_000],
     copyShare: 1,
   },
+  /** Tasks with copies on several shards, which start by need, die and stall. Some stalls outlast their excuses. */
+  stalls: {
+    ...TASKS,
+    nodes: [3, 3],
+    shards: [2, 4],
+    byNeedShare: 0.7,
+    spreads: 0.4,
+    actions: [25, 40],
+    pace: [300, 2000],
+    weights: { task: 20, crash: 6, pause: 4, fall: 1, isolate: 0.5, retire: 1, die: 0.3 },
+    pauses: [1000, 10_000],
+    recoveries: [10, 10_000],
+    outages: [2000, 15_000],
+    copyShare: 1,
+  },
+  /** Agents make new mailboxes and copies, while shards stall, die, and take long to read their journals. */
+  homes: {
+    ...CALM,
+    // Of two nodes, each must keep the copies of the other, also after a long absence.
+    nodes: [2, 2],
+    shards: [2, 3],
+    agents: [12, 16],
+    actions: [40, 60],
+    pace: [50, 1000],
+    weights: { work: 4, order: 2, letter: 6, leave: 1, pause: 0.5, crash: 1.5, fall: 1 },
+    jsonShare: 0,
+    streamShare: 0,
+    count: [1, 2],
+    delayShare: 0,
+    pauses: [1000, 9500],
+    outages: [100, 3000],
+    recoveries: [1000, 15_000],
+    copyShare: 1,
+  },
   /** Tasks whose model calls share named budgets. */
   budgets: {
     ...TASKS,
@@ -424,6 +461,8 @@ export const DRAWN = SCENARIO_NAMES.filter(
       'budgets',
       'tenants',
       'partitions',
+      'stalls',
+      'homes',
       'sick',
       'damage',
       'power',

@@ -24,7 +24,7 @@ export const INSTANT = 1e-6;
 const START = 1_000_000;
 const EPOCH = 1_790_000_000_000;
 
-/** A process of the simulation: a shard, a gateway, an agent's program, or the test itself. */
+/** A process of the simulation: a shard, an agent's program, or the test itself. */
 export class Process {
   readonly name: string;
   /** As after `kill -9`. */
@@ -34,7 +34,7 @@ export class Process {
   lastImmediate: number;
   /** When the other side last closed one of its connections (ms). A paused process notices only later. */
   cutAt: number;
-  /** The process is a shard or a gateway that has started, so its turns delay agents. */
+  /** The process is a shard that has started, so its turns delay agents. */
   isServing: boolean;
 
   constructor(name: string) {
