@@ -4,7 +4,9 @@
  *
  * - Only the gateway asks for copies, and a shard keeps any copy that it is asked for.
  * - A shard creates a mailbox that the gateway asks for if only shard 0 outranks it. Shard 0 cannot create the same one
- *   for another worker: they ask it only while the gateway is down, and shard 0 lives and dies with the gateway.
+ *   for another worker: they ask it only while the gateway is down, and it creates nothing before its gateway has joined.
+ * - A shard may have just removed what it has listed, and a request then creates that again. So a listed shard counts as
+ *   a choice too.
  * - A restarted gateway has forgotten its choices. It chooses again once all shards have listed what they have.
  */
 import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
@@ -31,16 +33,21 @@ export class NewHomes {
     this.#choice = new HomeChoice(shards, sleepers, table);
   }
 
-  /** For a name that no shard has listed. Returns -1 if a copy must wait. A shard itself refuses a mailbox that must. */
-  slotFor(spec: ConsumeSpec): number {
+  /** `listed` is the shard that has listed the name. Returns -1 if a copy must wait. A shard itself refuses a mailbox that must. */
+  slotFor(spec: ConsumeSpec, listed?: number): number {
+    const name = nameOf(spec);
+    if (listed !== undefined) return this.#keep(name, listed);
     if (spec.of !== undefined)
       for (let slot = 0; slot < this.#shards; slot++) if (!this.#table.hasHeard(slot)) return -1;
-    const name = nameOf(spec);
     const slot = this.#chosen.get(name) ?? this.#choice.slotFor(name, this.sparesFirst);
+    return this.#sleepers.hostFor(this.#keep(name, slot));
+  }
+
+  #keep(name: string, slot: number): number {
     // The map's order is that of the last requests.
     this.#chosen.delete(name);
     this.#chosen.set(name, slot);
     if (this.#chosen.size > KEPT_CHOICES) this.#chosen.delete(this.#chosen.keys().next().value!);
-    return this.#sleepers.hostFor(slot);
+    return slot;
   }
 }

@@ -34,6 +34,14 @@ describe("the gateway's choice of a shard", () => {
     });
   }
 
+  it('stays with the shard that had listed the name, which may be creating it again', () => {
+    const [spec] = specs('copy', 'a');
+    sleepers.greeted(2);
+    assert.equal(homes.slotFor(spec, 0), 0);
+    homes.sparesFirst = true;
+    assert.equal(homes.slotFor(spec), 0);
+  });
+
   it('is shard 0 while no other has started', () => {
     homes.sparesFirst = true;
     assert.deepEqual(used(specs('group', 'a')), [0]);
