@@ -41,9 +41,7 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'talk',
     seed: 4,
     file: 'shards/routing/peer.js',
-    right: `        if (path.knownTopics.has(topic.index))
-            return;
-`,
+    right: 'if (path.knownTopics.has(topic.index)) return;',
     wrong: `        this.#turn.announced ??= new Set();
         if (this.#turn.announced.has(topic.id))
             return;
@@ -76,7 +74,7 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'visits',
     seed: 58,
     file: 'shards/routing/sender-ids.js',
-    right: ' && ((this.#settled - since) | 0) > 0',
+    right: ' && (this.#settled - since | 0) > 0',
     wrong: '',
   },
   /**
@@ -87,9 +85,7 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'hangs',
     seed: 5,
     file: 'shards/queues/pressure.js',
-    right: `        if (this.state === PressureState.shedding)
-            this.state = PressureState.holding;
-`,
+    right: 'if (this.state === PressureState.shedding) this.state = PressureState.holding;',
     wrong: '',
   },
   /** Retained values from different links are delivered in arrival order, so an older one can win. */
@@ -107,7 +103,7 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'questions',
     seed: 4,
     file: 'shards/connections/json-requests.js',
-    right: `import { randomBytes } from 'node:crypto';`,
+    right: 'import { randomBytes } from "node:crypto";',
     wrong: 'const randomBytes = (size) => Buffer.alloc(size);',
   },
   /** During a handover the new shard also delivers the messages from before the cut. */
@@ -134,8 +130,8 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'disks',
     seed: 4,
     file: 'shards/journal/flusher.js',
-    right: 'of this.parts)\n',
-    wrong: 'of [])\n',
+    right: 'of this.parts)',
+    wrong: 'of [])',
   },
   /** A step of a task counts as safe although its flush has failed. */
   'unflushed-step-shown': {
@@ -215,8 +211,8 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'durable',
     seed: 1,
     file: 'shards/tasks/commands/worker.js',
-    right: "? 'resumed' : 'begin'",
-    wrong: "? 'begin' : 'begin'",
+    right: '? "resumed" : "begin"',
+    wrong: '? "begin" : "begin"',
   },
   /** The home of a subtask does not tell the suspended parent of its end. */
   'parent-not-told': {
@@ -233,7 +229,7 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'durable',
     seed: 7,
     file: 'shards/tasks/tasks.js',
-    right: 'restore(index, task);\n            this.#waking.follow(task);',
+    right: 'restore(index, task);\n\t\t\tthis.#waking.follow(task);',
     wrong: 'restore(index, task);\nthis.#waking.follow(task);\nthis.#waking.forget(task);',
   },
   /** A mailbox hands out a message although another one holds its key. */
