@@ -29,7 +29,7 @@ describe('the simulator (long)', function () {
   });
 
   it('finds no broken promise in 10 runs in which shards restart slowly among new mailboxes', async () => {
-    const { status, text } = await simulate('--scenario', 'homes', '--from', '20', '--runs', '10');
+    const { status, text } = await simulate('--scenario', 'homes', '--from', '40', '--runs', '10');
     assert.equal(status, 0, text);
   });
 

@@ -291,7 +291,7 @@ export const RELAPSES: Record<string, Relapse> = {
   'lists-not-awaited': {
     finding: 'on-two-shards',
     scenario: 'homes',
-    seed: 23,
+    seed: 46,
     file: 'shards/cluster/new-homes.js',
     right: '!this.#table.hasHeard(slot)',
     wrong: 'false',
