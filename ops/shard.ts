@@ -1,5 +1,7 @@
 /** The program of a shard's process. In a cluster, shard 0 runs first-shard.ts instead. */
 import { readBootData, reportError } from '../shards/processes/primary-channel.js';
-import { startShard } from '../shards/worker.js';
+import { openShard } from '../shards/worker.js';
 
-await startShard(readBootData()).catch(reportError);
+await openShard(readBootData())
+  .then((shard) => shard.start())
+  .catch(reportError);

@@ -460,7 +460,7 @@ export class SimulatedNode {
     const process = new Process(`shard ${shard} of ${this.name}`);
     const slots = this.#slotsWith(shard);
     const [boot, meshBoot] = slots.map((slot): ShardBoot => ({ ...this.#boot(slot), asleep }));
-    // As in ops/first-shard.ts, the gateway hears the primary at once, but starts only when the shard is ready.
+    // As in ops/first-shard.ts, the gateway starts only when the shard is ready.
     const startGateway = meshBoot && world.as(process, () => this.#openGateway(meshBoot, process));
     if (this.recoveryTime !== null && hasRecords(this.dataDir, shard)) {
       const time = this.#delays.magnitude(...this.recoveryTime);
