@@ -18,8 +18,8 @@ jobs:
       matrix:
         part: >-
           ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'workflow_dispatch')
-          && '["quick", "integration", "faults", "python", "browser", "upgrade", "package", "long", "chaos-1", "chaos-2", "alone", "programs", "bench"]'
-          || '["quick", "integration", "faults", "python", "browser"]') }}
+          && '["quick", "integration", "cluster", "faults", "python", "browser", "upgrade", "package", "long", "chaos-1", "chaos-2", "alone", "programs", "bench"]'
+          || '["quick", "integration", "cluster", "faults", "python", "browser"]') }}
     container:
       # .ci/run installs Debian's packages as root.
       image: node:26-bookworm
