@@ -42,6 +42,8 @@ from ._threads import R, log, shielded
 _GRACE = 2.0
 # A smaller difference between two clocks (s) may be just the time that the broker took to store a step.
 _CLOCK_SLACK = 1.0
+# A job that the broker has begun may have waited this long (s) for the disk and the copy.
+_MAX_SAFE_WAIT = 8.0
 _LOSSES = ("TASK_LOST", "UNKNOWN_TASK", "CLOSED")
 _PACKAGE = os.path.dirname(__file__)
 
@@ -199,9 +201,10 @@ class Attempt(Scope):
         return bool(age < event["lease"] / 2000)
 
     def _compare_clocks(self) -> None:
-        """The broker has written the record since it sent the job. If that fits, the clocks agree."""
+        """If the age of the record explains its time, the clocks agree. Otherwise sleeps would end early."""
+        age = self._line.loop.time() - self._came_at + (_MAX_SAFE_WAIT if "run" in self._delivery else 0)
         ahead = self.record["updatedAt"] / 1000 - time.time()
-        if not -_CLOCK_SLACK - (self._line.loop.time() - self._came_at) <= ahead <= _CLOCK_SLACK:
+        if not -_CLOCK_SLACK - age <= ahead <= _CLOCK_SLACK:
             self.broker_ahead = ahead
 
     def _watch_deadline(self, left_ms: float | None, since: float) -> None:
