@@ -20,11 +20,7 @@ async function compileFile(source: string): Promise<void> {
   const { code, map, errors } = await transform(source, readFileSync(source, 'utf8'), OPTIONS);
   if (errors.length > 0) throw new SyntaxError(errors.map((error) => error.codeframe).join('\n'));
   const path = `dist/${source.replace(/ts$/, 'js')}`;
-  const { version, names, mappings } = map!;
-  write(
-    `${path}.map`,
-    JSON.stringify({ version, sources: [relative(dirname(path), source)], names, mappings }),
-  );
+  write(`${path}.map`, JSON.stringify({ ...map, sources: [relative(dirname(path), source)] }));
   write(path, `${code}//# sourceMappingURL=${basename(path)}.map\n`);
 }
 

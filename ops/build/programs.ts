@@ -109,7 +109,6 @@ async function bundleFolder(
     minifyWhitespace: true,
     lineLimit: 200,
     sourcemap: true,
-    sourcesContent: false,
     write: false,
     metafile: true,
     banner: { js: banner },
