@@ -90,10 +90,11 @@ const SUITES = {
     ...ONLY_LONG,
   },
   faults: { files: MAIN_FAULTS, ...USUAL_FAULTS },
-  'chaos-1': { files: ['chaos/**/[a-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
-  'chaos-2': { files: ['chaos/**/[!a-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
+  'chaos-1': { files: ['chaos/**/[a-f]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
+  'chaos-2': { files: ['chaos/**/[g-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
+  'chaos-3': { files: ['chaos/**/[!a-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
   alone: { files: ALL_CHAOS, fgrep: '(alone)', hooks: FOR_CHAOS },
-  // For runs by hand. It repeats tests of the four suites above, and of `long`.
+  // For runs by hand. It repeats tests of the five suites above, and of `long`.
   chaos: { files: ALL_CHAOS, jobs: 2, hooks: FOR_CHAOS },
   manual: { files: ['manual/**/*.test'], jobs: 2, hooks: CLEAN },
   package: {
