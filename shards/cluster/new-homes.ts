@@ -9,6 +9,7 @@
  *   a choice too.
  * - A restarted gateway has forgotten its choices. It chooses again once all shards have listed what they have.
  */
+import { LargeMap } from '../../lib/large-map.js';
 import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
 import { HomeChoice } from '../mailboxes/home-choice.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
@@ -24,7 +25,9 @@ export class NewHomes {
   readonly #table: Pick<MailboxTable, 'countIn' | 'hasHeard'>;
   readonly #sleepers: Sleepers;
   readonly #choice: HomeChoice;
-  readonly #chosen = new Map<string, number>();
+  /** The latest choices, and the KEPT_CHOICES before them. */
+  #chosen = new LargeMap<string, number>();
+  #chosenBefore = new LargeMap<string, number>();
 
   constructor(shards: number, sleepers: Sleepers, table: Pick<MailboxTable, 'countIn' | 'hasHeard'>) {
     this.#shards = shards;
@@ -39,15 +42,15 @@ export class NewHomes {
     if (listed !== undefined) return this.#keep(name, listed);
     if (spec.of !== undefined)
       for (let slot = 0; slot < this.#shards; slot++) if (!this.#table.hasHeard(slot)) return -1;
-    const slot = this.#chosen.get(name) ?? this.#choice.slotFor(name, this.sparesFirst);
+    const slot =
+      this.#chosen.get(name) ?? this.#chosenBefore.get(name) ?? this.#choice.slotFor(name, this.sparesFirst);
     return this.#sleepers.hostFor(this.#keep(name, slot));
   }
 
   #keep(name: string, slot: number): number {
-    // The map's order is that of the last requests.
-    this.#chosen.delete(name);
+    if (this.#chosen.size === KEPT_CHOICES)
+      [this.#chosenBefore, this.#chosen] = [this.#chosen, new LargeMap()];
     this.#chosen.set(name, slot);
-    if (this.#chosen.size > KEPT_CHOICES) this.#chosen.delete(this.#chosen.keys().next().value!);
     return slot;
   }
 }

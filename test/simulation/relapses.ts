@@ -284,7 +284,7 @@ export const RELAPSES: Record<string, Relapse> = {
     shards: 2,
     seed: 11,
     file: 'shards/cluster/new-homes.js',
-    right: 'this.#chosen.get(name) ?? ',
+    right: 'this.#chosen.get(name) ?? this.#chosenBefore.get(name) ?? ',
     wrong: '',
   },
   /** A restarted gateway chooses a shard for a copy before all shards have listed theirs. */
