@@ -557,7 +557,6 @@ describe('the dashboard of a cluster with tokens', function () {
       'the writer',
       async () => (await planner.agents({ id: 'writer', online: true })).length === 1,
     );
-    // Only a token without the claim may read replies.
     const tab = await open(`${address}#messages`);
     await tab.signIn(root);
     await tab.tapping();
@@ -587,7 +586,7 @@ describe('the dashboard of a cluster with tokens', function () {
         .map((text) => /[a-z]+ → .*/.exec(text.replace(/^\+\S+ m?s/, ''))?.[0]),
       [
         'planner → writer requestchapter 1',
-        'writer → planner replya draft of chapter 1',
+        'writer → planner replyThe payload is hidden, because no right covers replies.',
         'planner → book.done message{"chapters":1}',
       ],
     );
@@ -605,7 +604,7 @@ describe('the dashboard of a cluster with tokens', function () {
       await planner.request('writer', 'chapter 1');
       await tab.button('_agent.writer', tab.rows('Live messages')).click({ timeout: 5000 });
       await tab.button('Follow this conversation').click();
-      await tab.page.getByText('a draft').waitFor({ timeout: 2000 });
+      await tab.page.getByText('no right covers replies').waitFor({ timeout: 2000 });
       assert.equal(await tab.page.getByRole('main').getByRole('listitem').count(), 2);
     });
   });

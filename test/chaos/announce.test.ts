@@ -28,6 +28,8 @@ describe('three nodes that announce their addresses', function () {
         `--shards=${shards}`,
         `--min-shards=${shards}`,
         '--announce=auto',
+        // Otherwise the nodes may restart their workers for it after they are ready.
+        '--replicas=2',
         '--resume-window=30s',
       ];
       return new Member(dir, runs, `n${i}`, ...flags, `--data-dir=n${i}`, `--mesh-port=${port}`, ...seeds);

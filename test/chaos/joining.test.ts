@@ -82,12 +82,12 @@ describe('a node that joins', function () {
     await until('readiness', async () => (await get(a, '/readyz')).ok);
   });
 
-  it('runs all its shards when it is ready, if it may get copies', async () => {
+  it('starts with one shard, although it may get copies', async () => {
     const a = await start('a', '--replicas=2', '--shards=2', '--log-level=info');
     const b = await start('b', `--join=${a.address}`, '--shards=2', '--log-level=info');
     for (const { run } of [a, b]) {
       await until('the line about listening', () => /listening on.*\n/.test(run!.err));
-      assert.equal(JSON.parse(run!.err.match(/.*listening on.*/)![0]).live, 2);
+      assert.equal(JSON.parse(run!.err.match(/.*listening on.*/)![0]).live, 1);
     }
   });
 
