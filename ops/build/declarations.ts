@@ -1,6 +1,6 @@
 /** Writes the types that users of the SDK get. */
 import { execFile } from 'node:child_process';
-import { mkdtempDisposableSync, readFileSync } from 'node:fs';
+import { globSync, mkdtempDisposableSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { promisify } from 'node:util';
@@ -70,4 +70,7 @@ export async function writeDeclarations(): Promise<void> {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'flowbus-types-'));
   await promisify(execFile)('node_modules/.bin/tsc', ['--project', 'ops/build', '--outDir', folder.path]);
   copyDeclarations(folder.path);
+  // Tools that list the SDK's names read the unabridged declarations beside its modules.
+  for (const file of globSync('**/*.d.ts', { cwd: folder.path }))
+    write(join('dist', file), readFileSync(join(folder.path, file), 'utf8'));
 }

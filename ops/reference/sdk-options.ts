@@ -19,7 +19,7 @@ const DESCRIBED_ELSEWHERE = 'TaskListOptions';
 
 async function exportedInterfaces(): Promise<DeclarationReflection[]> {
   const app = await Application.bootstrap({
-    entryPoints: [fileURLToPath(new URL('../../cjs/lib/client/types.d.ts', import.meta.url))],
+    entryPoints: [fileURLToPath(new URL('../../lib/client/types.d.ts', import.meta.url))],
     tsconfig: fileURLToPath(new URL('../../../ops/reference/tsconfig.json', import.meta.url)),
     skipErrorChecking: true,
     disableSources: true,
