@@ -160,6 +160,8 @@ describe('A mesh worker in the process of shard 0', function () {
     const near = await start({ shards: 3, minShards: 1, meshPort: await freePort() }, options);
     const far = await start({ shards: 1, meshPort: await freePort(), join: near.meshAddresses });
     const [publisher, subscriber] = await Promise.all([join(near.url, nameOn(0, 'p', 3)), join(far.url)]);
+    // A shard with fewer than three agents gets help only while it is saturated, which this one process cannot cause.
+    await Promise.all([join(near.url), join(near.url)]);
     let [sent, received, isOn] = [0, 0, true];
     const subscription = await subscriber.subscribe('flood', ({ payload }) => {
       if (Buffer.from(payload).readUInt32LE() === received) received++;
