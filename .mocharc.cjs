@@ -67,6 +67,7 @@ const SYSTEMS = [
 ];
 
 const ALL_CHAOS = ['chaos/**/*.test'];
+const SIMULATOR = ['chaos/simulator.test'];
 const BROWSER = ['browser/dashboard.browser', 'browser/**/!(dashboard).browser'];
 
 const NOT_LONG = { grep: '^(?!.*\\(long\\))', jobs: 3, hooks: [...PRECOMPILED, 'properties'] };
@@ -80,21 +81,18 @@ const SUITES = {
   systems: { files: SYSTEMS, ...NOT_LONG },
   cluster: { files: CLUSTER, ...ONLY_LONG },
   long: {
-    files: [
-      'chaos/simulator.test',
-      'chaos/**/!(simulator).test',
-      ...INTEGRATION,
-      ...QUICK.filter((file) => !DOORS.includes(file)),
-    ],
-    except: CLUSTER,
+    files: [...ALL_CHAOS, ...INTEGRATION, ...QUICK.filter((file) => !DOORS.includes(file))],
+    except: [...CLUSTER, ...SIMULATOR],
     ...ONLY_LONG,
   },
+  seeds: { files: SIMULATOR, grep: '^(?!.*the relapse)', hooks: FOR_CHAOS },
+  relapses: { files: SIMULATOR, fgrep: 'the relapse', hooks: FOR_CHAOS },
   faults: { files: MAIN_FAULTS, ...USUAL_FAULTS },
   'chaos-1': { files: ['chaos/**/[a-f]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
   'chaos-2': { files: ['chaos/**/[g-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
   'chaos-3': { files: ['chaos/**/[!a-o]*.test'], except: MAIN_FAULTS, ...USUAL_FAULTS },
   alone: { files: ALL_CHAOS, fgrep: '(alone)', hooks: FOR_CHAOS },
-  // For runs by hand. It repeats tests of the five suites above, and of `long`.
+  // For runs by hand. It repeats the tests of chaos/ that the suites above have.
   chaos: { files: ALL_CHAOS, jobs: 2, hooks: FOR_CHAOS },
   manual: { files: ['manual/**/*.test'], jobs: 2, hooks: CLEAN },
   package: {

@@ -18,7 +18,7 @@ jobs:
       matrix:
         part: >-
           ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'workflow_dispatch')
-          && '["quick", "integration", "cluster", "faults", "python", "browser", "upgrade", "package", "long", "chaos-1", "chaos-2", "chaos-3", "alone", "programs", "bench"]'
+          && '["quick", "integration", "cluster", "faults", "python", "browser", "upgrade", "package", "long", "seeds", "relapses", "chaos-1", "chaos-2", "chaos-3", "alone", "programs", "bench", "fuzz"]'
           || '["quick", "integration", "cluster", "faults", "python", "browser"]') }}
     container:
       # .ci/run installs Debian's packages as root.

@@ -88,7 +88,7 @@ describe('the simulator (long)', function () {
   });
 
   for (const [name, { seed }] of Object.entries(RELAPSES)) {
-    it(`finds ${name}`, async () => {
+    it(`finds the relapse ${name}`, async () => {
       // A change of the product shifts the timing of each run, so the first seed may miss the fault.
       const search = ['--from', String(seed), '--seconds', '150', '--shrink', '0'];
       const { status, text } = await simulate('--relapse', name, ...search);

@@ -56,7 +56,7 @@ describe('.ci/run', () => {
   it('looks for long tests, and for those that run alone, once in every suite that leaves them out', () => {
     const filesOf = (...names: string[]) => names.flatMap((name) => suites[name].files).sort();
     const chaos = ['faults', 'chaos-1', 'chaos-2', 'chaos-3'];
-    assert.deepEqual(filesOf('cluster', 'long'), filesOf('quick', 'integration', ...chaos));
+    assert.deepEqual(filesOf('cluster', 'long', 'seeds'), filesOf('quick', 'integration', ...chaos));
     assert.deepEqual(filesOf('alone'), filesOf(...chaos));
   });
 
