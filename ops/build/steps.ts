@@ -8,6 +8,9 @@ import { writeEmbedded } from './embedded.ts';
 import { bundlePrograms } from './programs.ts';
 import { bundleSdk } from './sdk.ts';
 
+// esbuild is a Go program, which by default spends a fifth of the build on collecting garbage.
+Object.assign(process.env, { GOGC: 'off', GOMEMLIMIT: '1GiB' });
+
 /** Each line reads what the lines before it have written. */
 async function writeCode(): Promise<void> {
   await Promise.all([compile(), writeEmbedded(), bundleDashboard()]);
