@@ -6,8 +6,8 @@
  * attempts and consumers stay the same.
  */
 import { closeSync, fdatasyncSync, mkdirSync, openSync, statSync, writeSync } from 'node:fs';
-import { crc32 } from 'node:zlib';
 import { flushSync } from '../../lib/flush.js';
+import { crc32OfBytes } from '../../lib/wire/checksum.js';
 import { readU32, writeU32 } from '../../lib/wire/frame.js';
 import { nameOfCopy } from '../control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../control/mailbox-notice.js';
@@ -186,7 +186,7 @@ class JournalWriter {
     const end = this.#blockEnd;
     if (end === BLOCK_HEADER) return;
     writeU32(block, 0, end - BLOCK_HEADER);
-    writeU32(block, 4, crc32(block.subarray(BLOCK_HEADER, end)));
+    writeU32(block, 4, crc32OfBytes(block.subarray(BLOCK_HEADER, end)));
     if (this.#fd < 0) this.#fd = openSync(segmentPath(this.#dir, ++this.#segment), 'wx', 0o600);
     for (let at = 0; at < end;) at += writeSync(this.#fd, block, at, end - at);
     this.#blockEnd = BLOCK_HEADER;

@@ -9,6 +9,7 @@ import {
   checksumHolds,
   checksumSeed,
   crc32,
+  crc32OfBytes,
   frameChecksum,
   sealFrame,
 } from '../../../../lib/wire/checksum.js';
@@ -57,7 +58,7 @@ describe('checksum', () => {
     );
   });
 
-  it('is the same for a large frame, which zlib checks, also in shared memory', () => {
+  it('is the same for a large frame, which WebAssembly checks, also in shared memory', () => {
     for (const buffer of [new ArrayBuffer(5000), new SharedArrayBuffer(5000)]) {
       const b = new Uint8Array(buffer);
       for (let i = 0; i < b.length; i++) b[i] = i * 31;
@@ -66,6 +67,15 @@ describe('checksum', () => {
         assert.equal(frameChecksum(b, 7, 4000, seed), crc32(b, 7 + HEADER_SIZE, 4007, head));
       }
     }
+  });
+
+  it('matches zlib for bytes of each size around the limits of WebAssembly', () => {
+    const b = Uint8Array.from({ length: 200_000 }, (_, i) => Math.imul(i, 0x9e3779b1) >>> 24);
+    for (const limit of [320, 640, 65_536, 65_536 + 640, 3 * 65_536])
+      for (let size = limit - 20; size <= limit + 20; size++) {
+        const bytes = b.subarray(3, 3 + size);
+        assert.equal(crc32OfBytes(bytes, 0xfedcba98), reference(bytes, 0xfedcba98), `${size} bytes`);
+      }
   });
 
   it('seeds with sender, zero byte and topic', async () => {
