@@ -11,12 +11,6 @@ import { build, type Plugin } from 'esbuild';
 import { FOR_NODE, licenceIn } from './bundle.ts';
 import { write } from './dist.ts';
 
-const PROGRAMS = {
-  shard: 'dist/ops/shard.js',
-  'first-shard': 'dist/ops/first-shard.js',
-  cli: 'dist/ops/cli/bundle-entry.js',
-};
-
 /** These entry points share their chunks, so that a process has each class of the SDK once. */
 const SDK = {
   index: 'dist/lib/client/index.js',
@@ -69,6 +63,25 @@ const getBuiltins: Plugin = {
   },
 };
 
+/**
+ * esbuild makes a chunk for each set of entries that share a module, and a command would load 65 of them at its start.
+ * So each module that is loaded on demand imports `root` too, and all that `root` imports lands in one chunk.
+ */
+const startInOneChunk = (root: string): Plugin => ({
+  name: 'start-in-one-chunk',
+  setup: ({ onResolve, onLoad }) => {
+    onResolve({ filter: /^\./ }, ({ path, kind, resolveDir }) =>
+      kind === 'dynamic-import'
+        ? { path: relative('.', join(resolveDir, path)), namespace: 'later' }
+        : undefined,
+    );
+    onLoad({ filter: /./, namespace: 'later' }, ({ path }) => ({
+      contents: `import './${root}'; export * from './${path}';`,
+      resolveDir: '.',
+    }));
+  },
+});
+
 /** The licence of each package that has a file among `inputs`. */
 function licences(inputs: string[]): string[] {
   const packages = new Set(
@@ -91,7 +104,7 @@ function withClassNames(text: string): string {
 async function bundleFolder(
   path: string,
   entryPoints: Record<string, string>,
-  plugin: Plugin,
+  plugins: Plugin[],
   banner = '',
 ): Promise<void> {
   const folder = resolve(path);
@@ -112,7 +125,7 @@ async function bundleFolder(
     write: false,
     metafile: true,
     banner: { js: banner },
-    plugins: [plugin, keepModuleUrls(folder)],
+    plugins: [...plugins, keepModuleUrls(folder)],
   });
   // The entries come last, so that a process that starts meanwhile finds its chunks.
   const isEntry = (file: { path: string }): number => Number(basename(file.path, '.js') in entryPoints);
@@ -122,11 +135,15 @@ async function bundleFolder(
   if (texts.length > 0) write(join(folder, 'LICENSES.txt'), texts.join('\n\n'));
 }
 
+function bundleProgram(name: string, main: string, ...plugins: Plugin[]): Promise<void> {
+  return bundleFolder(`dist/programs/${name}`, { main }, [requireCommonJs, ...plugins], REQUIRE);
+}
+
 export async function bundlePrograms(): Promise<void> {
   await Promise.all([
-    ...Object.entries(PROGRAMS).map(([name, main]) =>
-      bundleFolder(`dist/programs/${name}`, { main }, requireCommonJs, REQUIRE),
-    ),
-    bundleFolder('dist/sdk', SDK, getBuiltins),
+    bundleProgram('shard', 'dist/ops/shard.js'),
+    bundleProgram('first-shard', 'dist/ops/first-shard.js'),
+    bundleProgram('cli', 'dist/ops/cli/bundle-entry.js', startInOneChunk('dist/ops/cli/program.js')),
+    bundleFolder('dist/sdk', SDK, [getBuiltins]),
   ]);
 }

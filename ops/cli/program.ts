@@ -136,8 +136,8 @@ export async function createProgram(
   addToken(program, output, done);
   addCan(program, output, done);
   addRevoke(program, output, done);
-  const others = program.commands.filter((command) => command !== start);
-  if (words.includes('start') || !others.some((command) => words.includes(command.name()))) {
+  const others = ['--version', ...program.commands.map((command) => command.name())];
+  if (words.includes('start') || !others.some((word) => words.includes(word))) {
     // The options of `start` need the configuration parsers, which would double any command's load time.
     const { describeStart } = await import('./start.js');
     describeStart(start, output, done);
