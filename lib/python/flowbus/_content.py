@@ -84,12 +84,15 @@ def _check_keys(value: Any) -> None:
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_plain)
 
 
-def dumps(value: object) -> bytes:
-    """Writes JSON in UTF-8. Raises BAD_OPTION for a value that JSON cannot hold."""
+def dumps(value: object, *, has_long_texts: bool = True) -> bytes:
+    """Writes JSON in UTF-8. Raises BAD_OPTION for a value that JSON cannot hold.
+
+    Without `has_long_texts`, it saves the search for them, and gives the same bytes.
+    """
     long_texts: list[bytes] = []
     try:
         try:
-            text = _encoder.encode(take_out(value, long_texts, _plain))
+            text = _encoder.encode(take_out(value, long_texts, _plain) if has_long_texts else value)
         except TypeError:  # The encoder does not call `_plain` for keys.
             text, long_texts = _encoder.encode(_all_plain(value)), []
         # Half of a surrogate pair becomes an escape, as in JavaScript.
@@ -181,8 +184,8 @@ def encode(value: object) -> Content:
 def message_of(op: Mapping[str, Any], content: Content | None = None) -> bytes:
     """An operation on the wire. Only a binary message has a line feed, and the payload follows that."""
     if content is None:
-        return dumps(op)
-    return b"%b\n%b" % (dumps({**op, "encoding": content.encoding}), content.payload)
+        return dumps(op, has_long_texts=False)
+    return b"%b\n%b" % (dumps({**op, "encoding": content.encoding}, has_long_texts=False), content.payload)
 
 
 def decode(event: Mapping[str, Any]) -> Content:

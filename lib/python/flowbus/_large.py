@@ -7,7 +7,7 @@ import json
 import secrets
 
 from ._checkpoint_names import short_name_of
-from ._content import Content, decode, dumps, encode, message_of
+from ._content import Content, decode, encode, message_of
 from ._encryption import full_kind, step_context, topic_context, value_context
 from ._errors import FlowbusError
 from ._line import CALL_TIMEOUT, Event, Line
@@ -27,7 +27,7 @@ async def call_with(
     if not op.get("retain") or content.payload:
         content = line.keys.encrypt(content, _context(op.get("as", line.agent_id), op))
     payload = content.payload
-    if not payload or len(payload) + len(dumps(op)) <= _part_size(line):
+    if not payload or len(payload) + len(message_of(op)) <= _part_size(line):
         # A value that JSON writes as a string, such as a UUID or an enum, arrives as text.
         if content.encoding == "json" and payload.startswith(b'"'):
             content = encode(json.loads(payload))
