@@ -1,7 +1,7 @@
 /** The mesh worker shares the process of shard 0. That saves a process, and must make no failure worse. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { mkdirSync, readFileSync, renameSync, rmdirSync } from 'node:fs';
+import { mkdirSync, renameSync, rmdirSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join as joinPath } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -13,14 +13,10 @@ import { freePort, Member, untilComplete } from '../integration/member.js';
 import { needsLinux } from '../support/linux.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
-import { descendantsOf } from './process-tree.js';
+import { descendantsOf, firstShardOf } from './process-tree.js';
 import { PATIENT } from './proxied-cluster.js';
 
 const TO = { capability: 'review' };
-
-function firstShardOf({ pid }: Member): number {
-  return descendantsOf(pid).find((one) => readFileSync(`/proc/${one}/cmdline`).includes('first-shard'))!;
-}
 
 describe('Three nodes with copies', function () {
   this.timeout(120_000);
@@ -81,7 +77,7 @@ describe('Three nodes with copies', function () {
 
   it('keep the home while its shard 0 stalls for twice `failoverAfter` (alone)', async () => {
     await start('--shards=1');
-    const pid = firstShardOf(home);
+    const pid = firstShardOf(home.pid);
     process.kill(pid, 'SIGSTOP');
     await sleep(5000);
     process.kill(pid, 'SIGCONT');
@@ -91,14 +87,14 @@ describe('Three nodes with copies', function () {
 
   it('go on after a kill of shard 0, and send agents away from a node whose shard 0 does not return', async () => {
     await start('--shards=2', '--min-shards=2');
-    process.kill(firstShardOf(home), 'SIGKILL');
+    process.kill(firstShardOf(home.pid), 'SIGKILL');
     await runTask();
     await untilComplete(members);
 
     const journal = joinPath(dir, home.name, 'slot-0', '0000000001.journal');
     renameSync(journal, `${journal}.away`);
     mkdirSync(journal);
-    process.kill(firstShardOf(home), 'SIGKILL');
+    process.kill(firstShardOf(home.pid), 'SIGKILL');
     const readiness = () =>
       fetch(`${home.url.replace('ws', 'http')}/readyz`).then((page) => page.text(), String);
     await until('the reason', async () => /the mesh worker does not start/.test(await readiness()));

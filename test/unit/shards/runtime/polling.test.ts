@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { access } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { hasCpuQuota } from '../../../../lib/config/cgroup.js';
 import { afterQuickPass, beginRead, endRead, notePolling, polledTime } from '../../../../lib/queues/pass.js';
 import { pollAfterInput } from '../../../../shards/runtime/polling.js';
 import { needsLinux } from '../../../support/linux.js';
@@ -12,7 +11,7 @@ const READS = 20;
 describe('polling after input', () => {
   beforeEach(function () {
     needsLinux(this, 'polling');
-    pollAfterInput();
+    pollAfterInput(false);
   });
   afterEach(() => afterQuickPass(() => {}));
 
@@ -35,8 +34,14 @@ describe('polling after input', () => {
     return false;
   }
 
-  it('follows inputs that come closely, except under a CPU quota', async () => {
-    assert.equal(await polls(0.3), !hasCpuQuota());
+  it('follows inputs that come closely', async () => {
+    assert.equal(await polls(0.3), true);
+  });
+
+  it('does not begin under a CPU quota', async () => {
+    afterQuickPass(() => {});
+    pollAfterInput(true);
+    assert.equal(await polls(0.3), false);
   });
 
   it('costs an idle process nothing', async () => {
