@@ -2,6 +2,8 @@
  * Links over rings in shared memory. In each turn a worker reads a bounded batch from the urgent rings of all
  * peers, then from the bulk ones. When all are empty it sleeps until its doorbell rings. Polling once more
  * would cost a turn, and seldom finds anything.
+ *
+ * Most shards of a large machine never start. So a worker looks only at the rings of peers that have opened their links.
  */
 
 import { ringOffset } from '../memory/layout.js';
@@ -158,7 +160,13 @@ export class RingLinks implements GaugedLinks {
   readonly #outs: (RingOut | null)[] = [];
   readonly #ringers: (Ringer | null)[] = [];
   /** The urgent paths of all peers, then their bulk ones. Empty until `start()`. */
+  #allPaths: RingPath[] = [];
+  /** Those of `#allPaths` and `#outs` whose peer has opened its links. */
   #paths: RingPath[] = [];
+  #openOuts: RingOut[] = [];
+  /** The bits of these peers in shared memory, and as `#paths` knows them. */
+  readonly #peers: Int32Array;
+  readonly #knownPeers = new Int32Array(2);
   /** The path to read first among the urgent paths, and among the bulk ones. */
   readonly #first: [number, number];
   readonly #drains: Drain[] = [];
@@ -188,16 +196,18 @@ export class RingLinks implements GaugedLinks {
         peer,
         peer === options.mate,
       );
+      Atomics.or(segment.peersOf(peer), slot >> 5, 1 << slot);
       this.#ringers.push(ringer);
       this.#outs.push(new RingOut(this.#writer(peer, true), this.#writer(peer, false), ringer));
     }
+    this.#peers = segment.peersOf(slot);
     this.#first = [0, 0];
     this.#onTurn = () => this.#turn();
   }
 
   get corrupt(): number {
     let sum = 0;
-    for (const path of this.#paths) sum += path.ring.corrupt;
+    for (const path of this.#allPaths) sum += path.ring.corrupt;
     return sum;
   }
 
@@ -212,9 +222,9 @@ export class RingLinks implements GaugedLinks {
   async start(reader: LinkReader): Promise<void> {
     if (this.#closed) return;
     this.#reader = reader;
-    this.#paths = [...this.#readers(reader, true), ...this.#readers(reader, false)];
+    this.#allPaths = [...this.#readers(reader, true), ...this.#readers(reader, false)];
     this.#mark(AWAKE);
-    for (const path of this.#paths) path.takePoison(this.#onPoison);
+    for (const path of this.#allPaths) path.takePoison(this.#onPoison);
     this.#schedule();
   }
 
@@ -223,7 +233,7 @@ export class RingLinks implements GaugedLinks {
       onDrained();
       return;
     }
-    const paths = this.#paths.filter(({ from }) => from === slot);
+    const paths = this.#allPaths.filter(({ from }) => from === slot);
     this.#drains.push({ paths, read: 0, hurryAt: performance.now() + LONGEST_DRAIN, onDrained });
     this.#readDrains();
     this.#reader.onBatchEnd();
@@ -232,7 +242,7 @@ export class RingLinks implements GaugedLinks {
   }
 
   readAhead(slot: number, urgent: boolean): boolean {
-    const path = this.#paths.find((one) => one.from === slot && one.urgent === urgent);
+    const path = this.#allPaths.find((one) => one.from === slot && one.urgent === urgent);
     return !this.#closed && path !== undefined && !path.ring.isInProgress && path.read(1) !== EMPTY;
   }
 
@@ -268,6 +278,17 @@ export class RingLinks implements GaugedLinks {
     });
   }
 
+  #learnPeers(): void {
+    const known = this.#knownPeers;
+    const low = Atomics.load(this.#peers, 0);
+    const high = Atomics.load(this.#peers, 1);
+    if (low === known[0] && high === known[1]) return;
+    known.set([low, high]);
+    const isOpen = (peer: number): boolean => (known[peer >> 5] & (1 << peer)) !== 0;
+    this.#paths = this.#allPaths.filter(({ from }) => isOpen(from));
+    this.#openOuts = this.#outs.filter((out, peer): out is RingOut => out !== null && isOpen(peer));
+  }
+
   #mark(state: number): void {
     Atomics.store(this.#segment.words, this.#segment.asleepIndex(this.#slot), state);
   }
@@ -294,6 +315,7 @@ export class RingLinks implements GaugedLinks {
   }
 
   #readBatch(): void {
+    this.#learnPeers();
     let busy = this.#drains.length !== 0;
     // The other rings wait for the drains. An agent of the dead worker may have returned on another one, and its
     // new messages must not overtake its old ones.
@@ -302,10 +324,7 @@ export class RingLinks implements GaugedLinks {
       busy = this.#readHalf(0);
       if (this.#readHalf(1)) busy = true;
     }
-    const outs = this.#outs;
-    for (let i = 0; i < outs.length; i++) {
-      if (outs[i]?.roomMade()) busy = true;
-    }
+    for (const out of this.#openOuts) if (out.roomMade()) busy = true;
     if (busy) this.#reader!.onBatchEnd();
   }
 
@@ -369,12 +388,10 @@ export class RingLinks implements GaugedLinks {
 
   #nothingToDo(): boolean {
     if (this.#drains.length !== 0) return false;
-    for (const path of this.#paths) {
-      if (!path.ring.empty) return false;
-    }
-    for (const out of this.#outs) {
-      if (out?.roomReady) return false;
-    }
+    // A new peer sets its bit before it publishes.
+    this.#learnPeers();
+    for (const path of this.#paths) if (!path.ring.empty) return false;
+    for (const out of this.#openOuts) if (out.roomReady) return false;
     return true;
   }
 }

@@ -5,7 +5,7 @@
  *        0 ┌──────────────────────────────┐
  *          │ header                       │ one line: magic, version, sizes, owner
  *      128 ├──────────────────────────────┤
- *          │ worker 0: asleep flag        │ one line, written by its peers
+ *          │ worker 0: asleep flag, peers │ one line, written by its peers
  *          │ worker 1: …                  │
  *          ├──────────────────────────────┤
  *          │ metrics of worker 0          │ metricsBytes, rounded up to lines

@@ -175,6 +175,12 @@ export class AttachedSegment {
     return asleepOffset(this.checked(slot)) >> 2;
   }
 
+  /** Two words with a bit for each worker that may have written to worker `slot`. */
+  peersOf(slot: number): Int32Array {
+    const index = this.asleepIndex(slot) + 1;
+    return this.words.subarray(index, index + 2);
+  }
+
   /** The metrics of worker `slot`: `sizes.metricsBytes` bytes, at an offset that is a multiple of 128. */
   metrics(slot: number): { buffer: ArrayBuffer; offset: number; length: number } {
     const offset = metricsOffset(this.sizes, this.checked(slot));

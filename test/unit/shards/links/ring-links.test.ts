@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
+import { ASLEEP } from '../../../../shards/links/doorbell.js';
 import { type LinkReader, RecordKind } from '../../../../shards/links/links.js';
 import { RingLinks } from '../../../../shards/links/ring-links.js';
 import { type AttachedSegment, attachSegment, createSegment } from '../../../../shards/memory/segment.js';
+import { RingReader } from '../../../../shards/queues/ring.js';
 import { tempDir } from '../../../support/temp-dir.js';
 import { until } from '../../../support/until.js';
 
@@ -147,6 +149,31 @@ describe('links that are read ahead', () => {
       assert.deepEqual(got, ['bulk 1', 'bulk 2', 'urgent 1', 'urgent 2', 'urgent 3', 'bulk 3']);
     } finally {
       await Promise.all([sender.close(), receiver.close()]);
+    }
+  });
+});
+
+describe('the links of a node with many shards', () => {
+  it('look at no ring of a shard that has not started, and read it from its start on', async () => {
+    const dir = tempDir('rings');
+    const sizes = { workers: 40, metricsBytes: 0, ...RINGS };
+    const segment = await attachSegment(createSegment({ sizes, instance: 'many', dir }));
+    const all = [new RingLinks({ slot: 0, segment, socketsDir: dir })];
+    const got: number[] = [];
+    const reads = mock.method(RingReader.prototype, 'read');
+    try {
+      await all[0].start({ onRecord: (from) => got.push(from) > 0, onBatchEnd: () => {} });
+      for (const slot of [39, 31, 1]) {
+        await until('the sleep', () => segment.words[segment.asleepIndex(0)] === ASLEEP);
+        all.push(new RingLinks({ slot, segment, socketsDir: dir }));
+        all.at(-1)!.to(0).write(false, RecordKind.frames, 0, Uint8Array.of(1), 0, 1);
+        all.at(-1)!.to(0).flush();
+        await until('the record', () => got.includes(slot));
+      }
+      assert.equal(new Set(reads.mock.calls.map((call) => call.this)).size, 2 * got.length);
+    } finally {
+      mock.restoreAll();
+      await Promise.all(all.map((links) => links.close()));
     }
   });
 });
