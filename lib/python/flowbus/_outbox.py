@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from websockets.asyncio.client import ClientConnection
 from websockets.protocol import State
 
@@ -20,7 +18,7 @@ class Outbox:
 
     def put(self, message: bytes) -> None:
         if not self._messages:
-            asyncio.get_running_loop().call_soon(self.flush)
+            self._socket.loop.call_soon(self.flush)
         self._messages.append(message)
 
     def flush(self) -> None:
