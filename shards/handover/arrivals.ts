@@ -41,6 +41,7 @@ export interface ArrivalParts {
   readonly guard: Guard;
   readonly tokens: TokenWatch;
   readonly affinity: Affinity;
+  readonly cluster: { readonly exists: boolean; readonly addresses: readonly string[] };
 }
 
 /** The sessions that one cut brings here. */
@@ -110,7 +111,7 @@ export class Arrivals {
 
   /** Attaches the connection to the twin, which is the agent's only session from now on. */
   takeOver(session: Session, sink: Sink, agent: MovedAgent): void {
-    const { exchange, sessions, consuming, guard, tokens, affinity } = this.#parts;
+    const { exchange, sessions, consuming, guard, tokens, affinity, cluster } = this.#parts;
     const batch = this.#batchOf(session)!;
     exchange.tick('taking agents over');
     exchange.counters[C.handovers]++;
@@ -124,6 +125,8 @@ export class Arrivals {
     if (agent.isTied) affinity.arrived(session);
     tokens.watch(session);
     guard.review(session);
+    // The old shard may have reported trouble that this one lacks. The agent would then leave a node that can serve.
+    if (cluster.exists) sink.tellAddresses?.(cluster.addresses);
     this.#endIfEmpty(batch);
     // Messages from before the cut may still be on the links to this shard.
     void batch.cut.complete.then(() => {

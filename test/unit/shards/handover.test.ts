@@ -5,6 +5,7 @@ import { BatchReader } from '../../../lib/wire/batch.js';
 import { Encoding, LANES, type Priority } from '../../../lib/wire/frame.js';
 import { utf8 } from '../../../lib/wire/text.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
+import type { Pulse } from '../../../shards/admin/pulse.js';
 import { mergeReports } from '../../../shards/admin/route-reports.js';
 import { searchRoute } from '../../../shards/admin/route-search.js';
 import { ROUND_TIME, ROUNDS } from '../../../shards/handover/affinity.js';
@@ -48,6 +49,8 @@ class Mover extends Subscriber implements Movable, Agent {
   isFrozen = false;
   /** Called when the session freezes, and when its socket is between the shards. */
   onStep = (): void => {};
+  /** The trouble of its node, as it was last told. */
+  trouble: string | null = null;
 
   constructor(node: Node) {
     super();
@@ -58,6 +61,10 @@ class Mover extends Subscriber implements Movable, Agent {
   override send(chunk: Chunk): void {
     super.send(chunk);
     this.reader.send(chunk);
+  }
+
+  tellAddresses(): void {
+    this.trouble = this.node.shards[this.slot].cluster.trouble;
   }
 
   freeze(): void {
@@ -105,6 +112,16 @@ describe('an agent that is handed over', () => {
       )!;
       assert.deepEqual({ shard, capabilities, metadata, busy, offers }, { shard: 1, ...changes });
     }
+  });
+
+  it('learns that its new shard lacks the trouble of the old one', async () => {
+    const { a, mover } = await begin();
+    const { cluster: view, sessions } = a.shards[0];
+    view.checkGateway({ isGatewayGone: true } as Pulse, sessions);
+    await cluster.run();
+    assert.match(mover.trouble!, /mesh worker/);
+    await move(mover);
+    assert.equal(mover.trouble, null);
   });
 
   it('goes to the shard that it calls once that has file descriptors for it, and stays there', async () => {
