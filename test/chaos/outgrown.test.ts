@@ -72,12 +72,16 @@ describe('A node whose begun tasks would outgrow its memory (long)', function ()
       }
     };
     await worker.work('draft', loop, DURABLE);
-    const isHeld = async () => (await reasonOf(broker, tasks.at(-1)!)) === 'room';
-    const allAsk = async () => (await metric(broker, 'flowbus_tasks', 'state="asking"')) === tasks.length;
+    const count = (state: string) => metric(broker, 'flowbus_tasks', `state="${state}"`);
+    // The answers of a round overtake each other, so the node may hold any of the tasks.
+    const isHeld = async () =>
+      (await count('working')) === 0 &&
+      (await Promise.all(tasks.map((task) => reasonOf(broker, task)))).includes('room');
+    const allAsk = async () => (await count('asking')) === tasks.length;
     // No task gets ahead of the others, unless the node picks some.
     const answerInRounds = async (): Promise<unknown> => {
       for (;;) {
-        await until('the end of a round', async () => (await isHeld()) || allAsk(), { limit: 550_000 });
+        await until('the end of a round', async () => (await allAsk()) || isHeld(), { limit: 550_000 });
         if (!(await allAsk())) return approve(tasks);
         await Promise.all(tasks.map(async (task) => (await task.refresh()).answer('yes')));
       }
