@@ -134,8 +134,8 @@ export class SimulatedNode {
   /** Each is called when a flush begins. */
   readonly #flushListeners: (() => void)[] = [];
   #diskFault: DiskFault | null;
-  /** When the disk began to refuse writes or flushes (ms). Infinity while it works. */
-  failingSince: number;
+  /** The latest period in which the disk refused writes or flushes (ms). */
+  #failing = { since: Number.POSITIVE_INFINITY, until: 0 };
 
   constructor(
     world: World,
@@ -166,7 +166,12 @@ export class SimulatedNode {
       () => (this.sickness && FREE_WHEN[this.sickness.kind]) ?? FREE_BYTES,
     );
     this.#diskFault = null;
-    this.failingSince = Number.POSITIVE_INFINITY;
+  }
+
+  /** Since when the disk lacks records (ms), or infinity. A journal writes refused ones again at its next check. */
+  get failingSince(): number {
+    const { since, until } = this.#failing;
+    return this.#world.now < until + CHECK_INTERVAL + this.flushTime[1] ? since : Number.POSITIVE_INFINITY;
   }
 
   get dataDir(): string {
@@ -358,10 +363,10 @@ export class SimulatedNode {
   async spoilDisk(fault: DiskFault, time: number): Promise<void> {
     if (this.#diskFault !== null) return;
     this.#diskFault = fault;
-    this.failingSince = this.#world.now;
+    const { now } = this.#world;
+    this.#failing = { since: Math.min(this.failingSince, now), until: now + time };
     await this.#world.sleep(time);
     this.#diskFault = null;
-    this.failingSince = Number.POSITIVE_INFINITY;
   }
 
   /** Accepts a connection as the primary does: the request line decides which shard gets it. */
