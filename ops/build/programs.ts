@@ -7,9 +7,10 @@
  */
 import { readFileSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
-import { build, type Plugin } from 'esbuild';
+import { type BuildOptions, build, type Plugin } from 'esbuild';
 import { FOR_NODE, licenceIn } from './bundle.ts';
 import { write } from './dist.ts';
+import { sources } from './files.ts';
 
 /** These entry points share their chunks, so that a process has each class of the SDK once. */
 const SDK = {
@@ -20,11 +21,16 @@ const SDK = {
 
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
 
+/** A call of a plugin costs more than bundling the file, so `keepModuleUrls` gets only the files with these names. */
+const WITH_MODULE_URL = sources()
+  .filter((path) => !path.startsWith('test/') && readFileSync(path, 'utf8').includes('import.meta.url'))
+  .map((path) => basename(path, '.ts'));
+
 /** Modules find other files through import.meta.url. In a bundle, each module keeps the URL of its own file. */
 const keepModuleUrls = (folder: string): Plugin => ({
   name: 'keep-module-urls',
   setup: ({ onLoad }) =>
-    onLoad({ filter: /\.js$/ }, ({ path }) => {
+    onLoad({ filter: new RegExp(`/(${WITH_MODULE_URL.join('|')})\\.js$`) }, ({ path }) => {
       const url = `new URL(${JSON.stringify(relative(folder, path))}, import.meta.url).href`;
       return { contents: readFileSync(path, 'utf8').replaceAll('import.meta.url', url) };
     }),
@@ -63,25 +69,6 @@ const getBuiltins: Plugin = {
   },
 };
 
-/**
- * esbuild makes a chunk for each set of entries that share a module, and a command would load 65 of them at its start.
- * So each module that is loaded on demand imports `root` too, and all that `root` imports lands in one chunk.
- */
-const startInOneChunk = (root: string): Plugin => ({
-  name: 'start-in-one-chunk',
-  setup: ({ onResolve, onLoad }) => {
-    onResolve({ filter: /^\./ }, ({ path, kind, resolveDir }) =>
-      kind === 'dynamic-import'
-        ? { path: relative('.', join(resolveDir, path)), namespace: 'later' }
-        : undefined,
-    );
-    onLoad({ filter: /./, namespace: 'later' }, ({ path }) => ({
-      contents: `import './${root}'; export * from './${path}';`,
-      resolveDir: '.',
-    }));
-  },
-});
-
 /** The licence of each package that has a file among `inputs`. */
 function licences(inputs: string[]): string[] {
   const packages = new Set(
@@ -104,12 +91,13 @@ function withClassNames(text: string): string {
 async function bundleFolder(
   path: string,
   entryPoints: Record<string, string>,
-  plugins: Plugin[],
-  banner = '',
+  plugin: Plugin,
+  options: BuildOptions = {},
 ): Promise<void> {
   const folder = resolve(path);
   const { outputFiles, metafile } = await build({
     ...FOR_NODE,
+    ...options,
     entryPoints,
     outdir: folder,
     format: 'esm',
@@ -124,8 +112,7 @@ async function bundleFolder(
     sourcemap: true,
     write: false,
     metafile: true,
-    banner: { js: banner },
-    plugins: [...plugins, keepModuleUrls(folder)],
+    plugins: [plugin, keepModuleUrls(folder)],
   });
   // The entries come last, so that a process that starts meanwhile finds its chunks.
   const isEntry = (file: { path: string }): number => Number(basename(file.path, '.js') in entryPoints);
@@ -135,15 +122,22 @@ async function bundleFolder(
   if (texts.length > 0) write(join(folder, 'LICENSES.txt'), texts.join('\n\n'));
 }
 
-function bundleProgram(name: string, main: string, ...plugins: Plugin[]): Promise<void> {
-  return bundleFolder(`dist/programs/${name}`, { main }, [requireCommonJs, ...plugins], REQUIRE);
+/**
+ * esbuild makes a chunk for each set of entries that share a module, and a command would load 65 of them at its start.
+ * Every module imports those in `inject`, so all that these import lands in one chunk.
+ */
+function bundleProgram(name: string, main: string, inject: string[] = []): Promise<void> {
+  return bundleFolder(`dist/programs/${name}`, { main }, requireCommonJs, {
+    banner: { js: REQUIRE },
+    inject,
+  });
 }
 
 export async function bundlePrograms(): Promise<void> {
   await Promise.all([
     bundleProgram('shard', 'dist/ops/shard.js'),
     bundleProgram('first-shard', 'dist/ops/first-shard.js'),
-    bundleProgram('cli', 'dist/ops/cli/bundle-entry.js', startInOneChunk('dist/ops/cli/program.js')),
-    bundleFolder('dist/sdk', SDK, [getBuiltins]),
+    bundleProgram('cli', 'dist/ops/cli/bundle-entry.js', ['dist/ops/cli/program.js']),
+    bundleFolder('dist/sdk', SDK, getBuiltins),
   ]);
 }
