@@ -13,11 +13,6 @@ import type { Task, Watcher } from './task.js';
 import type { TaskIndex } from './task-index.js';
 import { type AwaitedText, needsStoredText } from './text-on-demand.js';
 
-/** Whether the read follows a task only for other steps than `begin`, as a wait for the result does. */
-export function skipsBegin({ follow, live, run, only }: ReadCall): boolean {
-  return follow === true && !live && run === undefined && only?.includes('begin') === false;
-}
-
 export class Follower implements Watcher {
   readonly task: Task;
   readonly wait: number;
@@ -59,10 +54,6 @@ export class Follower implements Watcher {
     this.#needsStoredText = needsStoredText(call, task);
     this.#after = call.after;
     task.readers += Number(this.#isAsker);
-  }
-
-  get skipsBegin(): boolean {
-    return skipsBegin(this.#call);
   }
 
   /** Ends the read at its next look, if `ender` has opened it with this tag. */

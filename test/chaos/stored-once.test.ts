@@ -63,30 +63,6 @@ describe('the record of a task', () => {
       assert.equal(stored.join().split(text).length - 1, 1, text);
   });
 
-  it('shows a first attempt to readers and lists at once, although its begin is stored late', async () => {
-    const agent = await start({ fsync: 'interval' });
-    const states = {
-      read: async () => (await (await agent.task(to, '', { id: 'read' })).refresh()).state,
-      list: async () => (await agent.tasks({ to, id: 'list' })).tasks[0].state,
-      none: () => 'working',
-    };
-    await agent.work('review', ({ id }) => states[id as keyof typeof states]());
-    for (const id of Object.keys(states)) {
-      const task = await agent.task(to, '', { id });
-      assert.equal((await task.result()).text(), 'working');
-      const steps: string[] = [];
-      for await (const { n, kind, from } of task) steps.push(`${n} ${kind} ${from}`);
-      assert.deepEqual(steps, ['1 begin ann', '2 done ann']);
-    }
-  });
-
-  it('counts as working in the metrics from the start of its handler', async () => {
-    const agent = await start({ fsync: 'interval' });
-    const count = (state: string) => metric(node!, 'flowbus_tasks', `state="${state}"`);
-    await agent.work('review', async () => [await count('waiting'), await count('working')]);
-    assert.deepEqual((await (await agent.task(to, '')).result()).json(), [0, 1]);
-  });
-
   it('takes at most 1.7 kB in the archive, with 100 bytes of input and of result', async () => {
     const count = 1000;
     await start();

@@ -1,13 +1,13 @@
 /**
- * The commands that read a task. A read adds no step of its own, and changes no state. It may make the home store a
- * `begin` or text early that it would store later anyway, and the home notes when the asker has got the result.
+ * The commands that read a task. A read adds no step of its own, and changes no state. It may make the home store
+ * text early that it would store later anyway, and the home notes when the asker has got the result.
  */
 import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { isWanted } from '../../../lib/wire/task.js';
 import { type Caller, type Reply, refuse } from '../../control/task-query.js';
 import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
 import { find, findHeld } from '../access.js';
-import { Follower, skipsBegin } from '../follower.js';
+import { Follower } from '../follower.js';
 import { isDone } from '../life.js';
 import { bodyOf } from '../messages.js';
 import { afterPlace } from '../places.js';
@@ -51,8 +51,7 @@ export function answerRead(
   parts: CommandParts,
 ): void {
   const { call } = query;
-  const hasStoredText = needsStoredText(call, task) && storeOnDemand(index, task);
-  if (hasStoredText || (task.hidesBegin && !skipsBegin(call))) {
+  if (needsStoredText(call, task) && storeOnDemand(index, task)) {
     // If the disk refuses the step, the reader gets the earlier ones.
     const proceed = (): void => serve(index, task, query, reply, parts);
     untilSafe(index, task).then(proceed, proceed);
