@@ -1,4 +1,5 @@
-/** The role that fills three nodes with suspended tasks, kills their home, and then lets all tasks end. */
+/** The role that fills three nodes with waiting tasks, kills their home, and then lets the suspended ones end. */
+import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import type { RunningTask } from '../../lib/client/index.js';
 import { privateMemoryOf } from '../accounting.js';
@@ -12,6 +13,11 @@ import { startCluster, stopCluster } from './own-cluster.js';
 import { serve } from './serve.js';
 
 const TO = { capability: 'bench' };
+/** Such a task does not run, so that only the steps of the batch are counted. */
+const LATER = { delay: 86_400_000, waitForWorker: true };
+const TENANTS = 100;
+/** So many further capabilities are called. The killed node is the home of about a third. */
+const PROBED = 20;
 /** The worker's concurrency, and the number of the asker's calls in flight. */
 const AT_ONCE = 64;
 /** Milliseconds between two readings of memory, or of a task's state. */
@@ -21,6 +27,9 @@ export interface WaitingPlan extends StartOptions {
   suspended: number;
   checkpoints: number;
   payload: number;
+  limited?: boolean;
+  queued: number;
+  capabilities: number;
   /** The seconds of rest before memory is read. */
   seconds: number;
 }
@@ -33,6 +42,14 @@ async function inParallel<T, R>(items: readonly T[], run: (item: T) => Promise<R
   };
   await Promise.all(Array.from({ length: AT_ONCE }, loop));
   return results;
+}
+
+const upTo = (count: number): number[] => Array.from({ length: count }, (_, n) => n);
+
+/** Takes the journals out of the system's cache, as some hours of waiting would. */
+function cool(folder: string): void {
+  const drop = ['-exec', 'dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none', ';'];
+  execFileSync('find', [folder, '-name', '*.journal', ...drop]);
 }
 
 /** The numbers of the three nodes by their roles, once the standby is filled. */
@@ -79,24 +96,36 @@ const operations = {
       await task.ask('Go on?');
       return isIntact;
     }
-    const batch = Array.from({ length: plan.suspended }, (_, n) => n);
-    const tasks = await inParallel(batch, (n) => asker.task(TO, n, { waitForWorker: true }));
-    await worker.work(TO.capability, draft, { durable: true, suspendAfter: 0, concurrency: AT_ONCE });
+    const limitsOf = (n: number) =>
+      plan.limited && { key: `key-${n}`, tenant: `tenant-${n % TENANTS}`, tenantConcurrency: AT_ONCE };
+    await asker.task(TO, 'first', LATER);
+    const { home, copy, standby } = await rolesIn(cluster, ca);
+    const tasks = await inParallel(upTo(plan.suspended), (n) =>
+      asker.task(TO, n, { waitForWorker: true, ...limitsOf(n) }),
+    );
+    const work = () =>
+      worker.work(TO.capability, draft, { durable: true, suspendAfter: 0, concurrency: AT_ONCE });
+    const working = await work();
     for (const task of tasks)
       for (await task.refresh(); !task.suspended; await task.refresh()) await sleep(POLL_INTERVAL);
+    if (plan.queued > 0) await working.stop();
+    await inParallel(upTo(plan.queued), (n) => asker.task(TO, n, { waitForWorker: true }).then(() => {}));
+    const others = upTo(plan.capabilities).map((n) => ({ capability: `c${n}` }));
+    await inParallel(others, (to) => asker.task(to, 'first', LATER));
 
-    const { home, copy, standby } = await rolesIn(cluster, ca);
+    await rolesIn(cluster, ca);
     await sleep(plan.seconds * 1000);
     const [memoryHome, memoryCopy, memoryStandby] = [home, copy, standby].map(memoryOf);
 
+    for (const node of urls.keys()) cool(cluster.dataDirOf(node));
     const killedAt = now();
     await cluster.hit(home);
-    // The delay keeps this task from running, so that only the steps of the batch are counted.
-    await asker.task(TO, 'probe', { delay: 86_400_000, waitForWorker: true });
+    await Promise.all([TO, ...others.slice(-PROBED)].map((to) => asker.task(to, 'probe', LATER)));
     const pause = now() - killedAt;
     await sleep(plan.seconds * 1000);
     const memoryNewHome = memoryOf(copy);
 
+    if (plan.queued > 0 && tasks.length > 0) await work();
     const areIntact = await inParallel(tasks, async (task) => {
       await task.answer('yes');
       return (await task.result()).json<boolean>();

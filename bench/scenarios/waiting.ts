@@ -34,9 +34,14 @@ export const waiting: Scenario = {
   byDefault: false,
   flags: [
     runsFlag().default(1),
-    new Option('--suspended <n>', 'tasks that are suspended').argParser(integer(1, 100_000)).default(10_000),
+    new Option('--suspended <n>', 'tasks that are suspended').argParser(integer(0, 100_000)).default(10_000),
     new Option('--checkpoints <n>', 'checkpoints of each task').argParser(integer(0, 10_000)).default(10),
     payloadFlag().default(20_000),
+    new Option('--limited', 'give each suspended task an ordering key, and a tenant with a limit'),
+    new Option('--queued <n>', 'tasks that wait for a worker').argParser(integer(0, 1_000_000)).default(0),
+    new Option('--capabilities <n>', 'further capabilities, with one delayed task each')
+      .argParser(integer(0, 20_000))
+      .default(0),
   ],
   async run(options: CommonOptions & Omit<WaitingPlan, 'seconds'>, log) {
     if (process.platform !== 'linux') throw new ScenarioRefused('waiting needs the /proc of Linux.');
@@ -47,6 +52,9 @@ export const waiting: Scenario = {
       conditions: {
         'checkpoints a task': plan.checkpoints,
         'bytes a checkpoint': plan.payload,
+        ...(plan.limited && { 'keys and tenants': 'yes' }),
+        ...(plan.queued > 0 && { 'queued tasks': plan.queued }),
+        ...(plan.capabilities > 0 && { capabilities: plan.capabilities }),
         'rest s': plan.seconds,
         ...shardConditions(options),
       },
