@@ -3597,7 +3597,7 @@ components:
             Of a `joining` node, only the address is known. A `suspect` one has been silent for a while, a `dead` one is
             given up, and one that has `left` said goodbye.
         since: { $ref: '#/components/schemas/Time', description: When that state began. }
-        incarnation: { type: integer, format: int64, description: 'How many times it has started, or 0 if unknown.' }
+        incarnation: { type: integer, format: int64, description: 'A number that rises with each start, or 0 if unknown.' }
         addresses: { type: array, items: { type: string }, description: Up to eight at which it can be joined. }
         protocol: { type: integer, description: Its protocol number. It is absent while there is no link to the node. }
         roundTrip: { type: [number, 'null'], description: 'Null if it is not measured, and for the responding node.' }
@@ -3625,7 +3625,7 @@ components:
           description: True from the start of a retirement until that is cancelled or the node stops.
         leftEmpty:
           type: boolean
-          description: Whether it had retired, or had no data directory, when it left. Absent unless the answering node saw it leave.
+          description: Whether it had retired, or had no data directory, when it left. Absent unless a running node saw it leave.
         mailboxes: { type: integer, description: The mailboxes that live on it. }
         copies: { type: integer, description: The copies that it keeps for other nodes. }
         uncopied:
@@ -3643,6 +3643,7 @@ components:
           description: The live nodes with which it has no link, if any.
         trouble: { type: string, description: 'Why it sends its agents away, if it does.' }
         sick: { type: string, description: 'Why it cannot store, if it cannot.' }
+        slowFlush: { type: integer, description: 'About how long its disk takes for a flush, in milliseconds. Absent below a second.' }
         givesUp: { type: boolean, description: 'It is sick, and the other nodes take over its mailboxes and copies.' }
         damage:
           type: object
@@ -3756,7 +3757,7 @@ components:
           description: These had their messages only on the lost nodes.
         partial:
           $ref: '#/components/schemas/MailboxSample'
-          description: Their copy lacks finished tasks of the lost nodes. Those ids run again, unless another node has them.
+          description: These lack finished tasks of the lost nodes. Those ids run again, unless another node has them.
         waiting: { $ref: '#/components/schemas/MailboxSample', description: These still wait for another node. }
     MailboxSample:
       type: object

@@ -39,6 +39,15 @@ export class LargeMap<K extends Key, V extends NonNullable<unknown>> {
     this.count += map.set(key, value).size - before;
   }
 
+  getOrInsertComputed(key: K, compute: (key: K) => V): V {
+    let value = this.get(key);
+    if (value === undefined) {
+      value = compute(key);
+      this.set(key, value);
+    }
+    return value;
+  }
+
   delete(key: K): boolean {
     if (!this.first.delete(key) && !this.parts?.[partOf(key)]?.delete(key)) return false;
     if (--this.count === this.first.size) this.parts = null;

@@ -83,12 +83,16 @@ export interface NodeStatus {
   readonly lost?: readonly string[];
   /** The nodes that are alive, and to which it has no connection. Missing if there are none. */
   readonly unreachable?: readonly string[];
-  /** Why it sends its agents to other nodes. Missing if it can serve them. */
+  /** The nodes that had retired, or had no data directory, when they left. Missing if there are none. */
+  readonly retired?: readonly string[];
+  /** Why it is not ready for agents. Missing if it can serve them. */
   readonly trouble?: string;
   /** Why it cannot store, with the remedy. Missing if it can. */
   readonly sick?: string;
   /** It is sick, and leaves its mailboxes and copies to the other nodes. */
   readonly givesUp?: boolean;
+  /** Its disk takes about this long for a flush (ms). Missing below a second. */
+  readonly slowFlush?: number;
   /** At least so many bytes of new work fit on its disk. Missing until a shard has measured that. */
   readonly room?: number;
   /** Missing if it has never found damage in its data directory. */
@@ -129,7 +133,7 @@ export interface NodeLoss {
   readonly waiting: MailboxSample;
 }
 
-/** `/v1/cluster/lost` adds the mailboxes whose copy lacks finished tasks of the lost nodes. */
+/** `/v1/cluster/lost` adds the mailboxes that lack finished tasks of the lost nodes. */
 export type DeclaredLoss = NodeLoss & { readonly partial: MailboxSample };
 
 /** The change that a request makes to a retirement. Null only reads the state. */
@@ -191,7 +195,7 @@ export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost' 
   readonly protocol?: number;
   /** When it entered this state (milliseconds since the Unix epoch, by this node's clock). */
   readonly since: number;
-  /** How often it has started; 0: not known. */
+  /** Rises with each start. 0 if unknown. */
   readonly incarnation: number;
   /** Where it can be joined. */
   readonly addresses: readonly string[];
@@ -208,7 +212,7 @@ export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost' 
   readonly hasRevocations?: true;
   /** The mailboxes that wait until it returns with its disk, or is declared lost. Missing if there are none. */
   readonly waiting?: number;
-  /** Whether it had retired, or had no data directory, when it left. Absent unless this node saw it leave. */
+  /** Whether it had retired, or had no data directory, when it left. Absent unless a node has seen it leave. */
   readonly leftEmpty?: boolean;
   readonly setup?: NodeSetup;
 }

@@ -51,8 +51,10 @@ export class Identity {
 }
 
 /**
- * Reads or creates the identity in `dir`, and counts this start. With null, the identity ends with the
- * process. Its incarnation is then the current time, which exceeds earlier ones. Throws BAD_IDENTITY.
+ * Reads or creates the identity in `dir`. With null, the identity ends with the process. Throws BAD_IDENTITY.
+ *
+ * The incarnation is at least the current time. A counter would start again after the loss of a disk. Peers would then
+ * take this start for an earlier one, and wait for ever for its missing updates.
  */
 export async function loadIdentity(dir: string | null): Promise<Identity> {
   if (dir === null) return new Identity(null, await generateKeyPair('Ed25519'), Date.now());
@@ -75,8 +77,8 @@ export async function loadIdentity(dir: string | null): Promise<Identity> {
   }
   const before = Number(read(dir, INCARNATION)?.toString() ?? 0);
   if (!Number.isSafeInteger(before) || before < 0) throw badIdentity(join(dir, INCARNATION));
-  const identity = new Identity(dir, key, before + 1);
-  await identity.keepIncarnation(before + 1);
+  const identity = new Identity(dir, key, Math.max(before + 1, Date.now()));
+  await identity.keepIncarnation(identity.incarnation);
   return identity;
 }
 

@@ -385,7 +385,7 @@ const SETTINGS = {
   drainTimeout: setting(
     kind.duration(0, 60 * MINUTE),
     10 * SECOND,
-    'how long the node may take at shutdown to say goodbye to its agents and flush',
+    'how long the node may take at shutdown to say goodbye to its agents, complete its copies and flush',
   ),
   verifyChecksums: setting(kind.boolean(), false, 'verify the checksum of every incoming frame'),
   authSecret: optional(

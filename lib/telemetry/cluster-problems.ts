@@ -10,6 +10,7 @@ export interface ClusterProblem {
     | 'broken-link'
     | 'trouble'
     | 'node-sick'
+    | 'disk-slow'
     | 'clock-wrong'
     | 'data-lost'
     | 'mailboxes-wait'
@@ -132,6 +133,14 @@ export function sickNodes(rows: Rows): ClusterProblem[] {
   });
 }
 
+function slowDisks(rows: Rows): ClusterProblem[] {
+  return rows.flatMap(({ node, sick, slowFlush }) => {
+    if (slowFlush === undefined || sick !== undefined) return [];
+    const message = `The disk of ${node} takes ${showDuration(slowFlush)} for a flush, and each task waits for several. Check that disk, or retire the node.`;
+    return { event: 'disk-slow', nodes: [node], message };
+  });
+}
+
 /** The middle clock counts as right, because the node that was asked may be the wrong one. It comes first in `rows`. */
 export function wrongClocks(rows: Rows): ClusterProblem[] {
   const clocks = rows
@@ -187,7 +196,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
       add(
         'archive-uncopied',
         [node],
-        `${node} has not yet copied ${tasks}. A takeover now may lose some of them, so stop no node yet.`,
+        `${node} has not yet copied ${tasks}. After a takeover, calls might have to wait for them, so stop no node yet.`,
       );
     }
     if (!waiting) continue;
@@ -208,6 +217,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
   if (difference !== null) problems.set(difference.message, difference);
   return [
     ...sickNodes(rows),
+    ...slowDisks(rows),
     ...wrongClocks(rows),
     ...lostData(rows, now),
     ...problems.values(),

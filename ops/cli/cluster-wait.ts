@@ -24,7 +24,7 @@ const EXAMPLES = `
 One node may stop when all nodes are alive and ready, each mailbox has a whole copy, and each standby is filled.
 Each node must also be able to store, and the clocks must agree within 5 s.
 The command does not wait for a node that has retired and left, or was declared lost.
-A broker that has restarted since does not know of the retirement. Give the new size with --nodes then.
+If all nodes have restarted since, none knows of the retirement. Give the new size with --nodes then.
 
 Examples:
   flowbus cluster wait && sudo systemctl restart flowbus
@@ -58,9 +58,11 @@ async function wait(options: Options, output: Output): Promise<Exit> {
   await client.ask('GET', '/v1/cluster').catch((error) => {
     if (error.code !== 'MESH_DOWN') throw error;
   });
-  const lack = await lackAfter(options.timeout ?? DEFAULT_TIMEOUT, async () => {
-    checkView(await viewOf({ name: 'the broker', client }), options.nodes);
-  });
+  const lack = await lackAfter(
+    options.timeout ?? DEFAULT_TIMEOUT,
+    async () => checkView(await viewOf({ name: 'the broker', client }), options.nodes),
+    (text) => options.json || output.notice(escapeControl(text)),
+  );
   if (lack)
     throw new CommandError(
       Exit.failed,

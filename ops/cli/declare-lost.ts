@@ -21,7 +21,7 @@ ${EXIT_HELP}`;
 const OUTCOMES = [
   ['resumed', 'Mailboxes that go on from their remaining node, and may lack recent writes'],
   ['emptied', 'Mailboxes that lose all their messages and tasks'],
-  ['partial', 'Mailboxes whose copy lacks finished tasks, whose ids run again unless another node has them'],
+  ['partial', 'Mailboxes that lack finished tasks, whose ids may then run again'],
   ['waiting', 'Mailboxes that still wait for another node'],
 ] as const;
 

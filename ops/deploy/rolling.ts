@@ -17,12 +17,7 @@ export async function restartSafely<Node extends Endpoint>(
   node: Node,
 ): Promise<void> {
   const { nodes, timeout, say } = rollout;
-  let said = '';
-  const report = ({ message }: Lack): void => {
-    if (message !== said) say(`waiting, because ${message}`);
-    said = message;
-  };
-  const unsafe = await lackAfter(timeout, () => checkMayStop(nodes), report);
+  const unsafe = await lackAfter(timeout, () => checkMayStop(nodes), say);
   if (unsafe)
     throw new Lack(`the cluster is not complete, so ${node.name} is not restarted: ${unsafe.message}`);
   const [before] = await viewOf(node);

@@ -6,6 +6,7 @@ import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { sleep } from '../../lib/repeating.js';
 import { sickNodes, wrongClocks } from '../../lib/telemetry/cluster-problems.js';
+import { counted } from '../../lib/telemetry/format.js';
 import type { HttpClient } from '../cli/http-client.js';
 
 /** The time between two looks at the cluster, and the time that a node gets for an answer (ms). */
@@ -84,9 +85,11 @@ export function checkCopies(name: string, row: ClusterNode, view: readonly Clust
   const others = view.filter((other) => other !== row && other.state === 'alive');
   if (others.length > 0 && others.every(({ replicas }) => replicas === 1)) return;
   const { uncopied, archiveUncopied } = row;
-  if (uncopied) throw new Lack(`${name} has no copies of ${uncopied} mailboxes`);
+  if (uncopied) throw new Lack(`${name} has no copies of ${counted(uncopied, 'mailbox', 'mailboxes')}`);
   if (archiveUncopied)
-    throw new Lack(`${name} has not copied the finished tasks of ${archiveUncopied} mailboxes`);
+    throw new Lack(
+      `${name} has not copied the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}`,
+    );
 }
 
 /** Throws Lack while a standby of the node is cold. A stop is safe then too, but its pause is longer. */
@@ -117,19 +120,24 @@ export async function checkMayStop(nodes: readonly Endpoint[]): Promise<void> {
   }
 }
 
-/** Repeats `check` until it throws no Lack. After `timeout` ms, it resolves with the last one, and otherwise with null. */
+/**
+ * Repeats `check` until it throws no Lack, and says each new reason to wait. After `timeout` ms, it resolves with the last
+ * Lack, and otherwise with null.
+ */
 export async function lackAfter(
   timeout: number,
   check: () => Promise<void>,
-  onLack: (lack: Lack) => void = () => {},
+  say: (text: string) => void = () => {},
 ): Promise<Lack | null> {
+  let said = '';
   for (const end = performance.now() + timeout; ; await sleep(POLL_INTERVAL))
     try {
       await check();
       return null;
     } catch (error) {
       if (!(error instanceof Lack)) throw error;
-      onLack(error);
       if (performance.now() >= end) return error;
+      if (error.message !== said) say(`waiting, because ${error.message}`);
+      said = error.message;
     }
 }

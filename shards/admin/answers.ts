@@ -131,7 +131,7 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
     case 'archive-references':
       return { op: query.op, stored: withOp(query.op).flatMap(({ stored }) => stored) };
     case 'archive-partial':
-      return mergePartialCopies(withOp('archive-partial'));
+      return mergePartialMailboxes(withOp('archive-partial'));
     case 'slow': {
       const pages = withOp('slow').map(({ page }) => page);
       return { op: 'slow', page: { slow: pages.flatMap(({ slow }) => slow), missing: missingOf(pages) } };
@@ -174,7 +174,9 @@ function mergeParts(query: Query, answers: readonly Answer[], silent: readonly s
   }
 }
 
-export function mergePartialCopies(samples: readonly Answer<'archive-partial'>[]): Answer<'archive-partial'> {
+export function mergePartialMailboxes(
+  samples: readonly Answer<'archive-partial'>[],
+): Answer<'archive-partial'> {
   const names = samples.flatMap((one) => one.names);
   const count = samples.reduce((sum, one) => sum + one.count, 0);
   return {

@@ -141,6 +141,9 @@ export class MailboxAnswers {
   /** Rejects with a FlowbusError if the query cannot be carried out. */
   async answer(query: QueryTo<'mailboxes'>): Promise<Answer> {
     const { chores, counters } = this.#exchange;
+    const needsAllJobs = query.op === 'jobs' || query.op === 'remove-job' || query.op === 'remove';
+    const dormant = needsAllJobs ? this.#homeOf(query.mailbox).dormant : null;
+    if (dormant !== null) await dormant.allLoaded;
     switch (query.op) {
       case 'mailboxes':
         return chores.run('listing mailboxes', this.#page(query));

@@ -27,7 +27,7 @@ export interface WorkParts {
   readonly exchange: Exchange;
   readonly table: MailboxTable;
   readonly mailboxes: Pick<Mailboxes, 'isOpen' | 'withholding'>;
-  readonly tasks: Pick<Tasks, 'archive' | 'findIndex'>;
+  readonly tasks: Pick<Tasks, 'archive' | 'findIndex' | 'allLoaded'>;
   readonly quotas: Quotas;
 }
 
@@ -40,6 +40,7 @@ export async function answerWork(
   const { exchange, mailboxes, tasks } = parts;
   exchange.tick();
   if (query.op === 'task-waits') return exchange.chores.run('explaining waits', waitsOf(parts, query));
+  await tasks.allLoaded();
   const outcomes = mailboxes.isOpen ? await tasks.archive.outcomes() : new Map();
   const summary = await exchange.chores.run('summing up tasks', summarize(parts, query, outcomes));
   // A node without a journal can still be the home of quotas.

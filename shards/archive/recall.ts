@@ -4,21 +4,25 @@
  *
  * Each doubt begins a *round*, in which the shard asks the other nodes to offer their rows again. Until they have, and the
  * file is scrubbed, the shard asks them about the task of each call. Only calls whose task is really on its way are refused.
+ *
+ * If a mailbox has a gap and a node is away, any unknown task may be there. Calls for those are refused until that node
+ * returns or is declared lost. Tasks that are sure to be new go on.
  */
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { mailboxOfTask } from '../../lib/wire/task.js';
-import { isAmong, type Member, nodeOf } from '../control/placement.js';
+import type { ArchiveGap } from '../control/consume-spec.js';
+import { isAmong, type Member, nodeOf, type Reach } from '../control/placement.js';
 import type { Answer, Query } from '../control/query.js';
 import { ignoreRefusal } from '../control/task-query.js';
+import type { Home } from '../mailboxes/home.js';
 import type { Steps } from '../queues/chores.js';
 import { onItsWay } from './archive.js';
 import type { CopyingParts } from './copying.js';
 import { contradicts, type Holdings, holdingsOf } from './lookups.js';
 
 export interface RecallParts extends CopyingParts {
-  /** The members that were declared lost. */
-  lostMembers(): readonly Member[];
+  members(): Pick<Reach, 'present' | 'lost'>;
   /** `node` may be this one. Rejects if it does not answer. */
   askToOffer(node: string, query: Query<'archive-recall'>): Promise<RecallAnswer>;
   askAboutTasks(node: string, query: Query<'archive-find'>): Promise<Answer<'archive-find'>>;
@@ -26,7 +30,7 @@ export interface RecallParts extends CopyingParts {
 
 /** The pause between two questions to the nodes (ms). */
 const PAUSE = 500;
-/** A mailbox with a gap waits this long (ms) for a node that is away. After that, open work must go on. */
+/** Without a known gap, a round waits this long (ms) for a node that is away. */
 const AWAY_WAIT = 300_000;
 /** A node that has not answered about some tasks is left alone for this long (ms). */
 const SILENCE = 10_000;
@@ -34,10 +38,18 @@ const SILENCE = 10_000;
 const ADDRESSES_PER_QUERY = 64;
 const QUERIES_AT_ONCE = 8;
 
+const MAY_LACK =
+  'a mailbox lacks finished tasks that may be on a node that is away, so it refuses unknown ids: start that node, or declare it lost';
+
 type RecallAnswer = Answer<'archive-recall'>;
 
-interface HeldCall {
+/** A task that a call names. It cannot have been created before the time `notBefore`. */
+export interface NamedTask {
   readonly address: string;
+  readonly notBefore: number;
+}
+
+interface HeldCall extends NamedTask {
   readonly resume: (refusal: FlowbusError | null) => void;
 }
 
@@ -53,12 +65,15 @@ export class ArchiveRecall {
   readonly #keepers = new Set<Member>();
   /** When each silent node may be asked about tasks again (monotonic ms). */
   readonly #silentUntil = new Map<string, number>();
+  readonly #withGaps = new Set<Home>();
   #round = '';
   /** The `generation` of the archive when the round began. */
   #generation = -1;
   /** Monotonic ms. */
   #beganAt = 0;
   #askAt = 0;
+  /** No task that was created after this time (ms since the epoch) can be missing. */
+  #missingUpTo = 0;
   #isAsking = false;
 
   constructor(parts: RecallParts) {
@@ -73,8 +88,36 @@ export class ArchiveRecall {
     this.#silentUntil.clear();
     exchange.chores.start('finding the copies of the archive', this.#findKeepers());
     this.#beganAt = exchange.clock;
+    this.#missingUpTo = exchange.wall.now();
     // The nodes must first hear where the mailboxes are.
     this.#askAt = exchange.clock + PAUSE;
+  }
+
+  /** Call this when a home with gaps is about to serve. */
+  addGaps(home: Home): void {
+    this.#withGaps.add(home);
+    this.begin();
+  }
+
+  get homesWithGaps(): Home[] {
+    return [...this.#withGaps];
+  }
+
+  #closeGaps(): void {
+    const here = this.#parts.exchange.settings.node;
+    const hasOffered = (member: Member): boolean =>
+      isAmong(member, this.#parts.members().present) &&
+      (nodeOf(member) === here || this.doneBy(nodeOf(member)) !== undefined);
+    const isClosed = ({ home, holders = [] }: ArchiveGap): boolean =>
+      hasOffered(home) || (holders.some((one) => nodeOf(one) !== here) && holders.every(hasOffered));
+    for (const home of this.#withGaps) {
+      if (home.role.isClosed) this.#withGaps.delete(home);
+      else if (home.isCurrent && (this.isOver || home.gaps!.every(isClosed))) {
+        this.#withGaps.delete(home);
+        home.gaps = undefined;
+        home.write();
+      }
+    }
   }
 
   *#findKeepers(): Steps {
@@ -88,10 +131,10 @@ export class ArchiveRecall {
   }
 
   #lacksKeeper(nodes: readonly ClusterNode[]): boolean {
-    const lost = this.#parts.lostMembers();
-    return this.#keepers
-      .values()
-      .some((one) => !isAmong(one, lost) && !nodes.some(({ node }) => node === nodeOf(one)));
+    const { lost } = this.#parts.members();
+    return [...this.#keepers, ...this.homesWithGaps.flatMap(membersOfGaps)].some(
+      (one) => !isAmong(one, lost) && !nodes.some(({ node }) => node === nodeOf(one)),
+    );
   }
 
   get #isClustered(): boolean {
@@ -106,7 +149,8 @@ export class ArchiveRecall {
   }
 
   get #waitsForAway(): boolean {
-    return this.#parts.exchange.clock < this.#beganAt + AWAY_WAIT;
+    const { exchange, archive } = this.#parts;
+    return archive.hasGaps || this.#withGaps.size > 0 || exchange.clock < this.#beganAt + AWAY_WAIT;
   }
 
   /** Whether calls must go through `hold`. */
@@ -131,6 +175,7 @@ export class ArchiveRecall {
   check(): void {
     const { exchange, archive, table } = this.#parts;
     if (this.#generation !== archive.generation) this.begin();
+    this.#closeGaps();
     if (!this.#isClustered || !table.isComplete || this.#isAsking || exchange.clock < this.#askAt) return;
     if (!this.#awaitsOffers && !this.#isAnyAway && !archive.hasGaps) return;
     this.#isAsking = true;
@@ -167,12 +212,12 @@ export class ArchiveRecall {
   }
 
   /** Resumes a call about a task that is not in memory, with a refusal if this archive does not know the truth. */
-  hold(address: string, resume: HeldCall['resume']): void {
+  hold(task: NamedTask, resume: HeldCall['resume']): void {
     if (this.#held.length === 0 && this.isOver) {
-      resume(this.#refusalOf(address, [], false));
+      resume(this.#refusalOf(task, [], false));
       return;
     }
-    this.#held.push({ address, resume });
+    this.#held.push({ ...task, resume });
     if (this.#held.length === 1) void this.#resumeAll();
   }
 
@@ -190,7 +235,7 @@ export class ArchiveRecall {
         nodes && !this.#lacksKeeper(nodes) && asked.length === others.length && !found.includes(undefined);
       const isAnyAway = !hasAll && this.#waitsForAway;
       const holdings = found.flatMap((one) => one ?? []);
-      for (const { address, resume } of some) resume(this.#refusalOf(address, holdings, isAnyAway));
+      for (const call of some) call.resume(this.#refusalOf(call, holdings, isAnyAway));
       this.#held.splice(0, some.length);
     }
   }
@@ -214,13 +259,24 @@ export class ArchiveRecall {
     return found;
   }
 
-  #refusalOf(address: string, others: readonly Holdings[], isAnyAway: boolean): FlowbusError | null {
-    const { archive } = this.#parts;
+  /** Whether the task may lie in a gap of its mailbox. */
+  #mayLack({ address, notBefore }: NamedTask): boolean {
+    const { archive, table } = this.#parts;
     const mailbox = mailboxOfTask(address)!;
-    if (isAnyAway && archive.lacks(mailbox)) {
-      const message = `the archive has lost finished tasks, so it waits up to ${AWAY_WAIT / 1000} s for a node that is away: start that node, or declare it lost`;
-      archive.warn(message, { mailbox });
-      return new FlowbusError('MAILBOX_UNAVAILABLE', 'The task may be on a node that is away. Try again.');
+    if (notBefore > this.#missingUpTo || !(archive.lacks(mailbox) || table.named(mailbox)?.home?.gaps))
+      return false;
+    return !archive.read(holdingsOf, [address])?.versions.length;
+  }
+
+  #refusalOf(task: NamedTask, others: readonly Holdings[], isAnyAway: boolean): FlowbusError | null {
+    const { archive } = this.#parts;
+    const { address } = task;
+    if (isAnyAway && this.#mayLack(task)) {
+      archive.warn(MAY_LACK, { mailbox: mailboxOfTask(address) });
+      return new FlowbusError(
+        'MAILBOX_UNAVAILABLE',
+        'The task may be on a node that is away. Start the nodes that "flowbus cluster check" names, or declare them lost.',
+      );
     }
     const damaged = archive.damagedFile?.read((db) => holdingsOf(db, [address]));
     if (archive.damagedFile !== null && damaged === undefined) return onItsWay();
@@ -231,6 +287,10 @@ export class ArchiveRecall {
     }
     return null;
   }
+}
+
+export function membersOfGaps({ gaps = [] }: Home): Member[] {
+  return gaps.flatMap(({ home, holders = [] }) => [home, ...holders]);
 }
 
 /** A node has a protocol number once its link has carried a batch. */

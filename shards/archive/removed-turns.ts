@@ -2,7 +2,8 @@
  * A turn that leaves the archive leaves its link in the chain of its conversation behind. So later turns know of the gap,
  * and a removed edit still replaces its turns. A link has nothing that a user has written.
  *
- * A tombstone brings the link of a deleted turn to all nodes. Each node notes its own evictions and expiries.
+ * A tombstone brings the link of a deleted turn to all nodes. Each node notes its own evictions and expiries, and
+ * offers those links together with the mailbox's rows.
  */
 import { hash } from 'node:crypto';
 import { ADDRESS_DIGITS, type TaskFilter, type TaskRecord, type TurnGap } from '../../lib/wire/task.js';
@@ -33,6 +34,12 @@ const LINK_SIZE = 320;
 /** With `archiveSize: 0`, the file still has the tombstones and this many links. */
 const LINKS_WITHOUT_ARCHIVE = 256;
 
+/** A damaged link must not keep the index from being built. */
+const MAILBOX_OF_LINK = `iif(json_valid(link), substr(link ->> 'address', ${ADDRESS_DIGITS + 2}), NULL)`;
+/** A condition on a row of `mailboxes`. The row stays while it holds, so that the links are still offered. */
+export const HAS_LINKS = `EXISTS (SELECT 1 FROM removed_turns WHERE ${MAILBOX_OF_LINK} = +name)`;
+export const INDEX_OF_LINKS = `CREATE INDEX IF NOT EXISTS turns_by_mailbox ON removed_turns (${MAILBOX_OF_LINK})`;
+
 /** The place of whichever task is the newest by this time. */
 export function newestBy(createdAt: number): Place {
   return { createdAt, address: '' };
@@ -61,10 +68,31 @@ export function removedTurnOf(task: TaskRecord | null, gap: TurnGap): RemovedTur
   return { conversation: digestOf(task), link: { ...linkOf(task), gap } };
 }
 
-export function addRemovedTurn(db: Database, { conversation, link }: RemovedTurn, now: number): void {
+/** Another node's link must not replace ours, which may tell of a later deletion. */
+export function addRemovedTurn(
+  db: Database,
+  { conversation, link }: RemovedTurn,
+  now: number,
+  onConflict: 'REPLACE' | 'IGNORE' = 'REPLACE',
+): void {
   const digits = link.address.slice(0, ADDRESS_DIGITS);
   const values = [conversation, link.createdAt, digits, now, JSON.stringify(link)];
-  db.run('REPLACE INTO removed_turns VALUES (?, ?, ?, ?, ?)', values);
+  db.run(`INSERT OR ${onConflict} INTO removed_turns VALUES (?, ?, ?, ?, ?)`, values);
+}
+
+/** Some links of a mailbox, in the order of their `rowid`. */
+export function removedTurnsOf(
+  db: Database,
+  mailbox: string,
+  after: number,
+): { turns: RemovedTurn[]; last: number } {
+  const sql = `SELECT rowid, conversation, link FROM removed_turns
+    WHERE ${MAILBOX_OF_LINK} = ? AND rowid > ? ORDER BY rowid LIMIT ${LINKS_AT_ONCE}`;
+  const rows = db.all<[number, Text, Text]>(sql, [mailbox, after]);
+  return {
+    turns: rows.map(([, digest, link]) => ({ conversation: String(digest), link: JSON.parse(String(link)) })),
+    last: rows.at(-1)?.[0] ?? after,
+  };
 }
 
 /** The newest links within the times of the query, newest first. */

@@ -2,14 +2,17 @@
  * Remembers the mailboxes of nodes that are absent. This node reports them to others, and keeps them in a
  * file. If it starts while their node is down, it refuses publishes for them. Without the file it would ack a
  * message that one mailbox never got.
+ *
+ * The main file may lag. So each new mailbox that this node confirms is first appended to `mailboxes-new`.
  */
 
-import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { draftOf, replaceByDraft } from '../../lib/flush.js';
+import { appendFileSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { draftOf, flush, replaceByDraft } from '../../lib/flush.js';
+import { lineOf, valueIn } from '../journal/checked-lines.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import { inPieces, type Steps } from '../queues/chores.js';
-import type { ForeignLocation, ForeignMailboxes } from './foreign-mailboxes.js';
+import { type ForeignLocation, type ForeignMailboxes, MAX_KNOWN } from './foreign-mailboxes.js';
 import { type AbsentNotice, areAbsentNotices } from './node-messages.js';
 
 const FILE = 'mailboxes';
@@ -31,6 +34,10 @@ export class AbsentMailboxes {
   #changes = 0;
   #written = 0;
   #dueAt = Number.NEGATIVE_INFINITY;
+  /** The lines for the next flush, and its result. */
+  readonly #lines: string[] = [];
+  #isSafe = Promise.withResolvers<boolean>();
+  #isFlushing = false;
 
   constructor(table: MailboxTable, foreign: ForeignMailboxes, dataDir: string | undefined) {
     this.#table = table;
@@ -51,11 +58,47 @@ export class AbsentMailboxes {
    */
   read(): AbsentNotice[] {
     if (this.#path === null) return [];
+    const { recent, older } = linesBeside(this.#path);
+    const confirmed = [older, recent].flatMap((path) =>
+      noticesIn(path, (text) => text.split('\n').flatMap((line) => valueIn(line) ?? [])),
+    );
+    // The main file has the later state of a mailbox.
+    return [...confirmed, ...noticesIn(this.#path, JSON.parse)];
+  }
+
+  /** Resolves with whether the disk has this mailbox of another node. `flush` must follow. */
+  secure(handle: number): Promise<boolean> {
+    const notice = this.#noticeOf(handle, this.#foreign.location(handle)!, 0);
+    // Homes repeat their questions, so some may be dropped while the disk hangs.
+    if (notice === null || this.#lines.length >= MAX_KNOWN) return Promise.resolve(false);
+    this.#lines.push(lineOf(notice));
+    this.changed();
+    return this.#isSafe.promise;
+  }
+
+  /** Resolves when the next call can write more. */
+  async flush(): Promise<void> {
+    const { resolve } = this.#isSafe;
+    this.#isSafe = Promise.withResolvers();
+    this.#isFlushing = true;
+    const isSafe = await this.#append(this.#lines.splice(0));
+    this.#isFlushing = false;
+    resolve(isSafe);
+  }
+
+  get needsFlush(): boolean {
+    return this.#lines.length > 0 && !this.#isFlushing;
+  }
+
+  async #append(lines: readonly string[]): Promise<boolean> {
+    const { recent } = linesBeside(this.#path!);
     try {
-      const notices: unknown = JSON.parse(readFileSync(this.#path, 'utf8'));
-      return areAbsentNotices(notices) ? notices : [];
+      const isNew = !existsSync(recent);
+      appendFileSync(recent, lines.join(''), { mode: 0o600 });
+      await Promise.all([flush(recent), isNew && flush(dirname(recent))]);
+      return true;
     } catch {
-      return [];
+      return false;
     }
   }
 
@@ -68,10 +111,15 @@ export class AbsentMailboxes {
   *keep(now: number): Steps {
     const changes = this.#changes;
     if (changes === this.#written || this.#path === null || now < this.#dueAt || this.saving !== null) return;
+    // A flush opens `mailboxes-new` by its name, so the file must not be renamed meanwhile.
+    if (this.#isFlushing) return;
     const begun = performance.now();
     const draft = draftOf(this.#path);
     let comma = '';
     try {
+      // The lines that come from now on may be missing in the draft.
+      const { recent, older } = linesBeside(this.#path);
+      if (existsSync(recent) && !existsSync(older)) renameSync(recent, older);
       writeFileSync(draft, '[', { mode: 0o600 });
       yield* inPieces(this.#foreign.locations(), (locations) => {
         const notices = locations.flatMap(
@@ -93,6 +141,7 @@ export class AbsentMailboxes {
   async #replace(path: string, changes: number): Promise<void> {
     try {
       await replaceByDraft(path);
+      rmSync(linesBeside(path).older, { force: true });
       this.#written = changes;
     } catch {
       // The next write tries again.
@@ -106,5 +155,19 @@ export class AbsentMailboxes {
     return notice === undefined || notice.kind === 'copy'
       ? null
       : { ...notice, handle: location.handle, away };
+  }
+}
+
+/** `older` has the lines that the next main file makes needless. */
+function linesBeside(path: string): { recent: string; older: string } {
+  return { recent: `${path}-new`, older: `${path}-older` };
+}
+
+function noticesIn(path: string, parse: (text: string) => unknown): AbsentNotice[] {
+  try {
+    const notices = parse(readFileSync(path, 'utf8'));
+    return areAbsentNotices(notices) ? notices : [];
+  } catch {
+    return [];
   }
 }

@@ -11,6 +11,9 @@ import { RunningTime } from '../runtime/running-time.js';
 
 /** An idle node writes nothing else, so it tries its disk after each such pause (ms). */
 const PROBE_PAUSE = 1000;
+/** A disk is slow once this many probes in a row have each taken `SLOW_PROBE` ms. */
+const SLOW_PROBES = 3;
+const SLOW_PROBE = 1000;
 /** A fault must last this long (ms). By then the other nodes have said whether they have it too. */
 const GIVE_UP_AFTER = 2000;
 /** A node that has given up stays sick until it has had no fault for this long (ms). */
@@ -48,6 +51,8 @@ export class Health {
   #probeSince: number | null = null;
   #probeAt = 0;
   #hasProbeFailed = false;
+  /** How long the latest probes took (ms). */
+  #probeTimes: number[] = Array(SLOW_PROBES).fill(0);
   /** The last times with and without a fault. */
   #faultyAt = 0;
   #soundAt = 0;
@@ -56,12 +61,14 @@ export class Health {
     this.#parts = parts;
   }
 
-  get status(): Pick<NodeStatus, 'sick' | 'givesUp' | 'room'> {
+  get status(): Pick<NodeStatus, 'sick' | 'givesUp' | 'slowFlush' | 'room'> {
+    const quickest = Math.min(...this.#probeTimes);
     const rooms = this.#disks.map(({ room }) => room);
     return {
       ...(this.sickness !== null && { sick: this.sickness }),
       ...(this.givesUp && { givesUp: true }),
-      // Each change of the status is sent to all nodes, so the figure is rough.
+      // Each change of the status is sent to all nodes, so these figures are rough.
+      ...(quickest >= SLOW_PROBE && { slowFlush: 1000 * Math.round(quickest / 1000) }),
       ...(rooms.length > 0 && { room: 2 ** Math.floor(Math.log2(Math.max(1, Math.min(...rooms)))) }),
     };
   }
@@ -142,6 +149,7 @@ export class Health {
       () => false,
       () => true,
     );
+    this.#probeTimes = [...this.#probeTimes.slice(1), this.#time.now - this.#probeSince];
     this.#probeSince = null;
     this.#probeAt = this.#time.now + PROBE_PAUSE;
   }

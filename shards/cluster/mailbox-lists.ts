@@ -54,6 +54,8 @@ export class MailboxLists {
   readonly #tombstones: Tombstones;
   readonly #lost = new LostMailboxes();
   readonly #absent: AbsentMailboxes;
+  /** The new mailboxes that this node has just confirmed, oldest first, each with the time (monotonic ms). */
+  readonly #secured = new Map<number, number>();
 
   constructor(
     { exchange, table, foreign, connected, membership, knowsCluster }: Parts,
@@ -96,6 +98,10 @@ export class MailboxLists {
         (gone) => this.remove(gone),
       ),
     );
+    for (const [handle, at] of this.#secured) {
+      if (clock - at < NEW_LINK_AGE + this.#exchange.settings.failoverAfter) break;
+      this.#secured.delete(handle);
+    }
     this.learnLost();
     this.#forget();
   }
@@ -168,7 +174,26 @@ export class MailboxLists {
   tellAbsent(): void {
     const { clock } = this.#exchange;
     for (const node of this.#connectedNodes.values())
-      if (clock - node.begunAt < NEW_LINK_AGE) node.tellManyMailboxes(this.#foreign.absent());
+      node.tellManyMailboxes(
+        clock - node.begunAt < NEW_LINK_AGE ? this.#foreign.absent() : this.#secured.keys(),
+      );
+  }
+
+  /** Resolves with whether this node will know a new mailbox of another node even after a power cut. */
+  secure(handle: number): Promise<boolean> {
+    this.#secured.delete(handle);
+    this.#secured.set(handle, this.#exchange.clock);
+    this.#exchange.turn.unsettle();
+    return this.#absent.secure(handle);
+  }
+
+  /** Called at the end of a turn, unless the disk may hang. */
+  flush(): void {
+    if (!this.#absent.needsFlush) return;
+    void this.#absent.flush().then(() => {
+      this.#exchange.tick();
+      this.#exchange.turn.unsettle();
+    });
   }
 
   /** Describes each of these mailboxes as local, removed, or living on an absent node. */
@@ -255,6 +280,9 @@ export class MailboxLists {
       // A connected node reports its own mailboxes.
       if (node === this.#exchange.settings.node || this.#connectedNodes.has(node)) return [];
       this.#foreign.away(node, this.#exchange.clock - away);
+      // The other node may have missed the first placement.
+      if (notice.placement === undefined && this.#table.namedOn(node, notice.name)?.notice.placement)
+        return [];
       return this.#learn(node, notice, true) ?? [];
     });
   }

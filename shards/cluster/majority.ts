@@ -1,33 +1,30 @@
 /**
  * Tells the shards whether this node hears a majority of the voters: the nodes that have a data directory and
- * have not left. Only then do they call a task unknown, or let a copy without a placement take over. The members of a
- * placement vote instead, see voting/.
+ * have not left. Only then do they call a task unknown, or grant a quota. A new mailbox needs the answers of such a
+ * majority, see voting/founding.ts. From then on the members of its placement vote.
  *
  * A lost voter counts until a new node replaces it, or for an hour. Only a majority forgets it, and a file keeps
  * the voters. So a node that is cut off gains no majority by waiting or by restarting.
  */
 
 import { join } from 'node:path';
-import { isDeepStrictEqual } from 'node:util';
 import type { NodeState, NodeStatus } from '../../lib/mesh.js';
 import type { Logger } from '../../lib/telemetry/log.js';
 import { encodeControlMessage } from '../control/messages.js';
+import { nodeOf } from '../control/placement.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Peer } from '../routing/peer.js';
 import { NameFile } from './name-file.js';
 
 const FILE = 'voters';
 const FORGET_AFTER = 3_600_000;
-/**
- * A partition heals connection by connection. So a new majority waits this long (ms) for the other voters, and a node that is
- * back has this long to ask for its copies.
- */
+/** A partition heals connection by connection. So a new majority waits this long (ms) for the other voters. */
 const SETTLING = 5000;
 
 export class Majority {
   readonly #exchange: Exchange;
   readonly #log: Pick<Logger, 'warn'>;
-  readonly #knownSince: (node: string) => number | undefined;
+  readonly #hasListed: (node: string) => boolean;
   readonly #file: NameFile | null;
   /** The other voters, each with the time from which `FORGET_AFTER` runs (monotonic ms). */
   readonly #voters = new Map<string, number>();
@@ -39,19 +36,19 @@ export class Majority {
   #since: number;
   #hasMajority = false;
   /** See the control message `majority`. */
-  #awaited: string[] | null = null;
+  #isHeard = false;
   #hasWarned = false;
 
-  /** `knownSince` gives the start of the connection on which a node has listed its mailboxes, if it has. */
+  /** `hasListed` says whether a node has listed its mailboxes on its present connection. */
   constructor(
     exchange: Exchange,
     dataDir: string | undefined,
     log: Pick<Logger, 'warn'>,
-    knownSince: (node: string) => number | undefined,
+    hasListed: (node: string) => boolean,
   ) {
     this.#exchange = exchange;
     this.#log = log;
-    this.#knownSince = knownSince;
+    this.#hasListed = hasListed;
     this.#file = dataDir === undefined ? null : new NameFile(join(dataDir, FILE));
     this.#since = exchange.clock;
     for (const node of this.#file?.read() ?? []) this.#voters.set(node, exchange.clock);
@@ -69,6 +66,9 @@ export class Majority {
     const hasRetired = status?.retiring && status.mailboxes + status.copies === 0;
     const isVoter = status?.journal === true && !hasRetired;
     this.#hasMetVoter ||= isVoter;
+    // A node without a data directory has no `Membership` that would do this.
+    if (this.#file === null)
+      for (const lost of status?.lost?.map(nodeOf) ?? []) if (!this.#hasListed(lost)) this.forget(lost);
     if (!isVoter) this.forget(node);
     else if (!this.#voters.has(node)) {
       this.#voters.set(node, this.#exchange.clock);
@@ -100,20 +100,36 @@ export class Majority {
 
   /** Whether every voter has listed its mailboxes on its present connection. */
   get hearsAll(): boolean {
-    return this.#voters.keys().every((node) => this.#knownSince(node) !== undefined);
+    return this.#voters.keys().every(this.#hasListed);
+  }
+
+  get hasMajority(): boolean {
+    return this.#hasMajority;
+  }
+
+  /** The number of voters. This node is one if it has a data directory. */
+  get size(): number {
+    return this.#voters.size + Number(this.#file !== null);
+  }
+
+  /** Whether this node and these others are more than half of the voters. */
+  isMajorityWith(others: Iterable<string>): boolean {
+    const voters = new Set(others).intersection(this.#voters);
+    return 2 * (voters.size + Number(this.#file !== null)) > this.size;
   }
 
   sync(peer: Peer): void {
-    peer.tell(encodeControlMessage({ t: 'majority', awaited: this.#awaited }));
+    peer.tell(encodeControlMessage({ t: 'majority', isHeard: this.#isHeard }));
   }
 
   #unheard(): string[] {
     return [...this.#voters.keys()].filter((node) => this.#present.get(node) !== 'alive');
   }
 
-  /** This node is a voter too. `#hasMajority` is the answer at the last update. */
+  /** `#hasMajority` is the answer at the last update. */
   #hearsMajority(): boolean {
-    return this.#hasMetVoter && 2 * this.#unheard().length < this.#voters.size + 1;
+    const heard = this.#voters.keys().filter((node) => this.#present.get(node) === 'alive');
+    return this.#hasMetVoter && this.isMajorityWith(heard);
   }
 
   /** Forgets the voters that are lost for long, and tells the shards what has changed. */
@@ -127,12 +143,9 @@ export class Majority {
       this.#since = clock;
       this.#hasWarned = false;
     }
-    const isSettled =
-      this.#awaited !== null || clock - this.#since >= SETTLING || this.#unheard().length === 0;
-    const isAwaited = (node: string): boolean => clock - (this.#knownSince(node) ?? clock) < SETTLING;
-    const awaited = this.#hasMajority && isSettled ? [...this.#present.keys()].filter(isAwaited) : null;
-    if (isDeepStrictEqual(awaited, this.#awaited)) return;
-    this.#awaited = awaited;
+    const isSettled = this.#isHeard || clock - this.#since >= SETTLING || this.#unheard().length === 0;
+    if ((this.#hasMajority && isSettled) === this.#isHeard) return;
+    this.#isHeard = !this.#isHeard;
     for (const peer of peers) if (peer !== null) this.sync(peer);
     this.#exchange.tick();
   }

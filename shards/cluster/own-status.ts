@@ -23,7 +23,7 @@ import type { NodeMessage } from './node-messages.js';
 import type { ToldSetup } from './node-setup.js';
 import type { RemoteNode } from './remote-node.js';
 import { leavesMailboxes } from './replicas-watch.js';
-import { Membership, type MembershipParts } from './voting/membership.js';
+import { MAX_LISTED, Membership, type MembershipParts } from './voting/membership.js';
 import type { ReplaceFile } from './voting/stamps.js';
 
 /** The time of day is told this often (ms), so a reading that was held up on its way is soon replaced. */
@@ -45,6 +45,8 @@ export interface StatusSettings {
   readonly awake: () => number[];
   /** A function, because the rights file may change. */
   readonly rights: () => NodeRights;
+  /** See `NodeStatus.retired`. */
+  readonly retired?: () => string[];
 }
 
 interface Parts extends Omit<MembershipParts, 'health' | 'damage' | 'site' | 'replaceFile'> {
@@ -61,6 +63,8 @@ export class OwnStatus {
   readonly membership: Membership | null;
   /** Assign a new object to change it. */
   setup: ToldSetup | undefined;
+  /** Why the node's start has not ended, or why the cluster refuses the node. */
+  notReady: string | null = null;
   readonly #parts: Parts;
   readonly #settings: StatusSettings;
   readonly #exchange: Exchange;
@@ -73,6 +77,9 @@ export class OwnStatus {
   /** The number of other nodes that can take mailboxes. */
   #otherHosts = 0;
   #couldGiveUp = false;
+  /** The last node with a data directory that this one has met has `replicas: 2`. */
+  #hasMetCopies = false;
+  #quotaHomes: readonly string[] | null = null;
   #archiveLosses: readonly ArchiveLoss[] = [];
   /** The latest counts of each shard, by slot. */
   readonly #counts = new Map<number, MailboxCounts>();
@@ -122,6 +129,7 @@ export class OwnStatus {
     }
     const journal = dataDir !== undefined;
     const damage = this.#damage?.report;
+    const retired = this.#settings.retired?.().slice(-MAX_LISTED) ?? [];
     return {
       version,
       replicas,
@@ -132,6 +140,8 @@ export class OwnStatus {
       rights: rights(),
       ...this.#settings.site,
       ...(announce !== undefined && { announce }),
+      ...(retired.length > 0 && { retired }),
+      ...(this.notReady !== null && { trouble: this.notReady }),
       ...this.membership?.status,
       ...this.#health.status,
       ...(damage && { damage }),
@@ -188,6 +198,7 @@ export class OwnStatus {
     this.#tellSetup();
     void this.#tellStamp();
     this.#parts.majority.check(this.#told.copies);
+    this.tellQuotaHomes();
   }
 
   // The shards.
@@ -197,6 +208,7 @@ export class OwnStatus {
     peer.tell(encodeControlMessage({ t: 'retire', round: this.#round }));
     this.tellConnectedNodes([peer]);
     this.#parts.majority.sync(peer);
+    peer.tell(encodeControlMessage({ t: 'quota-homes', nodes: this.#quotaHomes ?? this.#findQuotaHomes() }));
     this.membership?.sync(peer);
   }
 
@@ -246,6 +258,31 @@ export class OwnStatus {
     this.#exchange.tick();
   }
 
+  tellQuotaHomes(): void {
+    const nodes = this.#findQuotaHomes();
+    if (isDeepStrictEqual(nodes, this.#quotaHomes)) return;
+    this.#quotaHomes = nodes;
+    for (const peer of this.#exchange.peers) peer?.tell(encodeControlMessage({ t: 'quota-homes', nodes }));
+    this.#exchange.tick();
+  }
+
+  /**
+   * All nodes that grant must agree on the homes. So a live node stays on the list while its connection is broken, until
+   * one of the two nodes steps down. With `replicas: 1` no operator can declare nodes lost, so nothing waits for a majority.
+   */
+  #findQuotaHomes(): string[] {
+    const { majority } = this.#parts;
+    const reach = this.membership?.reach;
+    const needsMajority = this.#settings.dataDir === undefined ? this.#hasMetCopies : reach !== undefined;
+    if ((needsMajority && !majority.hasMajority) || reach?.stepsDown) return [];
+    const stepsDown = ({ status }: RemoteNode): boolean => Boolean(status?.trouble && status.unreachable);
+    const others = this.#connected
+      .values()
+      .filter((node) => node.protocol !== 0 && !stepsDown(node))
+      .map(({ name }) => name);
+    return [...new Set([this.#exchange.settings.node, ...others, ...(reach?.awaited ?? [])])].sort();
+  }
+
   // The other nodes.
 
   /** Remembers a node's stamp, and finds out from the stamps that it repeats whether this data directory is older. */
@@ -263,6 +300,7 @@ export class OwnStatus {
 
   /** A node with another `replicas` may change whether this one takes mailboxes. */
   met({ status }: RemoteNode): void {
+    if (status?.journal) this.#hasMetCopies = status.replicas > 1;
     if (status?.replicas !== this.#told.replicas) this.#tellStatus();
   }
 

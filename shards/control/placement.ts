@@ -99,13 +99,19 @@ export function isDamaged(placement: Placement, keeper: Keeper, reach: Reach): b
   return damagedAt(placement[keeper], reach) > (placement.wholeAt?.[keeper] ?? 0);
 }
 
+/** The member was declared lost, or its node runs with another data directory. */
+export function hasLostDisk(member: Member, { present, lost }: Reach): boolean {
+  return isAmong(member, lost) || (!isAmong(member, present) && present.map(nodeOf).includes(nodeOf(member)));
+}
+
+/** The wait for a first placement: about ten seconds, because the answers wait for disks. A slower disk is sick. */
+export const FOUNDING_LIMIT = { checks: 40 };
+
 /** A damaged keeper leaves the mailbox to the other one, unless that is damaged too, was declared lost, or has a new disk. */
 export function yields(placement: Placement, keeper: Keeper, reach: Reach): boolean {
   if (!isDamaged(placement, keeper, reach)) return false;
   const other = keeper === 'home' ? 'copy' : 'home';
-  const member = placement[other];
-  const hasNewDisk = !isAmong(member, reach.present) && reach.present.map(nodeOf).includes(nodeOf(member));
-  return !isDamaged(placement, other, reach) && !isAmong(member, reach.lost) && !hasNewDisk;
+  return !isDamaged(placement, other, reach) && !hasLostDisk(placement[other], reach);
 }
 
 export function membersOf({ home, copy, witness }: Placement): Member[] {

@@ -4,6 +4,7 @@ import type { Placement } from './placement.js';
 import {
   count,
   flag,
+  list,
   object,
   oneOf,
   orNothing,
@@ -53,5 +54,6 @@ export const homeRecord = shape<HomeRecord>({
   placement: orNothing(placement),
   store: orNothing(text),
   copyStore: orNothing(text),
-  archived: orNothing(object({ source: text, last: count })),
+  archived: orNothing(object({ source: text, last: count, holders: orNothing(list(text)) })),
+  gaps: orNothing(list(object({ home: text, holders: orNothing(list(text)) }))),
 });

@@ -2,7 +2,8 @@
  * The messages of a mailbox's copy, by offset. A large copy packs them into blocks as a long lane does,
  * because each garbage collection slows down with the size of the heap.
  */
-import { EntryBlock, ROWS } from './entry-block.js';
+import type { Steps } from '../queues/chores.js';
+import { type ChecksumVisitor, EntryBlock, ROWS, visitChecksums } from './entry-block.js';
 import { isPlain, type MailboxEntry, spareEntry } from './mailbox-entry.js';
 import { OffsetIndex, type OffsetWindow } from './offset-index.js';
 
@@ -51,9 +52,15 @@ export class CopiedEntries {
     return this.#index.window(from, to, most);
   }
 
-  /** In the order of their offsets, only to read. */
-  *entries(): Generator<MailboxEntry> {
-    for (const offset of this.#index.keys()) yield this.peek(offset)!;
+  visitChecksums(visit: ChecksumVisitor): Steps {
+    return visitChecksums(this.#index, visit);
+  }
+
+  /** Moves all messages into the empty index of a mailbox, as they are. */
+  moveTo(index: OffsetIndex<MailboxEntry | EntryBlock>): void {
+    index.takeAll(this.#index);
+    this.bytes = 0;
+    this.#unpacked = 0;
   }
 
   /** As `Mailbox.peek`. */

@@ -19,6 +19,8 @@ interface Job {
 export interface LimitListener {
   /** Milliseconds since the epoch, without clock changes. */
   now(): number;
+  /** Whether the mailbox may still load jobs of any tenant, so that no limit may end. */
+  hasUnloaded(): boolean;
   /** `limit.isFull` has changed. */
   onChange(limit: TenantLimit): void;
 }
@@ -37,7 +39,7 @@ export class TenantLimits {
   /** Replaces the party of a new job, which has a `concurrency`, with the limit that its tenant's jobs share. */
   add(entry: Job): void {
     const party = entry.party!;
-    const limit = this.#byName.getOrInsertComputed(nameOf(party), () => new TenantLimit(party, this));
+    const limit = this.#byName.getOrInsertComputed(nameOfParty(party), () => new TenantLimit(party, this));
     entry.party = limit;
     limit.jobs++;
     if (!party.isRetry) limit.set(party.concurrency!, entry.offset);
@@ -50,12 +52,16 @@ export class TenantLimits {
   }
 
   release(limit: TenantLimit): void {
-    if (--limit.jobs === 0) this.#byName.delete(limit.name);
+    if (--limit.jobs === 0 && !this.listener.hasUnloaded()) this.#byName.delete(limit.name);
+  }
+
+  dropUnused(): void {
+    for (const { name, jobs } of this.#byName.values()) if (jobs === 0) this.#byName.delete(name);
   }
 }
 
 /** Neither an agentId nor a tenant has a control character. */
-function nameOf({ asker, tenant = '' }: Party): string {
+export function nameOfParty({ asker, tenant = '' }: Party): string {
   return `${asker}\n${tenant}`;
 }
 
@@ -84,7 +90,7 @@ export class TenantLimit implements Party {
   constructor(party: Party, limits: TenantLimits) {
     this.asker = party.asker;
     this.tenant = party.tenant;
-    this.name = nameOf(party);
+    this.name = nameOfParty(party);
     this.concurrency = party.concurrency!;
     this.openedAt = limits.listener.now();
     this.#limits = limits;

@@ -222,6 +222,7 @@ export class Assured {
     const mailboxes = mailboxesOf(this.#run.route!);
     for (let at = 0; at < mailboxes.length; at++) {
       const { slot, pressure } = mailboxes[at];
+      this.#table.noteCall(mailboxes[at]);
       if (pressure !== null) this.#backpressure.assured(pressure, this.#run.session!);
       if (pending.slots.includes(slot)) continue;
       pending.slots.push(slot);

@@ -16,7 +16,9 @@ export function taskLeft({ id }: { readonly id: string }): FlowbusError {
 }
 
 export function copyIsAway(mailbox: string): FlowbusError {
-  return unavailable(`The mailbox ${mailbox} waits for its copy on another node.`);
+  return unavailable(
+    `The mailbox ${mailbox} waits for its copy on another node. If that lasts, see "flowbus cluster".`,
+  );
 }
 
 export function cannotStore(mailbox: string): FlowbusError {
@@ -33,8 +35,9 @@ export function errorOfWrite(home: Home, code: ErrorCode): FlowbusError {
       `The mailbox ${notice.name} is full. Try again when some of its tasks have ended, or raise mailboxSize and mailboxMessages.`,
     );
   if (code !== 'MAILBOX_UNAVAILABLE') return new FlowbusError(code);
-  return replica === null || role.isOutranked || role.isClosed
-    ? notServedHere(notice.name)
+  if (replica === null || role.isOutranked || role.isClosed) return notServedHere(notice.name);
+  return replica.awaitsVote && notice.placement === undefined
+    ? unavailable(`The mailbox ${notice.name} is new, and waits until a majority of the nodes knows it.`)
     : copyIsAway(notice.name);
 }
 

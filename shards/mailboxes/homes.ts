@@ -137,6 +137,7 @@ export class Homes {
     const home = new Home(resources, number, notice, { ...NO_SETTINGS, ...record.wish }, wall, recent);
     home.mailbox.nextOffset = nextOffset;
     home.isUnserved = record.isUnserved === true;
+    home.gaps = record.gaps;
     home.awaySince = record.awaySince ?? home.awaySince;
     this.#byNumber.set(number, home);
     this.wake(home);

@@ -18,6 +18,8 @@ export class MailboxRef extends MailboxSubscriber {
   rival: MailboxRef | null = null;
   /** Rises whenever a home below this one is added or removed, while this one ranks first. */
   rivalChanges = 0;
+  /** See `MailboxTable.noteCall`. */
+  isCalled = false;
   /** The mark of the last route that it was added to. */
   routeMark = 0;
   /** The sync round in which its worker last announced it. */

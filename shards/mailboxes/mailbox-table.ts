@@ -39,6 +39,7 @@ export class MailboxTable {
   /** Workers that may have mailboxes, and have not sent their full list since this process began. */
   readonly #unheard: Set<number>;
   readonly #onAnnounced: (ref: MailboxRef) => void;
+  readonly #called: MailboxRef[] = [];
 
   /** `onAnnounced` is called whenever the highest-ranking home of a mailbox changes or is announced again. */
   constructor(exchange: Exchange, onAnnounced: (ref: MailboxRef) => void = () => {}) {
@@ -101,6 +102,19 @@ export class MailboxTable {
     let ref = this.#byName.get(name);
     while (ref !== undefined && ref.notice.node !== node) ref = ref.rival ?? undefined;
     return ref;
+  }
+
+  /** An agent waits for this mailbox. If its home is lost, it fails over before the idle ones. */
+  noteCall(ref: MailboxRef): void {
+    if (ref.isCalled || ref.notice.placement === undefined) return;
+    ref.isCalled = true;
+    this.#called.push(ref);
+  }
+
+  /** The mailboxes that were called since the last time. */
+  takeCalled(): MailboxRef[] {
+    for (const ref of this.#called) ref.isCalled = false;
+    return this.#called.splice(0);
   }
 
   /** The mailbox of an agent or a capability. */

@@ -103,7 +103,7 @@ export class StoredLimit {
     for (const home of this.#uncounted.keys()) {
       for (const entry of home.mailbox.entries()) {
         this.#uncounted.set(home, entry.offset + 1);
-        this.count(home, entry, 1);
+        if (!home.dormant?.has(entry.offset)) this.count(home, entry, 1);
         yield;
       }
       this.#uncounted.delete(home);

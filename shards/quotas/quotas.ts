@@ -1,5 +1,6 @@
 /** The quotas whose home is this node. They live in memory only: the calls of agents rebuild them at a new home. */
 
+import { FlowbusError } from '../../lib/errors.js';
 import type { QuotaPage, QuotaSummary } from '../../lib/telemetry/quotas.js';
 import { QUOTA_PERIOD, type QuotaAnswer, type QuotaCall, TICKET_RENEWAL } from '../../lib/wire/quota.js';
 import type { Waiting } from '../../lib/wire/task.js';
@@ -42,22 +43,28 @@ export class Quotas {
   #nodes: readonly string[];
   /** The nodes before one was lost. They reveal a takeover when an agent's first take has no epoch to compare. */
   #former: { nodes: readonly string[]; until: number } | null = null;
+  /** Whether another node has ever been a possible home. If not, none can have granted in this node's place. */
+  #hadOthers = false;
 
   constructor(parts: QuotaParts) {
     this.#parts = parts;
     this.#nodes = [parts.node];
   }
 
-  homeOf(name: string): string {
-    return heaviest(name, this.#nodes);
+  /** Null while this node is cut off from the majority, which has the quota. */
+  homeOf(name: string): string | null {
+    return this.#nodes.length === 0 ? null : heaviest(name, this.#nodes);
   }
 
-  /** Drops the quotas that now live elsewhere. Returns the nodes that are no longer connected. */
-  setConnected(others: readonly string[]): string[] {
+  /** Drops the quotas that now live elsewhere. Returns the nodes that are no longer among the possible homes. */
+  setHomes(nodes: readonly string[]): string[] {
     const { node } = this.#parts;
-    const lost = this.#nodes.filter((one) => one !== node && !others.includes(one));
-    if (lost.length > 0) this.#former = { nodes: this.#nodes, until: this.#parts.now() + TICKET_RENEWAL };
-    this.#nodes = [node, ...others];
+    const lost = this.#nodes.filter((one) => one !== node && !nodes.includes(one));
+    const until = this.#parts.now() + TICKET_RENEWAL;
+    if (this.#nodes.length === 0 && this.#hadOthers) this.#former = { nodes: [], until };
+    else if (lost.length > 0) this.#former = { nodes: this.#nodes, until };
+    this.#hadOthers ||= nodes.length > 1;
+    this.#nodes = nodes;
     for (const [name, entry] of this.#entries) if (this.homeOf(name) !== node) this.#drop(name, entry);
     return lost;
   }
@@ -70,8 +77,9 @@ export class Quotas {
     };
   }
 
-  /** Throws LIMIT_REACHED. */
+  /** Throws LIMIT_REACHED, or MAILBOX_UNAVAILABLE unless this node is the home. */
   call(holder: Holder, call: QuotaCall, reply: (answer: QuotaAnswer) => void): void {
+    if (this.homeOf(call.quota.name) !== this.#parts.node) throw noHome(call.quota.name);
     const now = this.#parts.now();
     const entry = this.#entries.get(call.quota.name) ?? this.#create(call.quota.name, holder.agentId, now);
     const { epoch } = entry.queue;
@@ -128,7 +136,9 @@ export class Quotas {
     this.#quotaShares.add(creator);
     const former = this.#former;
     const isTakenOver =
-      former !== null && now < former.until && heaviest(name, former.nodes) !== this.#parts.node;
+      former !== null &&
+      now < former.until &&
+      (former.nodes.length === 0 || heaviest(name, former.nodes) !== this.#parts.node);
     const entry = { queue: new TicketQueue(this.#ticketShares, isTakenOver, now), creator };
     this.#entries.set(name, entry);
     return entry;
@@ -154,6 +164,13 @@ export class Quotas {
     if (record.session !== session || record.state === 'offline') return 'gone';
     return record.state === 'online' ? 'online' : 'doubtful';
   }
+}
+
+function noHome(name: string): FlowbusError {
+  return new FlowbusError(
+    'MAILBOX_UNAVAILABLE',
+    `The quota ${name} is moving, or its node reaches no majority of the cluster. Try again in a moment.`,
+  );
 }
 
 export function mergeQuotaPages(pages: readonly QuotaPage[], missing: readonly string[]): QuotaPage {

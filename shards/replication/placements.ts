@@ -8,17 +8,19 @@
  * 3. The proposer fills its new copy before it proposes. So whichever proposal wins, two nodes have those messages.
  * 4. One proposal wins, see cluster/voting/ballots.ts. A home or copy that it leaves out is deleted, never merged.
  *
- * Rule 2 fails for a keeper whose disk has lost data. So a damaged keeper does not propose, see yielding.ts.
+ * Rule 2 fails for a keeper whose disk has lost data. So a damaged keeper does not propose, see yielding.ts. The first
+ * placement has no members before it, so it needs a majority of all nodes, see cluster/voting/founding.ts.
  *
  * The journal does not say whether a home has stopped. So a restarted home acks nothing before the next vote.
  */
 
-import type { MailboxNotice } from '../control/mailbox-notice.js';
+import { isCandidate, type MailboxNotice } from '../control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage } from '../control/messages.js';
 import { freshRef, PendingRequests } from '../control/pending-requests.js';
 import {
   damagedAt,
   diskIn,
+  FOUNDING_LIMIT,
   hasQuorum,
   isAmong,
   isDamaged,
@@ -82,7 +84,16 @@ export class Placements {
 
   /** See yielding.ts. */
   yields(home: Home): boolean {
-    return this.#yielding.applies(home, this.reach);
+    return (
+      this.#yielding.applies(home, this.reach) || this.#exchange.clock < (home.replica?.yieldsUntil ?? 0)
+    );
+  }
+
+  /** Whether the home and its copy are both damaged, so that each may have messages that the other lacks. */
+  sharesDamage({ notice }: Home): boolean {
+    const { placement } = notice;
+    if (placement === undefined || isCandidate(notice)) return false;
+    return isDamaged(placement, 'home', this.reach) && isDamaged(placement, 'copy', this.reach);
   }
 
   /** An older snapshot has mailboxes that were removed since. See yielding.ts. */
@@ -172,6 +183,12 @@ export class Placements {
   /** The winner comes as the control message `placed`. It may be another proposal. */
   propose(placement: Placement, wish: Placement): void {
     this.#tell({ t: 'propose', placement, wish });
+  }
+
+  /** Calls back if a majority of all nodes lets the home take `wish` as its first placement. */
+  askForFirst({ notice: { handle } }: Home, wish: Placement, onConfirmed: () => void): void {
+    const ref = this.#questions.add(0, (isConfirmed) => isConfirmed && onConfirmed(), FOUNDING_LIMIT);
+    this.#tell({ t: 'first-placement', ref, handle, placement: wish });
   }
 
   /** If a member knows a successor of the placement, that comes as `placed`. */

@@ -1,6 +1,9 @@
 /** The requests of a home to its copy. Each travels as a `consume` whose `CopyRequest` describes the fields. */
 import type { CopyRequest, HomeRecord, Lease } from '../control/consume-spec.js';
 
+/** As `keeps`, this lets a copy keep the messages that its home lacks. */
+export const KEEPS_ALL: readonly number[] = [0, Number.MAX_SAFE_INTEGER];
+
 interface OfMailbox {
   readonly record: HomeRecord;
   readonly keeps: readonly number[];

@@ -51,6 +51,8 @@ export class BegunWork implements Gate {
   #messages = 0;
   #subtasks = 0;
   #subtaskBytes = 0;
+  /** What the tasks that are not loaded yet have stored. Null until a takeover leaves some. */
+  #dormant: Footprint | null = null;
   /** When a step or a subtask of a running task was last refused for lack of room (monotonic ms). */
   readonly #refusedAt = new WeakMap<Task, number>();
 
@@ -62,8 +64,8 @@ export class BegunWork implements Gate {
 
   /** The messages of all open tasks and of their subtasks. Each takes memory for its index, wherever its bytes are. */
   get #allMessages(): number {
-    const { messages, jobs, spareMessages } = this.#home.mailbox;
-    return this.#byJob.size + messages - jobs - spareMessages + this.#subtasks;
+    const { messages, jobs, spareMessages, unloaded } = this.#home.mailbox;
+    return this.#byJob.size + (unloaded?.jobs ?? 0) + messages - jobs - spareMessages + this.#subtasks;
   }
 
   /** Whether the mailbox has used up its share of the node's memory. */
@@ -177,6 +179,13 @@ export class BegunWork implements Gate {
     if (steps.lasting === 0 && task.footprint === null) return;
     const footprint = task.footprint ?? this.#begin(task);
     this.#resize(footprint, steps.bytes + STEP_BYTES * steps.all.length, steps.all.length);
+  }
+
+  countDormant(bytes: number, messages: number): void {
+    if (messages === 0 && this.#dormant === null) return;
+    this.#dormant ??= { bytes: 0, messages: 0, subtasks: null };
+    this.#resize(this.#dormant, bytes, messages);
+    this.#home.mailbox.gate = this;
   }
 
   #begin(task: Task): Footprint {

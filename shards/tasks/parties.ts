@@ -1,23 +1,13 @@
-/** Finds the asker and tenant that a task counts for, and counts the waiting tasks of each. */
+/** Counts the waiting tasks of each asker and tenant. */
 
 import type { CountedMap } from '../../lib/queues/counted-map.js';
 import type { Backlog } from '../../lib/telemetry/jobs.js';
 import type { Mailbox } from '../mailbox-queue/mailbox.js';
-import type { Party } from '../mailbox-queue/party.js';
-import type { Head } from '../marks/mark.js';
+import { partyOf } from '../marks/mark.js';
 import type { Steps } from '../queues/chores.js';
 import type { Task } from './task.js';
 
 const MAX_LISTED = 10;
-
-/** A subtask that 0.1.0 has stored does not know its root's asker, and counts for its own. */
-export function partyOf({ task, lineage, round }: Head): Party {
-  const { tenant, tenantConcurrency: concurrency } = task;
-  const asker = lineage?.asker ?? task.asker;
-  return concurrency === undefined
-    ? { asker, tenant }
-    : { asker, tenant, concurrency, isRetry: Boolean(round) };
-}
 
 /** Counts on demand, so that tasks pay nothing for it. */
 export function* backlogOf(mailbox: Mailbox, byJob: CountedMap<number, Task>): Steps<Backlog | undefined> {

@@ -26,13 +26,15 @@ describe('A damaged node of three', function () {
   let cluster: ProxiedCluster;
   let tasks: Task[];
 
-  before(async () => {
+  async function start(): Promise<void> {
     cluster = new ProxiedCluster(['a', 'b', 'c']);
     // No failover hides the damage: each damaged node is back before its copy would take over.
     await cluster.start(['--shards=1', '--stop-delay=0s', '--failover-after=30s']);
     await (await join(cluster.members[0].url)).work(TO.capability, () => '');
     await closeAgents();
-  });
+  }
+
+  before(start);
   beforeEach(() => {
     tasks = [];
   });
@@ -59,10 +61,10 @@ describe('A damaged node of three', function () {
     await member.run!.exit();
   }
 
-  function damage({ name }: Member, how: keyof typeof DAMAGES): void {
+  function damage({ name }: Member, how: keyof typeof DAMAGES, input = TASKS / 2): void {
     const dir = journalDir(cluster.dataDirOf(name), 0);
     const path = segmentPath(dir, segmentsIn(dir).at(-1)!);
-    DAMAGES[how](path, readFileSync(path).lastIndexOf(`Input ${TASKS / 2}.`));
+    DAMAGES[how](path, readFileSync(path).lastIndexOf(`Input ${input}.`));
   }
 
   async function expectAllResults({ url }: Member): Promise<void> {
@@ -182,5 +184,17 @@ describe('A damaged node of three', function () {
     );
     await until('its name', async () => (await home.metric('flowbus_damaged_mailbox')) === 1);
     assert.match((await check(home)).out, /No node had a whole copy of 1 mailbox.*capability:review/);
+  });
+
+  it('loses no task that one of two damaged keepers still has', async () => {
+    await cluster.stop();
+    await start();
+    const { home, copy, witness } = await roles();
+    await ask(witness);
+    await Promise.all([kill(home), kill(copy)]);
+    damage(home, 'a shortened file', TASKS / 2);
+    damage(copy, 'a lost sector', TASKS / 4);
+    await Promise.all([home.start(), copy.start()]);
+    await expectAllResults(witness);
   });
 });

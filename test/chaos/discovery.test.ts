@@ -259,7 +259,7 @@ describe('mesh', function () {
     const again = await startMember('b', options);
     await until('it is back', () => isWhole([a, again]));
     assert.equal(again.mesh.peerId, peerId);
-    assert.equal(a.mesh.nodes()[1].incarnation, before.incarnation + 1);
+    assert.ok(a.mesh.nodes()[1].incarnation > before.incarnation);
     await exchange([a, again]);
   });
 

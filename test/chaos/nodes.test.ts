@@ -82,6 +82,7 @@ describe('mesh, with nodes in processes of their own', function () {
       const answer = await ask(child);
       assert.deepEqual(answer.wrong, []);
       assert.ok((answer.received ?? 0) > 0);
+      const { incarnation } = a.mesh.nodes()[1];
       await kill(child);
       const sent = a.gateway.life('b')?.sent ?? 0;
       await until('more waits', () => (a.gateway.life('b')?.sent ?? 0) > sent);
@@ -92,7 +93,7 @@ describe('mesh, with nodes in processes of their own', function () {
       // The unacked numbers for the killed process were handed back.
       assert.ok(a.gateway.lost.length > 0);
       assert.deepEqual(a.gateway.wrong, []);
-      assert.equal(a.mesh.nodes()[1].incarnation, 2);
+      assert.ok(a.mesh.nodes()[1].incarnation > incarnation);
     } finally {
       clearInterval(timer);
     }

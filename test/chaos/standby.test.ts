@@ -6,7 +6,7 @@ import { journalDir, segmentPath, segmentsIn } from '../../shards/journal/direct
 import { closeAgents, join } from '../integration/broker/node.js';
 import type { Member } from '../integration/member.js';
 import { until } from '../support/until.js';
-import { descendantsOf } from './process-tree.js';
+import { descendantsOf, signalAll } from './process-tree.js';
 import { PATIENT, ProxiedCluster } from './proxied-cluster.js';
 
 const TO = { capability: 'echo' };
@@ -79,6 +79,29 @@ describe('A large mailbox on three nodes', function () {
     await start(320, '--shards=4');
     await claimStandby();
     await expectAllResults(witness);
+  });
+
+  it('finishes filling its new copy before its home stops', async () => {
+    await start(320, '--shards=1', '--failover-after=30s');
+    const frozen = descendantsOf(witness.pid);
+    signalAll(frozen, 'SIGSTOP');
+    copy.run!.child.kill('SIGTERM');
+    await until('the missing copy', async () => (await home.nodes())[0].uncopied === 1, PATIENT);
+    home.run!.child.kill('SIGTERM');
+    await until(
+      'the end of its agents',
+      () =>
+        home.nodes().then(
+          () => false,
+          () => true,
+        ),
+      PATIENT,
+    );
+    signalAll(frozen, 'SIGCONT');
+    await Promise.all([home.run!.exit(), copy.run!.exit()]);
+    await copy.start();
+    await expectAllResults(witness);
+    assert.equal((await witness.nodes())[0].mailboxes, 1);
   });
 
   it('fills a standby again whose file was shortened, and that node can then take over', async () => {

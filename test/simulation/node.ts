@@ -523,6 +523,8 @@ export class SimulatedNode {
     // No simulated mailbox is large, so three of four seeds give standbys to small ones.
     const { feeds } = shard.mailboxes.relocation;
     if (feeds !== null && this.#world.seed % 4 > 0) feeds.limits = { bytes: 1, messages: 1, age: 100 };
+    if (this.#world.seed % 5 > 0)
+      shard.mailboxes.relocation.copies.cataloging.limits = { messages: 1, age: 100 };
     const names = this.#workers.map((_, worker) => String(worker));
     const { http, webSocket } = openConnections(boot, shard, {
       telemetry: new SharedTelemetry(buffer, this.#segment.metrics(0).offset, names),

@@ -11,6 +11,7 @@ const INTERVAL = 2000;
 const FAULTS: ReadonlySet<ClusterProblem['event']> = new Set([
   'node-down',
   'node-sick',
+  'disk-slow',
   'trouble',
   'broken-link',
   'mailboxes-wait',

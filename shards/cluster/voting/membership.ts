@@ -41,11 +41,11 @@ import type { RemoteNode } from '../remote-node.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
 import { type ReplaceFile, Stamps, type StampsByDisk } from './stamps.js';
 import { Voter } from './voter.js';
-import { countByMember, lossOf, outlookOf, waitingIn, withWaiting } from './waiting.js';
+import { countByMember, lossOf, outlookOf, placementOf, waitingIn, withWaiting } from './waiting.js';
 
 const LOST_FILE = 'lost';
 /** A status names at most this many lost members, the latest ones, and as many broken connections. It must fit into a frame. */
-const MAX_LISTED = 16;
+export const MAX_LISTED = 16;
 const MAX_SEEN = 4096;
 /** A review reads all mailboxes, so it gathers their changes for this long (ms). */
 const REVIEW_DELAY = 1000;
@@ -213,8 +213,9 @@ export class Membership {
   isAwaited(handle: number): boolean {
     const { table } = this.#parts;
     const notice = table.find(handle)?.notice;
-    if (notice?.placement === undefined) return false;
-    const { name, store, placement } = notice;
+    const placement = notice && placementOf(notice, table, this.reach);
+    if (notice === undefined || placement === undefined) return false;
+    const { name, store } = notice;
     const copy = table.named(nameOfCopy({ name, copyOf: nodeOf(placement.home), store }));
     return copy !== undefined || outlookOf(placement, this.reach) === 'waiting';
   }
@@ -235,14 +236,19 @@ export class Membership {
     const { table, foreign } = this.#parts;
     const notice = table.find(handle)?.notice;
     const location = foreign.location(handle);
-    if (notice?.placement === undefined || location === undefined) return null;
-    const isOutdated = supersedes(table.named(notice.name)!.notice.placement, notice.placement);
+    const placement = notice && placementOf(notice, table, this.reach);
+    if (placement === undefined || location === undefined) return null;
+    const first = table.named(placement.name)!.notice;
+    const isOutdated =
+      notice!.placement === undefined
+        ? first !== notice && isAmong(placement.home, this.reach.lost)
+        : supersedes(first.placement, placement);
     // A damaged node has lost this home, see lost-mailboxes.ts. Now its copy is damaged or lost too.
     const isGivenUp =
       isAmong(location.node, this.reach.present) &&
-      isDamaged(notice.placement, 'home', this.reach) &&
-      !yields(notice.placement, 'home', this.reach);
-    if (!isOutdated && !isGivenUp && outlookOf(notice.placement, this.reach) !== 'emptied') return null;
+      isDamaged(placement, 'home', this.reach) &&
+      !yields(placement, 'home', this.reach);
+    if (!isOutdated && !isGivenUp && outlookOf(placement, this.reach) !== 'emptied') return null;
     return foreign.forget(location.node, location.handle) ?? null;
   }
 

@@ -101,7 +101,7 @@ export class ReachWatch {
       listsAll: hosts.filter(({ status }) => status!.sick === undefined).map(memberOfNode),
       awaited: isSettled ? unheard.filter((node) => disconnectedFor(node) < patience) : null,
       lost,
-      allVote: this.#allVote(others, now) && this.hasJoined,
+      allVote: this.#allVote(others, now),
       hearsAll,
       stepsDown: stepsDownFor !== undefined,
       trouble: troubleOf(isLost, isAlone, stepsDownFor) ?? troubleOfHealth(health),

@@ -1,10 +1,13 @@
 /** Finds the mailboxes that cannot go on without absent members, and what happens if those are declared lost. */
 import type { ClusterNode, NodeLoss } from '../../../lib/mesh.js';
+import { nameOfCopy } from '../../control/consume-spec.js';
+import type { MailboxNotice } from '../../control/mailbox-notice.js';
 import {
   hasQuorum,
   isAmong,
   type Keeper,
   type Member,
+  memberOf,
   membersOf,
   nodeOf,
   type Placement,
@@ -38,11 +41,30 @@ export function outlookOf(placement: Placement, reach: Reach): Outlook {
   return hasQuorum(placement, reach) && keepers.some(canServe) ? 'resumed' : 'waiting';
 }
 
+/** The placement of a home. An absent home without one gets a stand-in with no witness, and is its own copy if none is known. */
+export function placementOf(
+  notice: MailboxNotice,
+  table: MailboxTable,
+  { present }: Reach,
+): Placement | undefined {
+  const { name, kind, node, disk, store, epoch, placement } = notice;
+  if (placement !== undefined || kind === 'copy' || disk === undefined) return placement;
+  const home = memberOf(node, disk);
+  if (isAmong(home, present)) return undefined;
+  const kept = table.named(nameOfCopy({ name, copyOf: node, store }))?.notice;
+  const copy = kept?.disk === undefined ? home : memberOf(kept.node, kept.disk);
+  return { name, id: '', epoch, home, copy, witness: null, homeStore: '', copyStore: '' };
+}
+
 export function* waitingIn(table: MailboxTable, reach: Reach): Steps<Placement[]> {
   const waiting: Placement[] = [];
   for (const ref of table.all()) {
-    const { name, placement } = ref.notice;
-    if (placement !== undefined && table.named(name) === ref && outlookOf(placement, reach) === 'waiting')
+    const placement = placementOf(ref.notice, table, reach);
+    if (
+      placement !== undefined &&
+      table.named(placement.name) === ref &&
+      outlookOf(placement, reach) === 'waiting'
+    )
       waiting.push(placement);
     yield;
   }
@@ -56,7 +78,7 @@ export function* countByMember(
 ): Steps<Map<Member, number>> {
   const counts = new Map<Member, number>();
   for (const placement of waiting) {
-    for (const member of membersOf(placement))
+    for (const member of new Set(membersOf(placement)))
       if (!isAmong(member, present) && !isAmong(member, lost))
         counts.set(member, (counts.get(member) ?? 0) + 1);
     yield;

@@ -15,7 +15,7 @@ import type { AdminRights } from '../../../lib/security/admin-rights.js';
 import { rightsOfCluster } from '../../../lib/security/cluster-rights.js';
 import { activityPage } from '../../admin/activity-page.js';
 import { rebalanceAgents } from '../../admin/agent-moves.js';
-import { expectAnswer, mergePartialCopies } from '../../admin/answers.js';
+import { expectAnswer, mergePartialMailboxes } from '../../admin/answers.js';
 import { canAnswer } from '../../archive/recall.js';
 import { readBlock, type TelemetryReader } from '../../telemetry/block.js';
 import { C } from '../../telemetry/counters.js';
@@ -304,18 +304,18 @@ async function declareLost({ query }: HttpCall, { context }: HttpApi) {
   if (nodes.length === 0 || nodes.length > MAX_LOST || nodes.some((node) => !/^\S{1,64}$/.test(node)))
     throw badParameter('node', `must be the name of a node, and appear 1 to ${MAX_LOST} times`);
   const isDryRun = flagOf(query, 'dryRun') ?? false;
-  // The declaration lets these copies take over, so they are counted first.
-  const { count, names, members } = await partialCopiesOf(nodes, context);
+  // The declaration ends the wait of these mailboxes, so they are counted first.
+  const { count, names, members } = await partialMailboxesOf(nodes, context);
   return { ...(await context.cluster.declareLost(nodes, isDryRun, members)), partial: { count, names } };
 }
 
-/** Only the shard of a copy knows whether it has all archived tasks. */
-async function partialCopiesOf(homes: string[], { cluster, queries }: HttpApi['context']) {
+/** Only the shard of a mailbox knows whether it has all archived tasks. */
+async function partialMailboxesOf(homes: string[], { cluster, queries }: HttpApi['context']) {
   const nodes = (await cluster.nodes()).filter(canAnswer);
   const answers = await Promise.all(
     nodes.map(({ node }) => queries.one(node, { op: 'archive-partial', homes })),
   );
-  return mergePartialCopies(answers.filter((answer) => answer.op === 'archive-partial'));
+  return mergePartialMailboxes(answers.filter((answer) => answer.op === 'archive-partial'));
 }
 
 async function rebalance({ query }: HttpCall, { context }: HttpApi): Promise<Rebalance> {

@@ -5,11 +5,14 @@ import type { MailboxReplica } from '../../mailboxes/replica.js';
 import { Role } from '../../mailboxes/role.js';
 import type { Exchange } from '../../routing/exchange.js';
 import type { Placements } from '../placements.js';
+import { KEEPS_ALL } from '../requests.js';
 import type { Messenger } from './messenger.js';
 import type { Replicas } from './replicas.js';
 
 /** A restarted gateway has this long (ms) to bring the news that a handover has worked. */
 const RELINK_WAIT = 5000;
+/** A damaged home does not know how much its copy has to fill in, so it waits this long (ms) at least. */
+const YIELD_WAIT = 60_000;
 /** A copy that takes over fills a copy of its own first. Its old home expects at least this many bytes per ms. */
 const SLOWEST_FILL = 2000;
 
@@ -42,6 +45,28 @@ export class Handovers {
     for (const leases = leasesOf(home.mailbox); leases.length > 0 && sent < most; sent++)
       messenger.tell(0, { ...request, leases: leases.splice(0, LEASES_PER_REQUEST) });
     return sent;
+  }
+
+  /**
+   * A damaged home has added its messages to those of its damaged copy. Only that copy has all that is left, so it is to
+   * take over, and the home proposes nothing meanwhile.
+   */
+  leaveToCopy(replica: MailboxReplica): void {
+    const { exchange, messenger } = this.#parts;
+    const { home, place } = replica;
+    replica.yieldsUntil = exchange.clock + YIELD_WAIT + home.mailbox.bytes / SLOWEST_FILL;
+    replica.isInDoubt = true;
+    const { epoch: whole, node: prefer } = place!.notice;
+    const record = messenger.recordOf(home);
+    messenger.tell(0, {
+      kind: 'takeOver',
+      record,
+      keeps: KEEPS_ALL,
+      avoid: null,
+      prefer,
+      whole,
+      isFresh: false,
+    });
   }
 
   /** A copy that has taken over announces itself. A candidate may die or be cut off before that. */

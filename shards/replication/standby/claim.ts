@@ -1,10 +1,11 @@
 /** Before a standby becomes a copy, its node seals it, and the home checks that each message in it is its own. */
 import { FlowbusError } from '../../../lib/errors.js';
+import { CHECKSUMS_PER_STEP } from '../../mailbox-queue/entry-block.js';
 import { OffsetIndex, type OffsetRange } from '../../mailbox-queue/offset-index.js';
 import type { Home } from '../../mailboxes/home.js';
 import type { Claim } from '../../mailboxes/replica.js';
-import type { Chores, Steps } from '../../queues/chores.js';
-import { type AskStandby, checksumOf, compare, digestWith } from './comparing.js';
+import { type Chores, LONG_STEP, type Steps } from '../../queues/chores.js';
+import { type AskStandby, compare, digestWith } from './comparing.js';
 
 const CHORE = 'claiming a standby';
 
@@ -17,38 +18,27 @@ export async function prepareClaim(
 ): Promise<Claim> {
   // Messages may leave the mailbox before the answer comes.
   const checksums = new OffsetIndex<number>();
-  const hasRepeats = await chores.run(CHORE, collect(home, checksums));
+  const { mailbox } = home;
+  await chores.run(CHORE, mailbox.visitChecksums(checksums.set.bind(checksums)));
   try {
     const { has, seal } = await compare(ask, node, 'seal', home, checksums);
     if (seal !== undefined && seal.digest === (await chores.run(CHORE, digestOf(has, checksums))))
-      return { state: 'sealed', node, seal: seal.id, has, hasRepeats };
+      return { state: 'sealed', node, seal: seal.id, has, hasRepeats: mailbox.hasHandedOut };
   } catch (error) {
     if (!(error instanceof FlowbusError)) throw error;
   }
   return { state: 'failed' };
 }
 
-/** Returns whether any message is flagged as a repeat. */
-function* collect({ mailbox }: Home, checksums: OffsetIndex<number>): Steps<boolean> {
-  const end = mailbox.nextOffset;
-  let hasRepeats = false;
-  for (const entry of mailbox.entries()) {
-    if (entry.offset >= end) break;
-    checksums.set(entry.offset, checksumOf(entry));
-    hasRepeats ||= entry.repeated;
-    yield;
-  }
-  return hasRepeats;
-}
-
 function* digestOf(ranges: readonly OffsetRange[], checksums: OffsetIndex<number>): Steps<number | null> {
   let digest = 0;
+  let count = 0;
   for (const [from, to] of ranges)
     for (let offset = from; offset < to; offset++) {
       const checksum = checksums.get(offset);
       if (checksum === undefined) return null;
       digest = digestWith(digest, offset, checksum);
-      yield;
+      if (++count % CHECKSUMS_PER_STEP === 0) yield LONG_STEP;
     }
   return digest;
 }

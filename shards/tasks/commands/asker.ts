@@ -91,7 +91,8 @@ function turnBeforeOf(
 
 /** Answers when the cancels are safe too, so that the asker reads no replaced task as waiting. */
 function createReplacing(index: TaskIndex, head: Head, { caller, call }: Query<AskCall>, reply: Reply): void {
-  const { replacements } = index;
+  const { replacements, home } = index;
+  home.dormant?.loadTied('key', call.key!);
   const { replace, delay, earlier } = replacements.plan(head, call);
   Object.assign(head.task, { replace });
   const task = index.create(head, { ...call, delay }, waitingParentOf(caller));

@@ -108,6 +108,7 @@ export class Promises implements PromiseHooks, ValueListener {
   }
 
   onValue(home: Home, state: ValueState): void {
+    home.dormant?.resolved(state.name);
     for (const wait of this.waits.for(home, state)) {
       this.#setDue(wait);
       this.#host.onDue(wait.task);
@@ -115,6 +116,7 @@ export class Promises implements PromiseHooks, ValueListener {
   }
 
   isOwed(home: Home, state: ValueState): boolean {
+    if (home.dormant?.awaits(state.name)) return true;
     const waits = this.waits.for(home, state).values();
     return waits.some(({ task, at }) => at < state.expiresAt && !hasEnded(task.record));
   }

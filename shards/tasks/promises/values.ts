@@ -160,7 +160,8 @@ export class Values {
       if (value === null) return;
       const { home, stored } = value;
       // A home that still loads its messages does not know all tasks that wait.
-      if (home.role !== Role.restoring && this.#hasExpired(home, stored!.state, now)) this.#drop(value);
+      const isLoaded = home.role !== Role.restoring && home.dormant === null;
+      if (isLoaded && this.#hasExpired(home, stored!.state, now)) this.#drop(value);
       else this.#expiries.push(value, now + PAUSE);
     }
   }

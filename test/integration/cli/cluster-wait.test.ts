@@ -40,6 +40,22 @@ describe('flowbus cluster wait', function () {
       }
     });
 
+  it('says what it waits for', async () => {
+    const server = await TestApi.open();
+    try {
+      const node = { node: 'a', state: 'alive', replicas: 1, uncopied: 2 };
+      server.joinCluster().nodes = [node as ClusterNode];
+      const command = new Command(['cluster', 'wait'], server.url('/'));
+      await until('the reason', () =>
+        command.err.includes('waiting, because a has no copies of 2 mailboxes'),
+      );
+      node.uncopied = 0;
+      assert.equal(await command.exit(), 0);
+    } finally {
+      await server.close();
+    }
+  });
+
   it('waits for a mesh worker that is down', async () => {
     const server = await TestApi.open();
     try {
@@ -88,10 +104,10 @@ describe('flowbus cluster wait', function () {
     assert.equal(await wait(a.url).exit(), 1);
     assert.equal(await check(a.url).exit(), 1);
 
-    // After its restart, b does not know that c had retired. In doubt it waits, but raises no alarm.
+    // After its restart, b learns from a that c had retired.
     await b.start();
     await untilComplete([a, b]);
-    assert.equal(await wait(b.url).exit(), 1);
+    assert.equal(await wait(b.url).exit(), 0);
     assert.equal(await check(b.url).exit(), 0);
   });
 });

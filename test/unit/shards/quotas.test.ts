@@ -130,9 +130,9 @@ describe('the rule of a quota', () => {
     it(`lets running calls report back when ${sign} shows a takeover`, () => {
       begin({ concurrency: 2 });
       if (sign === 'a lost node') {
-        home.setConnected([...'bcdefgh']);
+        home.setHomes([...'abcdefgh']);
         assert.notEqual(home.homeOf('q'), 'a');
-        home.setConnected([]);
+        home.setHomes(['a']);
       }
       for (const ticket of 'ab') take(ticket, sign === 'an epoch' ? { epoch: 'former' } : {});
       pass(4750);
@@ -144,7 +144,7 @@ describe('the rule of a quota', () => {
   it('sends its waiters on when another node becomes the home', () => {
     begin({ concurrency: 1 });
     for (const ticket of 'ab') take(ticket);
-    home.setConnected([...'bcdefgh']);
+    home.setHomes([...'abcdefgh']);
     assert.deepEqual([repeats.length, home.list().total], [1, 0]);
   });
 

@@ -63,6 +63,10 @@ describe('the findings of a check', () => {
     assert.deepEqual(found({}, sick, {}), ['node-sick b']);
   });
 
+  it('name a slow disk', () => {
+    assert.deepEqual(found({}, {}, { slowFlush: 2000 }), ['disk-slow c']);
+  });
+
   it('name the clock that differs from the others, also on the node that was asked', () => {
     assert.deepEqual(found({}, { clockAhead: 4000 }, { clockAhead: -900 }), []);
     assert.deepEqual(found({}, { clockAhead: 3 }, { clockAhead: -600_000 }), ['clock-wrong c']);

@@ -10,10 +10,12 @@ describe('A home that has started while its copy is away', () => {
   const archive = { generation: 0, hasGaps: true };
   const exchange = {
     clock: 0,
+    wall: { now: Date.now },
     chores: new Chores(),
     settings: { node: 'a', slot: 0, shards: 1, workers: 2 },
   };
   let listed: string[];
+  let lost: string[];
   let recall: ArchiveRecall;
 
   function place(copy: string, witness: string): void {
@@ -32,13 +34,15 @@ describe('A home that has started while its copy is away', () => {
 
   beforeEach(() => {
     listed = ['a', 'c', 'd'];
+    lost = [];
+    archive.hasGaps = true;
     place('b', 'c');
     recall = new ArchiveRecall({
       exchange,
       archive,
       table: { isComplete: true, inSlot: () => [{ home: { notice: { placement } } }] },
       cluster: { nodes: async () => listed.map((node) => ({ node, state: 'alive', protocol: 2 })) },
-      lostMembers: () => [],
+      members: () => ({ present: [], lost }),
       askToOffer: async () => ({ isDone: true }),
     } as unknown as RecallParts);
   });
@@ -59,7 +63,16 @@ describe('A home that has started while its copy is away', () => {
     assert.equal(await isOver(), true);
   });
 
-  it('gives that node up after five minutes', async () => {
+  it('waits until that node is declared lost, however long', async () => {
+    assert.equal(await isOver(), false);
+    exchange.clock += 86_400_000;
+    assert.equal(await isOver(), false);
+    lost.push(memberOf('b'));
+    assert.equal(await isOver(), true);
+  });
+
+  it('gives that node up after five minutes, if its archive has no gap', async () => {
+    archive.hasGaps = false;
     assert.equal(await isOver(), false);
     exchange.clock += 300_000;
     assert.equal(await isOver(), true);

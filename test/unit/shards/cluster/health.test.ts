@@ -50,6 +50,17 @@ describe('The health of a node', () => {
     await node.pass(2000);
   });
 
+  it('reports a slow disk once three flushes in a row were slow, and stays well', async () => {
+    node.probeTime = 2000;
+    await node.pass(4000);
+    assert.equal(node.health.status.slowFlush, undefined);
+    await node.pass(7000);
+    assert.deepEqual([node.health.status.slowFlush, node.health.sickness], [2000, null]);
+    node.probeTime = 0;
+    await node.pass(2000);
+    assert.equal(node.health.status.slowFlush, undefined);
+  });
+
   for (const [fault, symptoms, reason] of [
     ['a full disk', { disk: full }, /disk is full/],
     ['a read-only disk', { isReadOnly: true }, /disk refuses writes/],

@@ -1,9 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { nackPayload } from '../../../../lib/wire/delivery.js';
-import { nameOf } from '../../../../shards/control/consume-spec.js';
-import { HomeSlots } from '../../../../shards/mailboxes/home-slots.js';
-import type { Node } from '../cluster.js';
 import { publishAssured, spec } from '../two-shards.js';
 import {
   ack,
@@ -285,42 +282,6 @@ describe('mailboxes with a copy on another node (long)', () => {
     cluster.way(holder.name, 'b').stuck = false;
     await answered(consuming);
     await runUntil(() => copy.byOffset.size === 1);
-  });
-
-  it('get a copy even if another shard of their node was their home before', async () => {
-    withoutVotes();
-    const { nodes, consumer } = await replicated();
-    const [, b] = nodes;
-    const slots = new HomeSlots(2);
-    let name = '';
-    let holder: Node | undefined;
-    let slot = -1;
-    for (let n = 100; slot < 0; n++) {
-      await consume(consumer, 'g', `work${n}.*`);
-      name = `group:g:work${n}.*`;
-      const ref = b.gateway.mailboxes.table.named(name)!;
-      holder = nodes.find((node) => copiesOf(node, name).length > 0)!;
-      const copy = { ...spec(consumer.session, '', name), kind: 'copy' as const, name: holder.name };
-      if (ref.notice.node === 'b' && slots.ofName(nameOf(copy)) !== ref.slot) slot = ref.slot;
-    }
-    const other = nodes.find((node) => node !== holder && node !== b)!;
-    for (const node of [holder!, other]) cluster.cut('b', node.name);
-    holder!.gateway.onNode('b', 'dead');
-    await cluster.run();
-    cluster.link('b', holder!.name);
-    await cluster.run();
-    // The old home on `b` is closed. Now a copy is made on the other shard of `b`, and takes over.
-    cluster.cut(holder!.name, other.name);
-    holder!.gateway.onNode(other.name, 'dead');
-    await runUntil(() => copiesOf(b, name)[0]?.notice.handle >>> 24 === 1 - slot);
-    await runUntil(() => b.gateway.mailboxes.table.named(name)!.notice.epoch > 2);
-    cluster.cut('b', holder!.name);
-    b.gateway.onNode(holder!.name, 'dead');
-    cluster.link('b', other.name);
-    await runUntil(() => copiesOf(other, name).some(({ record }) => record.copyOf === 'b'));
-    const publisher = open(b, 0, 'own');
-    await assured(publisher, `${name.slice('group:g:'.length, -1)}x`, '1');
-    assert.deepEqual(publisher.sink.stored, ['1=1']);
   });
 
   it('leave no copy behind when they close before the copy is confirmed', async () => {

@@ -1,13 +1,12 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { mock } from 'node:test';
-import { AT_WORK, nackPayload, ROLL_CALL } from '../../../../lib/wire/delivery.js';
+import { AT_WORK, NO_OFFSET, nackPayload, ROLL_CALL } from '../../../../lib/wire/delivery.js';
+import type { MailboxRef } from '../../../../shards/mailboxes/mailbox-ref.js';
 import type { PendingWrite } from '../../../../shards/mailboxes/pending-write.js';
 import { until } from '../../../support/until.js';
 import type { Node } from '../cluster.js';
-import { noticesOf } from '../notices.js';
 import { publishAssured, spec } from '../two-shards.js';
-import { publish } from '../wires.js';
 import {
   ack,
   answered,
@@ -19,7 +18,6 @@ import {
   copiesOf,
   eachWithCluster,
   end,
-  groupOn,
   held,
   kill,
   open,
@@ -90,7 +88,9 @@ describe('mailboxes whose copy takes over', () => {
       const { consumer, rival, tag, pattern, offset } = await takeOver(false);
       await ack(consumer, tag, offset, AT_WORK);
       await consume(rival, 'g', pattern, { prefetch: 1 });
-      assert.deepEqual([consumer.sink.texts, consumer.sink.recalls, rival.sink.texts], [['1', '1'], [], []]);
+      // After some milliseconds, the idle rival makes the home ask for jobs that have not started.
+      const recalls = consumer.sink.recalls.filter((one) => one.offset !== NO_OFFSET);
+      assert.deepEqual([consumer.sink.texts, recalls, rival.sink.texts], [['1', '1'], [], []]);
       await ack(consumer, tag, offset);
       assert.deepEqual(rival.sink.texts, ['2']);
     });
@@ -159,8 +159,9 @@ describe('mailboxes whose copy takes over', () => {
       const settle = writer.settle.bind(writer);
       mock.method(writer, 'settle', (pendingWrite: PendingWrite) => {
         settle(pendingWrite);
-        relocation.copies.heardMajority([]);
-        relocation.copies.nodeGone('b');
+        // The node of the home seems to be back with another disk.
+        const { notice } = holder.shards[0].table.named(name)!;
+        relocation.copies.announced({ notice: { ...notice, epoch: 2, disk: '00000000' } } as MailboxRef);
       });
     }
     holder.isFull = true;
@@ -169,64 +170,17 @@ describe('mailboxes whose copy takes over', () => {
     assert.equal(held(holder), 1);
   });
 
-  it('merge without duplicates when the old node returns', async () => {
-    withoutVotes();
-    const { consumer, publisher, name, topic, tag } = await replicated();
-    await assured(publisher, topic, '1', '2', '3');
-    await kill('b');
-    await assured(publisher, topic, '4');
-    const b = await cluster.add('b', 2, copiedSettingsOf('b'));
-    assert.equal(held(b), 3);
-    cluster.link('a', 'b');
-    cluster.link('b', 'c');
-    await cluster.run();
-    assert.equal(b.shards.flatMap((shard) => noticesOf(shard).filter((one) => one.name === name)).length, 0);
-    assert.equal(total(), 4);
-    for (const { offset } of consumer.sink.got.splice(0)) await ack(consumer, tag, offset);
-    assert.equal(total(), 0);
-    assert.deepEqual(
-      cluster.nodes.flatMap((node) => copiesOf(node, name)).map(({ byOffset }) => byOffset.size),
-      [0],
-    );
-  });
-
-  it('merge the messages of an old copy that takes over after a newer one', async () => {
-    withoutVotes();
+  it('get no further message in a copy that has refused one', async () => {
     const { nodes, publisher, name, topic } = await replicated();
     const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
-    const [other] = nodes.filter((node) => node !== holder && node.name !== 'b');
-    await assured(publisher, topic, '1', '2');
-    cluster.cut('b', holder.name);
-    cluster.named('b').gateway.onNode(holder.name, 'dead');
-    await runUntil(() => copiesOf(other, name)[0]?.byOffset.size === 2);
-    end('b');
-    await cluster.run();
-    other.gateway.onNode('b', 'dead');
-    await cluster.run();
-    holder.gateway.onNode('b', 'dead');
-    await cluster.run();
-    assert.deepEqual([held(holder), held(other)], [0, 2]);
-  });
-
-  it('come from the whole copy, if their node dies while it fills a new one', async () => {
-    withoutVotes();
-    const { nodes, publisher, name, topic } = await replicated();
-    const [holder] = nodes.filter((node) => copiesOf(node, name).length > 0);
-    const [other] = nodes.filter((node) => node !== holder && node.name !== 'b');
-    await assured(publisher, topic, '1', '2');
-    other.isFull = true;
-    cluster.cut('b', holder.name);
-    cluster.named('b').gateway.onNode(holder.name, 'dead');
-    await runUntil(() => copiesOf(other, name)[0]?.record.epoch === 2);
-    end('b');
-    other.isFull = false;
-    const nodeOfHome = () => other.gateway.mailboxes.table.named(name)?.notice.node;
-    other.gateway.onNode('b', 'dead');
-    await checkAfter(5000);
-    assert.equal(nodeOfHome(), 'b');
-    holder.gateway.onNode('b', 'dead');
-    await runUntil(() => copiesOf(other, name).every(({ record }) => record.copyOf !== 'b'));
-    assert.deepEqual([nodeOfHome(), held(holder), held(other)], [holder.name, 2, 0]);
+    // The home hears of no refusal, so it sends on.
+    cluster.way(holder.name, 'b').stuck = true;
+    holder.isFull = true;
+    await assured(publisher, topic, 'a part');
+    holder.isFull = false;
+    await checkAfter(1100);
+    await assured(open(cluster.named('b'), 0, 'own'), topic, 'its job');
+    assert.equal(copiesOf(holder, name)[0].byOffset.size, 0);
   });
 
   it('leave no half-filled copy behind, if their home restarts and goes back to the old one', async () => {
@@ -391,55 +345,5 @@ describe('mailboxes whose copy takes over', () => {
     consumer.node.shards[consumer.slot].consuming.leave(consumer.session, tag);
     await assured(publisher, topic, 'new');
     assert.deepEqual(late.sink.texts, ['new']);
-  });
-
-  it('merge after running on two nodes, and keep the copy of the winning home', async () => {
-    withoutVotes();
-    const { nodes, publisher, name, topic } = await replicated();
-    await assured(publisher, topic, '1', '2', '3');
-    for (const node of ['a', 'c']) cluster.cut('b', node);
-    for (const { name: node, gateway } of nodes) if (node !== 'b') gateway.onNode('b', 'dead');
-    await cluster.run();
-    await assured(publisher, topic, '4');
-    assert.deepEqual(publisher.sink.stored, ['1=1', '2=1', '3=1', '4=1']);
-    for (const node of ['a', 'c']) cluster.link('b', node);
-    await cluster.run();
-    assert.equal(total(), 4);
-    assert.deepEqual(
-      nodes.flatMap((node) => copiesOf(node, name)).map(({ byOffset }) => byOffset.size),
-      [4],
-    );
-  });
-
-  it('return to a node that could not hand over all messages, and include those messages', async () => {
-    withoutVotes();
-    const [a, b] = [
-      await cluster.add('a', 1, copiedSettingsOf('a')),
-      await cluster.add('b', 1, copiedSettingsOf('b')),
-    ];
-    cluster.link('a', 'b');
-    await cluster.run();
-    const consumer = open(b, 0, 'consumer');
-    const { name, topic, tag } = await groupOn('b', consumer, { maxMessages: 3, prefetch: 1 });
-    await assured(consumer, topic, '1', '2', '3');
-    cluster.cut('a', 'b');
-    a.gateway.onNode('b', 'left');
-    await ack(consumer, tag, consumer.sink.got[0].offset);
-    publish(b.shards[0], consumer.session, topic, 2);
-    await cluster.run();
-    cluster.link('a', 'b');
-    await runUntil(() => copiesOf(b, name).length === 1);
-    // The mailbox on `a` is full, and one job of `b` is still running.
-    assert.deepEqual([held(a), held(b)], [3, 2]);
-    cluster.cut('a', 'b');
-    b.gateway.onNode('a', 'dead');
-    // Even a local publish is refused while no other node can keep a copy.
-    await cluster.add('c', 1, copiedSettingsOf('c'));
-    cluster.link('b', 'c');
-    await runUntil(() => {
-      for (const { offset } of consumer.sink.got.splice(0)) void ack(consumer, tag, offset);
-      return held(b) === 0;
-    });
-    assert.equal(noticesOf(b.shards[0]).filter((one) => one.name === name).length, 1);
   });
 });

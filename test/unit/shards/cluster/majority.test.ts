@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Node } from '../cluster.js';
+import { atOnce } from '../../../../shards/queues/chores.js';
+import { spec } from '../two-shards.js';
 import {
   add,
   assured,
@@ -11,93 +12,113 @@ import {
   copiedSettingsOf,
   eachWithCluster,
   end,
-  groupOn,
   kill,
   link,
   open,
   part,
   runUntil,
   settingsOf,
-  withoutVotes,
+  total,
 } from './mailbox-cluster.js';
 
 /** Milliseconds: longer than a new majority waits, than a restarted copy waits, and than a lost node counts. */
 const SETTLED = 6000;
 const MINUTE = 61_000;
 const HOUR = 3_601_000;
+let serial = 0;
 
-/** Starts nodes with so many mailboxes that each has copies for the others. */
-async function begin(names: string): Promise<Node[]> {
+async function begin(names: string): Promise<void> {
   for (const name of names) await add(name);
-  await addMailboxes('first');
-  return [...cluster.nodes];
-}
-
-async function addMailboxes(group: string): Promise<void> {
-  const agent = open(cluster.nodes[0], 0, group);
-  for (let n = 0; n < 24; n++) await consume(agent, group, `job.${n}`);
-  await checkAfter(0);
   await checkAfter(0);
 }
 
-/** The nodes for which this one holds copies. */
-function copied({ shards }: Node): string {
-  const copies = [...shards[0].mailboxes.relocation.copies.all()];
-  return [...new Set(copies.map(({ record }) => record.copyOf))].sort().join('');
+/** Whether an agent on this node can create the group, and gets an ack from it. */
+async function creates(node: string, topic = `job.${++serial}`): Promise<boolean> {
+  const agent = open(cluster.named(node), 0, `agent-${++serial}`);
+  const steps = consume(agent, 'g', topic, { prefetch: 0 }).then(
+    () => assured(agent, topic, `m${serial}`),
+    () => {},
+  );
+  for (let i = 0; i < 30 && agent.sink.stored.length === 0; i++) await checkAfter(500);
+  await steps;
+  return agent.sink.stored.some((one) => one.endsWith('=1'));
 }
 
-describe('the majority for a takeover without a vote (long)', () => {
+/** Those of these nodes that know a home for a quota. */
+const granting = (names: string): string =>
+  [...names].filter((name) => cluster.named(name).shards[0].quotas.homeOf('q') !== null).join('');
+
+/** Those of these nodes that create mailboxes. They must be the ones that grant quotas. */
+async function withMajority(names: string): Promise<string> {
+  await checkAfter(SETTLED);
+  let found = '';
+  for (const name of names) if (await creates(name)) found += name;
+  assert.equal(granting(names), found);
+  return found;
+}
+
+describe('the majority that creates mailboxes and grants quotas (long)', () => {
   eachWithCluster();
-  beforeEach(withoutVotes);
 
-  for (const [lone, one, other] of ['abc', 'bca', 'cab']) {
-    it(`is with the others when ${lone} is cut off, however long`, async () => {
-      await begin('abc');
-      await part(lone, one + other);
-      for (const time of [SETTLED, HOUR, HOUR]) await checkAfter(time);
-      assert.equal(copied(cluster.named(lone)), [one, other].sort().join(''));
-      assert.deepEqual([copied(cluster.named(one)), copied(cluster.named(other))], [other, one]);
-    });
+  it('is with the others when one of three nodes is cut off, however long', async () => {
+    await begin('abc');
+    await part('a', 'bc');
+    assert.equal(await withMajority('abc'), 'bc');
+    for (const time of [HOUR, HOUR]) await checkAfter(time);
+    assert.equal(await withMajority('abc'), 'bc');
+  });
 
-    it(`keeps its mailboxes when ${lone} returns link by link`, async () => {
-      const nodes = await begin('abc');
-      await part(lone, one + other);
-      await checkAfter(SETTLED);
-      await link(lone, one);
-      for (let i = 0; i < 4; i++) await checkAfter(600);
-      // The mesh hears of the other node through the first.
-      cluster.named(lone).gateway.onNode(other, 'alive');
-      await checkAfter(MINUTE);
-      await link(lone, other);
-      await checkAfter(SETTLED);
-      const homes = nodes.flatMap(({ shards: [{ table }] }) =>
-        Array.from({ length: 24 }, (_, n) => table.named(`group:first:job.${n}`)!.notice.node),
-      );
-      assert.ok(!homes.includes(lone));
-    });
-  }
-
-  it('is with neither half of four nodes', async () => {
-    const nodes = await begin('abcd');
-    const before = nodes.map(copied);
+  it('is with neither half of four nodes, and with all when they meet again', async () => {
+    await begin('abcd');
     await part('ab', 'cd');
-    for (const [i, node] of nodes.entries())
-      for (const home of before[i]) assert.ok(copied(node).includes(home));
+    assert.equal(await withMajority('ac'), '');
+    for (const [one, other] of ['ac', 'ad', 'bc', 'bd']) await link(one, other);
+    assert.equal(await withMajority('ac'), 'ac');
+  });
+
+  it('lets only the larger side create a mailbox, and keeps that mailbox when the partition heals', async () => {
+    await begin('abcde');
+    await part('ab', 'cde');
+    await checkAfter(SETTLED);
+    assert.deepEqual([await creates('a', 'same'), await creates('c', 'same')], [false, true]);
+    const { id } = cluster.named('c').shards[0].table.named('group:g:same')!.notice.placement!;
+    for (const one of 'ab') for (const other of 'cde') await link(one, other);
+    await checkAfter(SETTLED);
+    assert.ok(await creates('a', 'same'));
+    assert.equal(cluster.named('a').shards[0].table.named('group:g:same')!.notice.placement!.id, id);
+    assert.ok(total() >= 2);
+  });
+
+  it('creates nothing in the moments before the smaller side notices a partition', async () => {
+    await begin('abcde');
+    for (const one of 'ab')
+      for (const other of 'cde')
+        for (const way of [
+          [one, other],
+          [other, one],
+        ])
+          cluster.way(way[0], way[1]).stuck = true;
+    const agent = open(cluster.named('a'), 0, 'early');
+    const { session } = agent;
+    const { consuming, table } = cluster.named('a').shards[0];
+    for (let n = 0; n < 40; n++) consuming.consume(session, spec(session, 'g', `early.${n}`)).catch(() => {});
+    for (let i = 0; i < 4; i++) await checkAfter(500);
+    const homes = [...table.all()].filter(({ notice }) => notice.kind === 'group');
+    assert.ok(homes.some(({ home }) => home?.replica?.place));
+    assert.deepEqual(
+      homes.flatMap(({ notice }) => notice.placement ?? []),
+      [],
+    );
   });
 
   it('is not with two nodes of five that restart behind a partition', async () => {
     await begin('abcde');
     await part('ab', 'cde');
     for (const name of 'ab') end(name);
-    const [a] = [
-      await cluster.add('a', 1, copiedSettingsOf('a')),
-      await cluster.add('b', 1, copiedSettingsOf('b')),
-    ];
+    for (const name of 'ab') await cluster.add(name, 1, copiedSettingsOf(name));
     await link('a', 'b');
-    const before = copied(a);
-    assert.match(before, /[cde]/);
     for (const time of [MINUTE, HOUR]) await checkAfter(time);
-    assert.equal(copied(a), before);
+    assert.equal(await withMajority('a'), '');
   });
 
   for (const [file, change] of Object.entries({
@@ -109,58 +130,64 @@ describe('the majority for a takeover without a vote (long)', () => {
       await begin('abc');
       await kill('c');
       change(join(settingsOf('c').dataDir, 'voters'));
-      const c = await cluster.add('c', 1, copiedSettingsOf('c'));
+      await cluster.add('c', 1, copiedSettingsOf('c'));
       for (const time of [0, MINUTE, HOUR]) await checkAfter(time);
-      assert.equal(copied(c), 'ab');
+      assert.equal(await withMajority('c'), '');
     });
 
   it('gains nothing from nodes without a data directory', async () => {
-    const [a] = await begin('ab');
+    await begin('abcd');
     for (const name of 'xy') await add(name, {});
-    await kill('b');
-    await checkAfter(SETTLED);
-    assert.equal(copied(a), 'b');
+    for (const name of 'cd') await kill(name);
+    assert.equal(await withMajority('ax'), '');
   });
 
   it('loses nothing with nodes without a data directory', async () => {
-    const [a] = await begin('abc');
+    await begin('abc');
     for (const name of 'xyz') await add(name, {});
     for (const name of 'xyzb') await kill(name);
-    assert.equal(copied(a), 'c');
+    assert.equal(await withMajority('a'), 'a');
   });
 
-  it('does not count nodes that have left, down to the last node', async () => {
-    const [a] = await begin('abcd');
-    for (const name of 'dcb') await kill(name, 'left');
-    assert.equal(copied(a), '');
-  });
-
-  it('counts a node again that has left and returns', async () => {
-    const [a] = await begin('abc');
-    await kill('c', 'left');
-    await add('c');
+  it('returns, also to a node without a data directory, when the others are declared lost', async () => {
+    await begin('abc');
+    await add('x', {});
+    for (const name of 'bc') await kill(name);
     await checkAfter(SETTLED);
-    await kill('b');
-    assert.doesNotMatch(copied(a), /b/);
+    assert.equal(granting('ax'), '');
+    atOnce(cluster.named('a').gateway.mailboxes.membership!.declareLost(['b', 'c'], false));
+    for (const time of [0, SETTLED]) await checkAfter(time);
+    assert.equal(granting('ax'), 'ax');
+  });
+
+  it('is not needed with replicas 1', async () => {
+    for (const name of 'abc') await add(name, { ...settingsOf(name), replicas: 1 });
+    await add('x', {});
+    for (const name of 'bc') await kill(name);
+    await checkAfter(SETTLED);
+    assert.equal(granting('ax'), 'ax');
+  });
+
+  it('does not count nodes that have left', async () => {
+    await begin('abcd');
+    for (const name of 'dc') await kill(name, 'left');
+    assert.equal(await withMajority('a'), 'a');
   });
 
   it('does not count a retired node, even if it is killed', async () => {
-    const [a, , , d] = await begin('abcd');
-    await runUntil(() => d.shards[0].retire() === 0);
+    await begin('abcd');
+    await runUntil(() => cluster.named('d').shards[0].retire() === 0);
     for (const time of [0, 0]) await checkAfter(time);
-    await kill('d');
-    await kill('b');
-    assert.equal(copied(a), 'c');
+    for (const name of 'db') await kill(name);
+    assert.equal(await withMajority('a'), 'a');
   });
 
   it('holds while lost nodes are replaced under new names, again and again', async () => {
-    const [a] = await begin('abc');
+    await begin('abc');
     for (const [lost, next] of ['cd', 'de', 'ef', 'fg']) {
-      assert.match(copied(a), new RegExp(lost));
       await kill(lost);
-      assert.doesNotMatch(copied(a), new RegExp(lost));
+      assert.equal(await withMajority('a'), 'a');
       await add(next);
-      await addMailboxes(next);
     }
   });
 
@@ -169,96 +196,29 @@ describe('the majority for a takeover without a vote (long)', () => {
     [HOUR, true],
   ] as const)
     it(`${isForgotten ? 'forgets a lost node after an hour' : 'counts a lost node that nothing replaces'}`, async () => {
-      const [a] = await begin('abcd');
+      await begin('abcd');
       await kill('d');
       await checkAfter(time);
       await kill('b');
-      assert.equal(copied(a).includes('b'), !isForgotten);
-    });
-
-  it('lets copies take over as soon as it is back', async () => {
-    const [a] = await begin('abc');
-    await part('a', 'c');
-    await kill('b');
-    assert.match(copied(a), /b/);
-    await link('a', 'c');
-    await checkAfter(SETTLED);
-    assert.doesNotMatch(copied(a), /b/);
-  });
-
-  for (const isReplaced of [false, true])
-    it(`promotes no outdated copy of a node that died during the partition${isReplaced ? ' and was replaced' : ''}`, async () => {
-      const [, b, c] = await begin('abc');
-      const promoted: string[] = [];
-      c.shards[0].mailboxes.relocation.copies.onTakeover = (node) => promoted.push(node);
-      await part('c', 'ab');
-      for (let i = 0; i < 3; i++) await checkAfter(600);
-      end('a');
-      b.gateway.onNode('a', 'dead');
-      if (isReplaced) {
-        for (const name of 'de') {
-          await cluster.add(name, 1, copiedSettingsOf(name));
-          await link('b', name);
-        }
-        await checkAfter(SETTLED);
-        assert.doesNotMatch(copied(b), /a/);
-      }
-      await link('b', 'c');
-      for (const time of [600, SETTLED]) await checkAfter(time);
-      assert.deepEqual([promoted, /a/.test(copied(b) + copied(c))], [[], false]);
+      assert.equal(await withMajority('a'), isForgotten ? 'a' : '');
     });
 
   it('is told to a shard that restarts', async () => {
-    const [a] = await begin('abc');
-    a.killShard(0);
-    await a.restartShard(0);
+    await begin('abc');
+    await part('a', 'bc');
+    cluster.named('a').killShard(0);
+    await cluster.named('a').restartShard(0);
     await cluster.run();
-    await kill('b');
-    assert.doesNotMatch(copied(a), /b/);
+    assert.equal(granting('abc'), 'bc');
   });
 
-  describe('of two nodes', () => {
-    /** Kills b, which has a mailbox with one message. */
-    async function survivor() {
-      const a = await add('a');
-      await add('b');
-      const agent = open(a, 0, 'agent');
-      const { name, topic } = await groupOn('b', agent, { prefetch: 0 });
-      await assured(agent, topic, 'kept');
-      await checkAfter(0);
-      await kill('b');
-      await checkAfter(SETTLED);
-      const kept = () => a.shards[0].table.named(name)?.home?.mailbox.messages;
-      return { a, kept };
-    }
-
-    it('is not with the survivor of a crash, which says so once', async () => {
-      const { a, kept } = await survivor();
-      await checkAfter(MINUTE);
-      assert.equal(kept(), undefined);
-      assert.equal(a.warnings.filter((line) => /hears no majority/.test(`${line}`)).length, 1);
-    });
-
-    it('returns with a third node, even after hours', async () => {
-      const { kept } = await survivor();
-      await checkAfter(2 * HOUR);
-      await add('c');
-      assert.equal(kept(), 1);
-    });
-
-    it('returns with the lost node, which keeps its mailboxes', async () => {
-      const { a, kept } = await survivor();
-      await add('b');
-      for (const time of [600, SETTLED, MINUTE]) await checkAfter(time);
-      assert.deepEqual([kept(), copied(a)], [undefined, 'b']);
-    });
-
-    it('returns with the lost node on an empty disk, and the copies take over', async () => {
-      const { kept } = await survivor();
-      rmSync(settingsOf('b').dataDir, { recursive: true });
-      await add('b');
-      await checkAfter(SETTLED);
-      assert.equal(kept(), 1);
-    });
+  it('is with two nodes, but not with the survivor of a crash, which says so once', async () => {
+    await begin('ab');
+    for (let n = 0; n < 8; n++) assert.ok(await creates('a'));
+    await kill('b');
+    assert.equal(await withMajority('a'), '');
+    assert.equal(cluster.named('a').warnings.filter((line) => /hears no majority/.test(`${line}`)).length, 1);
+    await add('b');
+    assert.equal(await withMajority('ab'), 'ab');
   });
 });

@@ -381,6 +381,13 @@ describe('the status of a node', () => {
     for (const shard of a.shards) assert.deepEqual(shard.notReady(), []);
   });
 
+  it('says why a node is not ready', async () => {
+    const [a, b] = await begin('ab');
+    b.gateway.setNotReady('some nodes do not answer');
+    await checkAfter(0);
+    assert.equal((await shown(a, 'b')).trouble, 'some nodes do not answer');
+  });
+
   it('is logged as a warning when the node is dead', async () => {
     const [a] = await begin('ab');
     for (const state of ['suspect', 'alive', 'left', 'dead'] as const) cluster.tellState('b', state);

@@ -9,6 +9,7 @@ import { topicOfTarget } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
 import { membersOf, nodeOf } from '../../../../shards/control/placement.js';
 import { atOnce } from '../../../../shards/queues/chores.js';
+import { Placements } from '../../../../shards/replication/placements.js';
 import { SubscriptionBarrier } from '../../../../shards/routing/subscription-barrier.js';
 import { answerOf } from '../../../../shards/tasks/forward.js';
 import {
@@ -66,6 +67,13 @@ async function takes(node: string, group = 0): Promise<boolean> {
   const agent = agentOn(node);
   await assured(agent, `job.${group}`, 'next');
   return agent.sink.stored[0] === 'next=1';
+}
+
+/** A home of 0.5.0 has taken its first placement without a majority. */
+function withoutFounding(): void {
+  mock.method(Placements.prototype, 'askForFirst', (_: unknown, __: unknown, onConfirmed: () => void) =>
+    onConfirmed(),
+  );
 }
 
 async function heal(some: string, others: string): Promise<void> {
@@ -232,6 +240,7 @@ describe('a mailbox with a witness (long)', () => {
   });
 
   it('calls no task unknown whose mailbox finishes a merge during the read', async () => {
+    withoutFounding();
     for (const name of 'abcd') await add(name);
     await part('ab', 'cd');
     await serveOn('a');
@@ -287,7 +296,8 @@ describe('a mailbox with a witness (long)', () => {
     assert.deepEqual([await takes(home), total(), await waitingOn(copy)], [true, 2, '']);
   });
 
-  it('merges with one that the other side of a partition has created', async () => {
+  it('merges with one that nodes of 0.5.0 have created on the other side of a partition', async () => {
+    withoutFounding();
     for (const name of 'abcd') await add(name);
     await part('ab', 'cd');
     for (const node of 'ac') {

@@ -21,13 +21,14 @@ describe('the payloads of a mailbox', () => {
   const { now } = performance;
   let offset = 0;
   let removed: number;
-  let home: { role: { isOutranked: boolean }; remove(entry: MailboxEntry): void };
+  let home: { role: { isOutranked: boolean }; dormant: null; remove(entry: MailboxEntry): void };
   let payloads: KeptPayloads;
 
   beforeEach(() => {
     removed = 0;
     home = {
       role: { isOutranked: false },
+      dormant: null,
       remove: (entry) => {
         removed++;
         payloads.left(entry);
