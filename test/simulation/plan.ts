@@ -20,6 +20,8 @@ const PREFETCH = 4;
 /** The share of retirements that are cancelled before they end, and the time until then (ms). */
 const CANCELLED = 0.25;
 const PATIENCE = [10, 10_000] as const;
+/** A node that is back has whole copies after about this time (ms). */
+const REFILL = 3000;
 /** The share of worker deaths in which the whole machine disappears. */
 const UNPLUGGED = 0.3;
 
@@ -200,9 +202,27 @@ export function draw(seed: number, choice: Choice = {}): Plan {
     agents,
     actions,
   };
-  const whole = byNeed(plan, shape, new Random(seed, 'shards by need'));
+  const whole = byNeed(withSecondFaults(plan, shape), shape, new Random(seed, 'shards by need'));
   const isKept = (action: Action): boolean => !choice.without?.some((name) => name === action.do);
   return { ...whole, actions: whole.actions.filter(isKept) };
+}
+
+/** Two disks that lose data together may lose acked work. So a plan keeps either its wipes or its damage. */
+function withSecondFaults(plan: Plan, { secondFaults, outages }: Scenario): Plan {
+  if (secondFaults === undefined) return plan;
+  const random = new Random(plan.seed, 'second faults');
+  const dropped = random.pick(['wipe', 'damage']);
+  const firsts = plan.actions.filter((action) => action.do !== dropped);
+  const seconds = firsts.flatMap((first): Action[] => {
+    if (!('node' in first && 'time' in first)) return [];
+    const node = first.node + random.integer(1, plan.nodes - 1);
+    const at = first.at + random.between(0, first.time + REFILL);
+    const time = random.magnitude(...outages);
+    const name = random.pick(secondFaults);
+    if (name === 'crash') return [{ at, node, do: name, slot: random.below(ANY) }];
+    return [name === 'isolate' ? { at, node, do: name, other: node, time } : { at, node, do: name, time }];
+  });
+  return { ...plan, actions: [...firsts, ...seconds].sort((a, b) => a.at - b.at) };
 }
 
 /** Lets some plans begin with one shard, and change the number of shards around their other actions. */

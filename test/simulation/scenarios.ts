@@ -15,6 +15,8 @@ export interface Scenario {
   /** The share of runs whose shards start by need, and how often their number changes for each other action. */
   readonly byNeedShare: number;
   readonly spreads: number;
+  /** One of these follows each fault of a node. None of them loses data. */
+  readonly secondFaults?: readonly ('fall' | 'isolate' | 'freeze' | 'crash')[];
   readonly agents: Range;
   readonly actions: Range;
   /** The average time between two actions. */
@@ -332,6 +334,17 @@ export const SCENARIOS = {
     outages: [2000, 20_000],
     copyShare: 1,
   },
+  /** Each fault of a node is followed by one of another node, before the copies are whole again. */
+  'second-faults': {
+    ...TASKS,
+    nodes: [3, 5],
+    actions: [20, 30],
+    pace: [500, 2500],
+    weights: { task: 20, wipe: 2, damage: 2, fall: 1, isolate: 0.5, die: 0.3 },
+    secondFaults: ['fall', 'fall', 'isolate', 'freeze', 'crash'],
+    outages: [2000, 15_000],
+    copyShare: 1,
+  },
   /** Durable tasks on one node or on three, while the power fails around their flushes. */
   power: {
     ...TASKS,
@@ -465,6 +478,7 @@ export const DRAWN = SCENARIO_NAMES.filter(
       'homes',
       'sick',
       'damage',
+      'second-faults',
       'power',
       'power-jobs',
     ].includes(name),

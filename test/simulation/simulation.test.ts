@@ -90,6 +90,13 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  for (const nodes of ['3', '5'])
+    it(`finds nothing in 4 runs on ${nodes} nodes with a second fault before the first is repaired (long)`, async () => {
+      const seeds = ['--from', '1', '--runs', '4'];
+      const { status, text } = await simulate('--scenario', 'second-faults', '--nodes', nodes, ...seeds);
+      assert.equal(status, 0, text);
+    });
+
   it('finds nothing in 10 runs with sick nodes (long)', async () => {
     const { status, text } = await simulate('--scenario', 'sick', '--from', '1', '--runs', '10');
     assert.equal(status, 0, text);

@@ -55,7 +55,7 @@ export class Team {
     this.#tasks = new Tasks(
       stage,
       SCENARIOS[scenario].isDurable ? new Replays(stage) : null,
-      scenario === 'partitions' || scenario === 'damage',
+      ['partitions', 'damage', 'second-faults'].includes(scenario),
     );
     if (scenario === 'budgets') this.#tasks.budgets = new Budgets(stage);
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
