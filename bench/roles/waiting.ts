@@ -13,7 +13,7 @@ import { startCluster, stopCluster } from './own-cluster.js';
 import { serve } from './serve.js';
 
 const TO = { capability: 'bench' };
-/** Such a task does not run, so that only the steps of the batch are counted. */
+/** A task with these options never runs, so only the steps of the batch are counted. */
 const LATER = { delay: 86_400_000, waitForWorker: true };
 const TENANTS = 100;
 /** So many further capabilities are called. The killed node is the home of about a third. */
