@@ -127,6 +127,7 @@ const LABELS: Readonly<Record<string, string>> = {
   memoryNewHome: 'private memory of the new home, after the kill',
   memoryPeak: 'private memory of any node, at most',
   pause: 'from the kill to the ack of a new task',
+  wakeAfterPause: 'from then until a sleep goes on that has ended meanwhile',
 };
 
 export function labelOf(figure: string): string {

@@ -79,6 +79,8 @@ export interface NodeStatus {
   readonly machine?: string | undefined;
   /** Its name and disk. Missing unless it votes on the homes of mailboxes, which needs `replicas: 2`. */
   readonly member?: string;
+  /** Missing without a data directory, and until the node has met another one that has one. */
+  readonly roll?: VoterRoll;
   /** The members that were declared lost. */
   readonly lost?: readonly string[];
   /** The nodes that are alive, and to which it has no connection. Missing if there are none. */
@@ -99,6 +101,16 @@ export interface NodeStatus {
   readonly damage?: NodeDamage | undefined;
   /** Those of the last day. Missing if there are none. */
   readonly archiveLosses?: readonly ArchiveLoss[];
+}
+
+/** The nodes that count for a majority. */
+export interface VoterRoll {
+  /** When the first two of them met (Unix ms). */
+  readonly foundedAt: number;
+  /** Grows with each change of the names. */
+  readonly version: number;
+  /** Sorted. */
+  readonly names: readonly string[];
 }
 
 /** Damage is reported for a week (ms). */

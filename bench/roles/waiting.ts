@@ -20,6 +20,9 @@ const TENANTS = 100;
 const PROBED = 20;
 /** The worker's concurrency, and the number of the asker's calls in flight. */
 const AT_ONCE = 64;
+/** A sleep ends so long after the rest, and the kill comes a second before that (ms). */
+const SLEEP_AFTER_REST = 5000;
+const KILL_BEFORE_WAKE = 1000;
 /** Milliseconds between two readings of memory, or of a task's state. */
 const POLL_INTERVAL = 200;
 
@@ -83,7 +86,8 @@ const operations = {
     const filler = randomBytes(plan.payload).toString('base64').slice(0, plan.payload);
     let stepsRun = 0;
     /** Returns whether each checkpoint has come back as it was stored. */
-    async function draft(task: RunningTask): Promise<boolean> {
+    async function draft(task: RunningTask): Promise<boolean | number> {
+      if (task.id === 'sleeper') return task.sleep('nap', new Date(task.json<number>())).then(now);
       let isIntact = true;
       for (let step = 0; step < plan.checkpoints; step++) {
         const text = `${task.id} ${step} ${filler}`;
@@ -114,14 +118,18 @@ const operations = {
     await inParallel(others, (to) => asker.task(to, 'first', LATER));
 
     await rolesIn(cluster, ca);
+    const wakeAt = Date.now() + plan.seconds * 1000 + SLEEP_AFTER_REST;
+    const sleeper = plan.queued > 0 ? null : await asker.task(TO, wakeAt, { id: 'sleeper' });
     await sleep(plan.seconds * 1000);
     const [memoryHome, memoryCopy, memoryStandby] = [home, copy, standby].map(memoryOf);
 
     for (const node of urls.keys()) cool(cluster.dataDirOf(node));
+    await sleep(Math.max(0, wakeAt - KILL_BEFORE_WAKE - Date.now()));
     const killedAt = now();
     await cluster.hit(home);
     await Promise.all([TO, ...others.slice(-PROBED)].map((to) => asker.task(to, 'probe', LATER)));
     const pause = now() - killedAt;
+    const wakeAfterPause = sleeper && Math.max(0, (await sleeper.result()).json<number>() - killedAt - pause);
     await sleep(plan.seconds * 1000);
     const memoryNewHome = memoryOf(copy);
 
@@ -132,7 +140,7 @@ const operations = {
     });
     clearInterval(watch);
     return {
-      values: { memoryHome, memoryCopy, memoryStandby, pause, memoryNewHome, memoryPeak },
+      values: { memoryHome, memoryCopy, memoryStandby, pause, wakeAfterPause, memoryNewHome, memoryPeak },
       account: {
         ...accountOf(plan.suspended, [areIntact.filter(Boolean).length]),
         repeated: stepsRun - plan.suspended * plan.checkpoints,

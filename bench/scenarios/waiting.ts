@@ -24,6 +24,7 @@ const FIGURES: readonly FigureShape[] = [
   { name: 'memoryCopy', unit: 'bytes' },
   { name: 'memoryStandby', unit: 'bytes' },
   { name: 'pause', unit: 'ms' },
+  { name: 'wakeAfterPause', unit: 'ms' },
   { name: 'memoryNewHome', unit: 'bytes' },
   { name: 'memoryPeak', unit: 'bytes' },
 ];

@@ -129,6 +129,7 @@ export class OwnStatus {
     }
     const journal = dataDir !== undefined;
     const damage = this.#damage?.report;
+    const { roll } = this.#parts.majority;
     const retired = this.#settings.retired?.().slice(-MAX_LISTED) ?? [];
     return {
       version,
@@ -140,6 +141,7 @@ export class OwnStatus {
       rights: rights(),
       ...this.#settings.site,
       ...(announce !== undefined && { announce }),
+      ...(roll && { roll }),
       ...(retired.length > 0 && { retired }),
       ...(this.notReady !== null && { trouble: this.notReady }),
       ...this.membership?.status,
@@ -194,7 +196,7 @@ export class OwnStatus {
   }
 
   tellChanges(): void {
-    this.#tellStatus();
+    this.tellStatus();
     this.#tellSetup();
     void this.#tellStamp();
     this.#parts.majority.check(this.#told.copies);
@@ -216,7 +218,7 @@ export class OwnStatus {
     switch (message.t) {
       case 'retire':
         this.#round = Math.max(this.#round, message.round);
-        this.#tellStatus();
+        this.tellStatus();
         break;
       case 'pulse':
         // Only the first shard knows the losses.
@@ -241,7 +243,7 @@ export class OwnStatus {
     this.#otherHosts = count;
     for (const peer of this.#exchange.peers) peer?.tell(encodeControlMessage({ t: 'hosts', count }));
     this.#exchange.tick();
-    if (this.#told.retiring) this.#tellStatus();
+    if (this.#told.retiring) this.tellStatus();
   }
 
   tellConnectedNodes(peers = this.#exchange.peers): void {
@@ -301,17 +303,17 @@ export class OwnStatus {
   /** A node with another `replicas` may change whether this one takes mailboxes. */
   met({ status }: RemoteNode): void {
     if (status?.journal) this.#hasMetCopies = status.replicas > 1;
-    if (status?.replicas !== this.#told.replicas) this.#tellStatus();
+    if (status?.replicas !== this.#told.replicas) this.tellStatus();
   }
 
   /** The other nodes must know of damage before they get any request that relies on the damaged data. */
   #damageChanged(): void {
-    this.#tellStatus();
+    this.tellStatus();
     this.membership?.update();
   }
 
   /** Tells the other nodes when the status has changed, or whether this node takes new mailboxes. */
-  #tellStatus(): void {
+  tellStatus(): void {
     const { status } = this;
     const hosts = this.#takesMailboxes && !leavesMailboxes(status, this.#connected);
     const isKnown = !this.#hasToldOther && isDeepStrictEqual(status, this.#told);

@@ -395,14 +395,17 @@ describe('the bench', function () {
     for (const result of results) assert.ok(figure(result, 'cpuPerCall') > 0, out);
   });
 
-  it('waiting: reads the memory of home, copy and standby, and ends all tasks after the kill', async () => {
-    const { code, out, err } = await run(['waiting', ...TINY, '--suspended=50', '--json']);
+  it('waiting: reads the memory of three nodes, and ends a due sleep among 10,000 within 2 s of the takeover', async () => {
+    const work = ['--suspended=10000', '--checkpoints=1', '--payload=2000'];
+    const { code, out, err } = await run(['waiting', ...TINY, ...work, '--json']);
     assert.equal(code, 0, err);
     const [result] = (JSON.parse(out) as Report).results;
     const nodes = ['memoryHome', 'memoryCopy', 'memoryStandby'];
-    checkResult(result, 'waiting', '50 tasks', [...nodes, 'pause', 'memoryNewHome', 'memoryPeak']);
+    const afterKill = ['pause', 'wakeAfterPause', 'memoryNewHome', 'memoryPeak'];
+    checkResult(result, 'waiting', '10000 tasks', [...nodes, ...afterKill]);
     for (const node of nodes) assert.ok(figure(result, node) > 10_000_000, node);
     assert.ok(figure(result, 'pause') > 500);
+    assert.ok(figure(result, 'wakeAfterPause') < 2000);
   });
 
   it('assured: publishes, paces and recovers each message once, even without JetStream', async () => {

@@ -101,7 +101,8 @@ describe('A large mailbox on three nodes', function () {
     await Promise.all([home.run!.exit(), copy.run!.exit()]);
     await copy.start();
     await expectAllResults(witness);
-    assert.equal((await witness.nodes())[0].mailboxes, 1);
+    // The list of nodes gets the shards' counts a moment later.
+    await until('the new home', async () => (await witness.nodes())[0].mailboxes === 1, PATIENT);
   });
 
   it('fills a standby again whose file was shortened, and that node can then take over', async () => {

@@ -8,6 +8,7 @@
  *
  * It also keeps the members that were declared lost. Each node stores that list, and passes it on in its status.
  */
+import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { ClusterNode, NodeLoss, NodeStatus } from '../../../lib/mesh.js';
@@ -34,9 +35,9 @@ import { inPieces, type Steps } from '../../queues/chores.js';
 import type { Exchange } from '../../routing/exchange.js';
 import type { Peer } from '../../routing/peer.js';
 import type { ForeignMailboxes } from '../foreign-mailboxes.js';
+import { JsonFile } from '../json-file.js';
 import type { Majority } from '../majority.js';
-import { NameFile } from '../name-file.js';
-import type { NodeMessage } from '../node-messages.js';
+import { type NodeMessage, nodeNames } from '../node-messages.js';
 import type { RemoteNode } from '../remote-node.js';
 import { ReachWatch, type Surroundings } from './reach-watch.js';
 import { type ReplaceFile, Stamps, type StampsByDisk } from './stamps.js';
@@ -79,7 +80,7 @@ export class Membership {
   readonly #lastSeen = new Map<string, Member>();
   readonly #self: Member;
   readonly #parts: MembershipParts;
-  readonly #lostFile: NameFile;
+  readonly #lostFile: JsonFile<readonly Member[]>;
   #lost: readonly Member[];
   /** When the placements must be reviewed (monotonic ms). Null if nothing has changed. */
   #reviewAt: number | null = null;
@@ -90,8 +91,8 @@ export class Membership {
     this.#parts = parts;
     this.#self = memberOf(node, diskOf(dataDir));
     this.stamps = new Stamps(dataDir, this.#self, parts.replaceFile);
-    this.#lostFile = new NameFile(join(dataDir, LOST_FILE));
-    this.#lost = this.#lostFile.read();
+    this.#lostFile = new JsonFile(join(dataDir, LOST_FILE), nodeNames);
+    this.#lost = this.#lostFile.read() ?? [];
     this.watch = new ReachWatch(node, this.#self, parts, exchange.settings.failoverAfter, exchange.clock);
     this.voter = new Voter(exchange, this.#self, dataDir, (to, message) => {
       for (const other of connected.values())
@@ -266,6 +267,9 @@ export class Membership {
       ...this.#lastSeen.values(),
       ...reach.lost,
     ];
+    // Of a voter that this process has never met, only the name is known.
+    for (const node of this.#parts.majority.unheard)
+      if (!known.some((member) => nodeOf(member) === node)) known.push(memberOf(node, randomUUID()));
     const members = known.filter(
       (member) =>
         nodes.includes(nodeOf(member)) &&

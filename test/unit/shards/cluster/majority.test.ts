@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { atOnce } from '../../../../shards/queues/chores.js';
+import { until } from '../../../support/until.js';
 import { spec } from '../two-shards.js';
 import {
   add,
@@ -134,6 +135,58 @@ describe('the majority that creates mailboxes and grants quotas (long)', () => {
       for (const time of [0, MINUTE, HOUR]) await checkAfter(time);
       assert.equal(await withMajority('c'), '');
     });
+
+  it('is not with the smaller side of a partition, although nodes are started there', async () => {
+    await begin('abc');
+    await part('a', 'bc');
+    for (const name of 'de') await cluster.add(name, 1, copiedSettingsOf(name));
+    for (const [one, other] of ['de', 'ad', 'ae']) await link(one, other);
+    assert.equal(await withMajority('abde'), 'b');
+    for (const one of 'ade') for (const other of 'bc') await link(one, other);
+    assert.equal(await withMajority('ad'), 'ad');
+    for (const name of 'bc') await kill(name);
+    assert.equal(await withMajority('ad'), 'ad');
+  });
+
+  it('stays when a node returns whose voters have all been replaced', async () => {
+    await begin('abc');
+    for (const [lost, next] of ['ad', 'be', 'cf']) {
+      await kill(lost);
+      await add(next);
+      for (const time of [SETTLED, 0]) await checkAfter(time);
+    }
+    await add('a');
+    assert.equal(await withMajority('ad'), 'ad');
+  });
+
+  it('returns with a node that has left, when one of the other two has crashed', async () => {
+    await begin('abc');
+    await kill('c', 'left');
+    await checkAfter(HOUR);
+    await kill('b');
+    await add('c');
+    assert.equal(await withMajority('ac'), 'ac');
+  });
+
+  it('returns to a restarted survivor and a new node when the other voter is declared lost', async () => {
+    await begin('ab');
+    await until('the file of voters', () => existsSync(join(settingsOf('a').dataDir, 'voters')));
+    for (const name of 'ba') await kill(name);
+    await begin('ac');
+    assert.equal(await withMajority('ac'), '');
+    atOnce(cluster.named('a').gateway.mailboxes.membership!.declareLost(['b'], false));
+    await checkAfter(0);
+    assert.equal(await withMajority('ac'), 'ac');
+  });
+
+  it('counts the voters in a file of format 5', async () => {
+    mkdirSync(settingsOf('a').dataDir, { recursive: true });
+    writeFileSync(join(settingsOf('a').dataDir, 'voters'), '["b","c"]');
+    await begin('ad');
+    assert.equal(await withMajority('ad'), '');
+    await add('b');
+    assert.equal(await withMajority('ad'), 'ad');
+  });
 
   it('gains nothing from nodes without a data directory', async () => {
     await begin('abcd');
