@@ -44,6 +44,8 @@ const MAIN_FAULTS = [
   'durable',
   'archive',
   'stored-once',
+  'reused-names',
+  'kept-memory',
   'two-teams',
 ].map((file) => `chaos/${file}.test`);
 

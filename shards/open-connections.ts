@@ -54,6 +54,7 @@ export function connectionContext(
     node,
     slot,
     maxPayload: config.maxPayload,
+    taskAge: config.taskAge,
     maxMessage: config.maxMessage,
     helloTimeout: config.helloTimeout,
     heartbeatInterval: config.heartbeatInterval,

@@ -9,6 +9,7 @@ import { capabilityAddress, topicProblem, wildcardWarning } from '../topics/topi
 import { budgetCallFrom, type NamedBudget } from '../wire/budget.js';
 import { Fields } from '../wire/fields.js';
 import { Flag } from '../wire/frame.js';
+import { isChosenMessageId, namingOf } from '../wire/message-naming.js';
 import type { Resolution } from '../wire/promise.js';
 import type { Quota } from '../wire/quota.js';
 import { checkSignal } from './aborting.js';
@@ -39,6 +40,7 @@ import {
   type WriteOptions,
 } from './message-options.js';
 import type { Payload } from './payload.js';
+import { encodePayload } from './payload.js';
 import type { QuotaOptions, QuotaTicket } from './quotas.js';
 import { type LoopOptions, Loops, type Messages } from './receiving/loops.js';
 import {
@@ -387,13 +389,6 @@ export class Agent {
     payload: PayloadFor<Sent>,
     options?: TaskOptions,
   ): Promise<Task<Sent, Result>> {
-    if (options?.budget?.name !== undefined && !this.session.settings.hasFixedId)
-      return Promise.reject(
-        new FlowbusError(
-          'BAD_OPTION',
-          'A named budget belongs to its agent, so it needs a fixed agentId or an owner. Pass one to connect(), or each start would count from zero.',
-        ),
-      );
     return this.session.asker.ask(to, payload as Payload, options) as Promise<Task<Sent, Result>>;
   }
 
@@ -424,7 +419,8 @@ export class Agent {
 
   /**
    * Gives `value` to each task of `to` that waits for `task.promise(name)`, now or within `ttl`. Resolves when the value
-   * is stored. The first value wins. Needs the right `resolve`. Rejects like `task()`, or with TOO_MANY_PROMISES.
+   * is stored. Needs the right `resolve`. Rejects like `task()`, with TOO_MANY_PROMISES, or with NAME_TAKEN if the promise
+   * has another value.
    */
   resolve(
     to: string | CapabilityTarget,
@@ -437,7 +433,7 @@ export class Agent {
 
   /**
    * Lets the broker submit a task at fixed times. The same name and target replace the schedule, so a program can
-   * declare it at each start. Needs a fixed `agentId` or an `owner`. Rejects like `task()`, or with TOO_MANY_SCHEDULES.
+   * declare it at each start. Rejects like `task()`, or with TOO_MANY_SCHEDULES.
    *
    * @example
    * await agent.schedule('nightly', { capability: 'report' }, {}, { cron: '0 3 * * *', timeZone: 'Europe/Berlin' });
@@ -701,7 +697,10 @@ export class Agent {
       const { key, ack } = requests.openAssured(timeout, options.messageId ?? undefined, obstacle);
       try {
         const extensions = extensionsOf(options, requests.messageId);
-        outbox.write(outgoing, payload, this.laneOf(options), Flag.assured | retainFlag(options), extensions);
+        const sent = isChosenMessageId(options.messageId)
+          ? this.named(outgoing, payload, extensions)
+          : payload;
+        outbox.write(outgoing, sent, this.laneOf(options), Flag.assured | retainFlag(options), extensions);
         dispatch.listen();
       } catch (error) {
         requests.failAssured(key, asFlowbusError(error));
@@ -710,6 +709,14 @@ export class Agent {
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** Tells the mailboxes what a chosen `messageId` stands for. Returns the payload, so that it is encoded only once. */
+  private named({ text }: OutgoingTopic, payload: Payload, extensions: WriteOptions): Payload {
+    const { settings, outbox } = this.session;
+    const encoded = encodePayload(payload);
+    extensions.naming = namingOf(text, outbox.writer.encryption.digestOf(encoded), settings.hasChosenName);
+    return encoded;
   }
 
   private async sendToAll(kind: AgentKind, payload: Payload, options: SendOptions): Promise<Reached> {

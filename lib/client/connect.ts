@@ -29,7 +29,8 @@ export function connectOver(
   loadCiphers: LoadCiphers,
 ): Promise<Agent> {
   return connectNamed(options, async (named) => {
-    const settings = checkOptions(named);
+    const checked = checkOptions(named);
+    const settings = options.agentId === undefined ? { ...checked, hasChosenName: false } : checked;
     checkKeysGiven(named);
     const { signingKey, trustedKeys, encryptionKey } = named;
     const hasKeys = signingKey !== undefined || trustedKeys !== undefined;

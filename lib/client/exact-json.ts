@@ -4,11 +4,17 @@
 const MAX_DEPTH = 512;
 const INTEGER = /^-?\d+$/;
 
-/** Throws for an integer that `JSON.parse` would round. */
-export function parseExactly(text: string): unknown {
+/** An integer that `JSON.parse` would round becomes what `onLong` makes of it. By default that throws. */
+export function parseExactly(
+  text: string,
+  onLong: (digits: string, key: string) => unknown = refuse,
+): unknown {
   const value = JSON.parse(text);
   // A reviver makes the parser several times slower.
-  return hasHugeNumber(value, 0) ? JSON.parse(text, refuseRounding) : value;
+  if (!hasHugeNumber(value, 0)) return value;
+  return JSON.parse(text, (key, each: unknown, { source = '' }: { source?: string } = {}) =>
+    isRounded(each, source) ? onLong(source, key) : each,
+  );
 }
 
 function hasHugeNumber(value: unknown, depth: number): boolean {
@@ -20,14 +26,13 @@ function hasHugeNumber(value: unknown, depth: number): boolean {
 }
 
 /** JavaScript writes its own large numbers with the fewest digits that give the same number again. */
-function refuseRounding(key: string, value: unknown, { source = '' }: { source?: string } = {}): unknown {
-  if (
-    typeof value !== 'number' ||
-    Number.isSafeInteger(value) ||
-    !INTEGER.test(source) ||
-    `${value}` === source
-  )
-    return value;
+function isRounded(value: unknown, source: string): boolean {
+  return (
+    typeof value === 'number' && !Number.isSafeInteger(value) && INTEGER.test(source) && `${value}` !== source
+  );
+}
+
+function refuse(source: string, key: string): never {
   const where = key === '' ? '' : ` at ${JSON.stringify(key)}`;
   throw new RangeError(
     `The integer ${source}${where} would be rounded. Send it as a string, or read the payload with text().`,

@@ -154,6 +154,7 @@ export function extensionsOf(options: PublishOptions, messageId: Uint8Array): Wr
     delay: options.delay === 0 ? undefined : options.delay,
     retry: options.retry,
     compress: options.compress,
+    naming: undefined,
   };
 }
 

@@ -1,6 +1,7 @@
 /** The options of `connect()`, their defaults and their checks. */
 
 import { FlowbusError } from '../errors.js';
+import { isGeneratedName } from '../security/generated-names.js';
 import { DEFAULT_AGENT_TYPE } from '../topics/topic.js';
 import {
   MAX_CAPABILITIES,
@@ -40,7 +41,8 @@ export interface ConnectOptions {
   agentId?: string | undefined;
   /**
    * The name under which this agent's tasks and schedules are stored. All instances with one owner share them, and each
-   * keeps an `agentId` of its own. It follows the rules for `agentId`. Default: the `agentId`.
+   * keeps an `agentId` of its own. It follows the rules for `agentId`. Default: the `agentId`. Without that, what the
+   * agent names belongs to the token's subject, or else to all agents without a name.
    */
   owner?: string | undefined;
   /**
@@ -142,8 +144,8 @@ export interface ConnectOptions {
 export interface Settings {
   readonly agentId: string;
   readonly owner: string | undefined;
-  /** False if the SDK has made up the name that its tasks belong to. */
-  readonly hasFixedId: boolean;
+  /** False if the SDK or the token has given the agent its name. */
+  readonly hasChosenName: boolean;
   readonly replace: boolean;
   readonly agentType: string;
   readonly capabilities: string[];
@@ -302,7 +304,7 @@ export function checkOptions(options: ConnectOptions): Settings {
   return {
     agentId: options.agentId === undefined ? randomAgentId() : checkAgentId('agentId', options.agentId),
     owner: options.owner === undefined ? undefined : checkAgentId('owner', options.owner),
-    hasFixedId: (options.owner ?? options.agentId) !== undefined,
+    hasChosenName: options.agentId !== undefined && !isGeneratedName(options.agentId),
     replace,
     agentType: checkAgentId('agentType', options.agentType ?? DEFAULT_AGENT_TYPE),
     capabilities: checkCapabilities(options.capabilities ?? []),

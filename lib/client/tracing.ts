@@ -4,7 +4,9 @@
  * The user passes the API in, so the SDK depends on no package. Tracing wraps the methods of one agent, so all other
  * agents run without a single check for it.
  */
+
 import { describe, FlowbusError } from '../errors.js';
+import { isGeneratedName } from '../security/generated-names.js';
 import { agentAddress, capabilityAddress, REPLY_PREFIX } from '../topics/topic.js';
 import { textOrHex, toHex } from '../wire/text.js';
 import type { Agent } from './agent.js';
@@ -20,9 +22,7 @@ import type { TaskHandler } from './tasks/typed-handler.js';
 type Attributes = Record<string, string | number | undefined>;
 
 const TRACEPARENT = /^(?!ff)[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})$/;
-/** The names that the SDKs, the command line and the JSON protocol give to an agent without one. */
-const GENERATED_NAME =
-  /^(?:agent-(?:[01][0-9a-z]{6}){2}|cli-[0-9a-f]{8}|py-[0-9a-f]{16}|guest-\d+-[0-9a-z]+-[0-9a-z]+)(?:~[0-9a-f]{16})?$/;
+
 /** A handler remembers its last attempt at this many unfinished messages. */
 const MAX_ATTEMPTS_KEPT = 1024;
 
@@ -339,7 +339,7 @@ function attributesOf(message: Message): Attributes {
 /** Tracing tools group spans by name. So a name leaves out the levels that are new in each run. */
 function templateOf(topic: string): string {
   if (topic.startsWith(REPLY_PREFIX)) return `${REPLY_PREFIX}**`;
-  return topic.replace(/[^.]+/g, (level) => (GENERATED_NAME.test(level) ? '*' : level));
+  return topic.replace(/[^.]+/g, (level) => (isGeneratedName(level) ? '*' : level));
 }
 
 function traceparentOf({ traceId, spanId, traceFlags }: SpanContext): string {

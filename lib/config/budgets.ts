@@ -71,6 +71,11 @@ export function budgetsFor(memory: number): Budgets {
   };
 }
 
+/** For one shard. Each takes about 2.5 kB. A mailbox lives in one shard, so each gets more than its part of a quarter. */
+export function keptMessagesFor(memory: number, shards: number): number {
+  return Math.min(1_000_000, Math.floor(memory / Math.max(4, 2 * shards) / 2500));
+}
+
 /** The default of `journalSize` on a disk of this size. Garbage can double the files, and a new copy can double them again. */
 export function journalOnDisk(disk: number): number {
   return Math.min(64 * 1024, Math.floor(disk / 4 / MIB)) * MIB;

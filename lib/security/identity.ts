@@ -3,7 +3,7 @@ import { FlowbusError } from '../errors.js';
 import { HTTP_SENDER } from '../topics/topic.js';
 import { grantIn } from './claim.js';
 import { type Grant, GrantError } from './grant.js';
-import { type Naming, nameOf } from './names.js';
+import { type Naming, nameOf, ownerFor } from './names.js';
 import type { TokenClaims } from './token.js';
 import { headerIn, isFromProvider } from './token-text.js';
 
@@ -14,6 +14,8 @@ const YEAR_5000 = 95_617_584_000;
 export interface Identity {
   /** The agentId: see `nameOf`. Over HTTP it is `http` if the token has no subject. */
   readonly name: string;
+  /** See `ownerFor`. */
+  readonly owner?: string | undefined;
   /** The token's `sub`, if it has one. The rights file and revocations know the client by it. */
   readonly subject?: string;
   /** The claims of the token, which this or a later rights file can match. The longest token bounds them. */
@@ -58,7 +60,8 @@ export function termsOf(token: string, config: Settings): Terms {
 
 /** A client of a broker that needs no token. `agentId` is null over HTTP. */
 export function withoutToken(agentId: string | null): Identity {
-  return { name: agentId ?? HTTP_SENDER, grant: null, issuedAt: null, expiresAt: null };
+  const name = agentId ?? HTTP_SENDER;
+  return { name, owner: ownerFor(name), grant: null, issuedAt: null, expiresAt: null };
 }
 
 /**
@@ -72,7 +75,17 @@ export function identityOf(claims: TokenClaims, agentId: string | null, terms: T
   if ((grant !== null || needsGrant) && exp > YEAR_5000)
     throw new FlowbusError('UNAUTHORIZED', 'the exp of the token must be in seconds, not in milliseconds');
   const name = nameOf(claims, agentId, terms);
-  const identity = { name, claims, fromProvider, needsGrant, grant, issuedAt: iat ?? null, expiresAt: exp };
+  const owner = ownerFor(name, claims, terms);
+  const identity = {
+    name,
+    owner,
+    claims,
+    fromProvider,
+    needsGrant,
+    grant,
+    issuedAt: iat ?? null,
+    expiresAt: exp,
+  };
   if (sub === undefined) return identity;
   // Over HTTP a token with rights is a sender of its own, which needs a name.
   if (grant !== null && name === HTTP_SENDER)

@@ -8,6 +8,7 @@ import { hash } from 'node:crypto';
 import { FlowbusError } from '../errors.js';
 import { agentIdProblem, HTTP_SENDER, MAX_AGENT_ID_BYTES } from '../topics/topic.js';
 import { claimAt } from './claim-path.js';
+import { isGeneratedName } from './generated-names.js';
 import { offerOf } from './name-offer.js';
 import type { TokenClaims } from './token.js';
 
@@ -59,6 +60,35 @@ function textOfClaim(value: string): string {
   return text.length <= MAX_TEXT ? text : `${text.slice(0, MAX_TEXT - 9)}-${digestOf(value).slice(0, 8)}`;
 }
 
+function nameOfSubject(subject: string): string {
+  return agentIdProblem(subject) === null && !DERIVED.test(subject) ? subject : derivedNameOf(subject);
+}
+
+function claimedName(claims: TokenClaims, { agentNameClaim }: Naming): string | undefined {
+  const text = agentNameClaim?.map((path) => claimAt(claims, path)).find(isText);
+  return text && textOfClaim(text) + suffixOf(claims.sub!);
+}
+
+/**
+ * The owner of the ids, conversations, schedules and budgets that an agent names, if nobody has chosen the agent's own
+ * name. Otherwise a restart, or the next pod, would not find them. It is the subject, or else the sender of HTTP requests.
+ */
+export function ownerFor(name: string, claims?: TokenClaims, naming: Naming = {}): string | undefined {
+  if (!isText(claims?.sub)) return isGeneratedName(name) ? HTTP_SENDER : undefined;
+  const owner = nameOfSubject(claims.sub);
+  return name !== owner && (isGeneratedName(name) || name === claimedName(claims, naming))
+    ? owner
+    : undefined;
+}
+
+/**
+ * Whose message ids those of a publisher are, if nobody has chosen its name. A mailbox knows only that name, so the
+ * digest in it stands for the subject.
+ */
+export function ownerOfMessageIds(name: string): string {
+  return suffixIn(name) ?? (isGeneratedName(name) ? HTTP_SENDER : name);
+}
+
 /**
  * The name of a token's holder. `agentId` is the name that it asks for, and null over HTTP.
  * Throws UNAUTHORIZED if the token may not take that name.
@@ -79,16 +109,15 @@ export function nameOf(claims: TokenClaims, agentId: string | null, naming: Nami
     );
   }
   const suffix = suffixOf(sub);
-  const claimed = naming.agentNameClaim?.map((path) => claimAt(claims, path)).find(isText);
-  const isPlain = agentIdProblem(sub) === null && !DERIVED.test(sub);
-  const usual = claimed !== undefined ? textOfClaim(claimed) + suffix : isPlain ? sub : derivedNameOf(sub);
+  const claimed = claimedName(claims, naming);
+  const usual = claimed ?? nameOfSubject(sub);
   if (agentId === null || agentId === usual) return usual;
   if (!naming.manyAgents) throw offerOf([usual]);
   if (agentId.endsWith(suffix)) return agentId;
   if (Buffer.byteLength(agentId) > MAX_TEXT)
     throw offerOf([usual], `a name of your choice may have ${MAX_TEXT} bytes`);
   // A client without an agentId takes the first name. Replicas must not all take their common one.
-  const isShared = claimed === undefined && (naming.fromProvider || !isPlain);
+  const isShared = claimed === undefined && (naming.fromProvider || usual !== sub);
   throw offerOf(isShared ? [agentId + suffix] : [usual, agentId + suffix]);
 }
 

@@ -34,7 +34,7 @@ export interface BulkPlan {
 
 export interface BulkResult {
   changed: number;
-  /** The tasks that have changed or gone since the count. */
+  /** The tasks that have changed or gone since the count, or that a later task has replaced. */
   skipped: number;
   readonly errors: { address: string; message: string }[];
 }
@@ -190,7 +190,10 @@ export async function runBulk(
       for (const task of queue) {
         await change(api, action, task, options).then(
           (isChanged) => result[isChanged ? 'changed' : 'skipped']++,
-          ({ message }: Error) => result.errors.push({ address: task.address, message }),
+          (error: Error) =>
+            codeOf(error) === 'TASK_OUTDATED'
+              ? result.skipped++
+              : result.errors.push({ address: task.address, message: error.message }),
         );
         onProgress?.(result.changed + result.skipped + result.errors.length);
       }
@@ -220,7 +223,7 @@ export function showPlan(plan: BulkPlan): string {
 export function showResult(action: BulkAction, { changed, skipped, errors }: BulkResult): string {
   return sentences(
     `${action === 'retry' ? 'Retried' : 'Cancelled'} ${counted(changed, 'task')}.`,
-    skipped > 0 && `Skipped ${exactly(skipped)} that had changed since the count.`,
+    skipped > 0 && `Skipped ${exactly(skipped)} that had changed since the count, or were replaced.`,
     errors.length > 0 &&
       `${counted(errors.length, 'request')} failed, first for ${errors[0].address}: ${errors[0].message}`,
   );

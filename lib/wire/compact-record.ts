@@ -64,7 +64,7 @@ export function unpackRecord(from: Unpacker): TaskRecord {
  */
 export function packProgress(out: Packer, task: TaskRecord): void {
   const { createdAt, error, suspended, usage, waiting, unreadNotes, after, afterCreatedAt } = task;
-  const { tenantConcurrency, replace, replacedBy } = task;
+  const { owner, tenantConcurrency, declaredAt, replace, replacedBy } = task;
   out.number(createdAt);
   out.text(task.asker);
   out.text(task.parent);
@@ -77,8 +77,11 @@ export function packProgress(out: Packer, task: TaskRecord): void {
   out.time(task.startedAt, createdAt);
   out.time(task.updatedAt, createdAt);
   out.time(task.endedAt, createdAt);
-  const hasOptions = after !== undefined || (tenantConcurrency ?? replace ?? replacedBy) !== undefined;
-  const options = hasOptions ? { after, afterCreatedAt, tenantConcurrency, replace, replacedBy } : undefined;
+  const hasOptions =
+    after !== undefined || (owner ?? tenantConcurrency ?? replace ?? replacedBy) !== undefined;
+  const options = hasOptions
+    ? { owner, after, afterCreatedAt, tenantConcurrency, declaredAt, replace, replacedBy }
+    : undefined;
   const hasRare = (error ?? suspended ?? usage ?? waiting ?? unreadNotes ?? options) !== undefined;
   out.json(hasRare ? { error, suspended, usage, waiting, unreadNotes, ...options } : undefined);
 }

@@ -14,6 +14,7 @@ import {
   MAX_TOPIC_BYTES,
   type WildcardWarning,
 } from '../topics/topic.js';
+import { MAX_DIGEST } from './content.js';
 import {
   type BreakerChange,
   type Consume,
@@ -105,6 +106,8 @@ export interface JsonMessage {
   delay: number | null;
   /** Overrides the mailbox's retry settings. Only for assured messages. */
   retry: Retry | null;
+  /** Stands for a payload that the broker cannot read. See `digestOfContent`. */
+  digest?: number | undefined;
   /** Keep the message as the last value of its topic. */
   retain: boolean;
 }
@@ -437,6 +440,7 @@ function messageOf(f: Fields, source: Source, assured: boolean): JsonMessage {
   const ttl = f.integerOrNull('ttl', 1, MAX_TTL);
   const delay = f.integerOrNull('delay', 1, MAX_DELAY);
   const retry = retryFrom(f);
+  const digest = f.integerOrNull('digest', 0, MAX_DIGEST);
   if (delay !== null && !assured) f.refuse('delay', 'absent unless assured is true');
   if (retry !== null && !assured) f.refuse('retry', 'absent unless assured is true');
   if (delay !== null && ttl !== null && ttl <= delay) f.refuse('ttl', 'longer than delay');
@@ -447,6 +451,7 @@ function messageOf(f: Fields, source: Source, assured: boolean): JsonMessage {
   return {
     payload,
     ...(isTraced && { traceparent }),
+    ...(digest !== null && { digest }),
     lane: laneOf(f),
     ttl,
     key: f.textOrNull('key', 1, MAX_KEY),

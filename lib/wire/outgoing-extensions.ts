@@ -17,6 +17,7 @@ import {
   MAX_TTL,
 } from './extensions.js';
 import { Flag, writeU32 } from './frame.js';
+import { NAMING_EXTENSION } from './message-naming.js';
 import { checkRetry, RETRY_SIZE, type Retry, writeRetry } from './retry.js';
 import { STAND_IN_EXTENSION } from './stand-in.js';
 import { isBytes, utf8Size, writeUtf8 } from './text.js';
@@ -45,6 +46,8 @@ export interface OutgoingExtensions {
   retry?: Retry | undefined;
   /** The value from `standInValue`. */
   standIn?: Uint8Array | undefined;
+  /** The value from `namingOf`. It goes only with a `messageId`. */
+  naming?: Uint8Array | undefined;
 }
 
 export const TTL_RULE = `ttl must be whole milliseconds, 1 to ${MAX_TTL}.`;
@@ -111,6 +114,7 @@ export function extensionsSize(e: OutgoingExtensions): number {
       );
     size += EXTENSION_PREFIX + 4;
   }
+  if (e.naming !== undefined) size += EXTENSION_PREFIX + e.naming.length;
   return e.standIn === undefined ? size : size + EXTENSION_PREFIX + e.standIn.length;
 }
 
@@ -189,5 +193,6 @@ export function writeExtensions(b: Uint8Array, o: number, e: OutgoingExtensions)
     end += EXTENSION_PREFIX + RETRY_SIZE;
   }
   if (e.delay !== undefined) end = writeNumber(b, end, Extension.delay, e.delay);
-  return writeValue(b, end, STAND_IN_EXTENSION, e.standIn);
+  end = writeValue(b, end, STAND_IN_EXTENSION, e.standIn);
+  return writeValue(b, end, NAMING_EXTENSION, e.naming);
 }

@@ -1,5 +1,6 @@
 /** The call that gives a promise its value. "Promises" in docs/implementers/protocol.md has the rules. Browsers load this file. */
 import { count, flag, readerOf, required, text, type Values } from './calls/kinds.js';
+import { DIGEST } from './calls/tasks.js';
 import type { Fields } from './fields.js';
 import { type Body, MAX_SLEEP, MAX_TENANT } from './task.js';
 import { nameFrom, targetFrom } from './task-parser.js';
@@ -24,6 +25,8 @@ const RESOLVE = {
   name: required(text(promiseNameFrom)),
   /** A repeat with the token of the stored value is no duplicate. */
   token: text(nameFrom),
+  /** For an encrypted value. */
+  digest: DIGEST,
   ...RESOLVE_OPTIONS,
 };
 const readResolve = readerOf(RESOLVE);
@@ -39,7 +42,7 @@ export function resolveCallFrom(f: Fields, body?: Body): ResolveCall {
 
 /** The outcome of `resolve`. */
 export interface Resolution {
-  /** An earlier call has given the promise its value, and that value stands. */
+  /** An earlier call has given the promise the same value. */
   readonly duplicate: boolean;
   /** When the stored value expires, in milliseconds since the Unix epoch. */
   readonly expiresAt: number;

@@ -1,7 +1,8 @@
 /** The calls that make and withdraw links to a task. See docs/guides/sharing.md. Browsers load this file. */
 import { FlowbusError } from '../errors.js';
+import { MAX_DIGEST } from './content.js';
 import type { Fields } from './fields.js';
-import type { Parent } from './task.js';
+import { MAX_TASK_ID, type Parent } from './task.js';
 import { parentFrom, taskNameFrom } from './task-parser.js';
 
 const DEFAULT_TTL = 7 * 86_400_000;
@@ -20,6 +21,11 @@ export interface ShareCall extends SharedTask {
   readonly secret: string;
   readonly answer: boolean;
   readonly ttl: number;
+  /** That of the one question that the link may answer. */
+  readonly digest?: number | undefined;
+  /** A handler names its attempt, and the step in which it makes the link. */
+  readonly run?: string | undefined;
+  readonly step?: string | undefined;
 }
 
 export interface UnshareCall extends SharedTask {
@@ -41,7 +47,10 @@ export function shareCallFrom(f: Fields): ShareCall {
   if (typeof secret !== 'string' || !/^[0-9a-f]{32}$/.test(secret))
     f.refuse('secret', '32 random hexadecimal digits in lower case');
   const ttl = f.integer('ttl', 1, MAX_TTL, DEFAULT_TTL);
-  return { call: 'share', ...taskFrom(f), secret, answer: f.boolean('answer', false), ttl };
+  const digest = f.integerOrNull('digest', 0, MAX_DIGEST) ?? undefined;
+  const [run, step] = ['run', 'step'].map((name) => f.textOrNull(name, 1, MAX_TASK_ID) ?? undefined);
+  const answer = f.boolean('answer', digest !== undefined);
+  return { call: 'share', ...taskFrom(f), secret, answer, ttl, digest, run, step };
 }
 
 export function unshareCallFrom(f: Fields): UnshareCall {
@@ -53,6 +62,13 @@ export function unshareCallFrom(f: Fields): UnshareCall {
 function taskFrom(f: Fields): SharedTask {
   const createdAt = f.integerOrNull('createdAt', 0, Number.MAX_SAFE_INTEGER) ?? undefined;
   return { task: taskNameFrom(f), createdAt, parent: parentFrom(f) };
+}
+
+export function unclearLink(why: string): FlowbusError {
+  return new FlowbusError(
+    'BAD_OPTION',
+    `${why}, so a link could answer the wrong question. Give each link its question, as in share({ question }).`,
+  );
 }
 
 export function encryptedRefusal(): FlowbusError {

@@ -4,11 +4,11 @@ import { contextOfMessage, type Encryption, NO_ENCRYPTION } from '../../lib/clie
 import { FAILURE_STEPS, revealFailure } from '../../lib/client/encryption/error-texts.js';
 import { openEncryption } from '../../lib/client/encryption/keys.js';
 import { EncodedPayload } from '../../lib/client/payload.js';
+import { idTaken, isSameContent } from '../../lib/wire/content.js';
 import { isEncrypted } from '../../lib/wire/encrypted.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { dataOf } from '../../lib/wire/json.js';
 import { memberText, writeJson } from '../../lib/wire/json-text.js';
-import { idTaken, isSameInput } from '../../lib/wire/same-input.js';
 import { type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
 import type { HttpClient } from './http-client.js';
 import { bodyOf } from './large-payloads.js';
@@ -47,7 +47,7 @@ export async function checkSameInput(
   if (input === 'null') return;
   const first = await bodyOf(client, input);
   const plain = isEncrypted(first.encoding, first.data) ? encryption.decrypt(first.data, context) : first;
-  if (!isSameInput(plain, encryption.decrypt(sent.bytes, context))) throw idTaken(task);
+  if (!isSameContent(plain, encryption.decrypt(sent.bytes, context))) throw idTaken(task);
 }
 
 /** `json` is a message, a step or an input. The result has its plain payload as `data`, less `skip` bytes. Throws CANNOT_DECRYPT. */

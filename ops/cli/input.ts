@@ -15,13 +15,14 @@ export const MAX_INPUT = LARGEST_MESSAGE;
 
 const LINE_FEED = 0x0a;
 const CARRIAGE_RETURN = 0x0d;
+const SPACE = 0x20;
 
 function tooLarge(what: string, most: number): FlowbusError {
   return new FlowbusError('PAYLOAD_TOO_LARGE', `${what} is longer than ${most} bytes`);
 }
 
 /**
- * Yields the lines of a stream. Empty lines at the end are ignored, unless there are no others:
+ * Yields the lines of a stream. Blank lines are left out, unless the encoding is `text` or `bytes` and more follows.
  * `echo | flowbus pub` publishes one empty message. Throws PAYLOAD_TOO_LARGE with the line's number, or BAD_OPTION.
  */
 export async function* readLines(
@@ -31,8 +32,9 @@ export async function* readLines(
 ): AsyncGenerator<Uint8Array> {
   let empty = 0;
   let hasText = false;
+  const keepsBlanks = choice === 'text' || choice === 'bytes';
   for await (const line of splitLines(stream, most)) {
-    if (line.length === 0) {
+    if (keepsBlanks ? line.length === 0 : isBlank(line)) {
       empty++;
       continue;
     }
@@ -41,11 +43,16 @@ export async function* readLines(
         'BAD_OPTION',
         'standard input is UTF-16, which cannot be read line by line; save it as UTF-8, or add --whole',
       );
-    for (; empty > 0; empty--) yield new Uint8Array(0);
+    for (; keepsBlanks && empty > 0; empty--) yield new Uint8Array(0);
     hasText = true;
     yield line;
   }
   if (!hasText && empty > 0) yield new Uint8Array(0);
+}
+
+/** The first line of a file may have only its byte order mark. */
+function isBlank(line: Uint8Array): boolean {
+  return !line.some((byte) => byte > SPACE && byte < 0x80) && Buffer.from(line).toString().trim() === '';
 }
 
 /** Lines are cut at a single byte, which garbles UTF-16. The first line shows whether the text is UTF-8. */
@@ -136,6 +143,14 @@ export function encodeInput(given: Uint8Array, choice: EncodingChoice): EncodedP
   if (isJson(text, choice)) return new EncodedPayload(bytes, Encoding.json);
   if (choice === 'json') throw new FlowbusError('BAD_OPTION', '--encoding json: the payload is not JSON');
   return new EncodedPayload(bytes, Encoding.text);
+}
+
+/** A handler compares an answer with a word. So a single line loses the line break that `echo` or an editor has added. */
+export function withoutLineEnd(payload: EncodedPayload): EncodedPayload {
+  const { bytes, encoding } = payload;
+  const end = bytes.indexOf(LINE_FEED);
+  if (encoding !== Encoding.text || end < 0 || end < bytes.length - 1) return payload;
+  return new EncodedPayload(bytes.subarray(0, bytes[end - 1] === CARRIAGE_RETURN ? -2 : -1), encoding);
 }
 
 /** Throws BAD_OPTION if the file is not what its name says. */

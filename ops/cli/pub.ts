@@ -1,9 +1,9 @@
-import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
 import type { Agent, AssuredOptions, Retry, SendOptions, Stored } from '../../lib/client/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { sleep } from '../../lib/repeating.js';
 import { capabilityAddress } from '../../lib/topics/topic.js';
+import { generatedId } from '../../lib/wire/task-ids.js';
 import { inputEncoder, note, noteError, withAgent } from './client.js';
 import { CommandError, EXIT_HELP, Exit, failureOf } from './exit.js';
 import { readLines, readPayloadFile, readWhole } from './input.js';
@@ -99,7 +99,7 @@ async function storePatiently(
   mayHaveMailbox: boolean,
   onRefused: (error: FlowbusError) => void,
 ): Promise<Stored> {
-  const messageId = randomUUID();
+  const messageId = generatedId();
   for (let refused = ''; ;) {
     try {
       return await store(messageId);

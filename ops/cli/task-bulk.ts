@@ -1,5 +1,4 @@
 /** `flowbus task retry` and `flowbus task cancel` for all tasks that match. */
-import { createInterface } from 'node:readline';
 import {
   type BulkAction,
   planBulk,
@@ -11,6 +10,7 @@ import {
 import { counted } from '../../lib/telemetry/format.js';
 import { TASK_STATES } from '../../lib/wire/task.js';
 import { noteMissing } from './cluster-query.js';
+import { confirm } from './confirm.js';
 import { CommandError, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
@@ -48,15 +48,6 @@ export function checkChoice(action: BulkAction, name: string | undefined, option
   const states: string[] = statesFor(action, TASK_STATES.join(), filters.get('error') ?? '');
   if (options.state?.split(',').some((state) => !states.includes(state)))
     throw usageError(`${action} does not apply to that --state`, `choose among ${states.join(', ')}`);
-}
-
-async function confirm(question: string, output: Output): Promise<boolean> {
-  if (!process.stdin.isTTY) throw usageError(`nobody can confirm to ${question}`, 'add --yes');
-  output.notice(`flowbus: ${question}? [y/N]`);
-  const prompt = createInterface({ input: process.stdin, terminal: false });
-  const { value = '' } = await prompt[Symbol.asyncIterator]().next();
-  prompt.close();
-  return /^y(es)?$/i.test(value.trim());
 }
 
 export async function changeAll(action: BulkAction, options: BulkOptions, output: Output): Promise<Exit> {

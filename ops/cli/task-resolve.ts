@@ -7,6 +7,7 @@ import { shortNameOf } from '../../lib/wire/promise-waits.js';
 import { encrypted, encryptionOf } from './encryption.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
+import { withoutLineEnd } from './input.js';
 import type { Output } from './output.js';
 import { type PayloadOptions, payloadOf } from './submission.js';
 import { queryOf } from './task-steps.js';
@@ -37,7 +38,7 @@ export async function resolvePromise(
     throw new FlowbusError('BAD_OPTION', 'name a capability, or an agent with --agent, and then the promise');
   const to = agent === undefined ? `capability:${capability}` : `agent:${agent}`;
   const client = new HttpClient(options);
-  const plain = await payloadOf(argument, options, output);
+  const plain = withoutLineEnd(await payloadOf(argument, options, output));
   const context = (from: string): string => contextOfValue(from, shortNameOf(name), to);
   const payload = await encrypted(await encryptionOf(options), client, plain, context);
   // The request may go to a second broker of --url. The id makes that a repeat.
@@ -49,7 +50,7 @@ export async function resolvePromise(
     query,
     payload,
   );
-  const outcome = answer.duplicate ? 'was resolved before, and keeps its first value' : 'is resolved';
+  const outcome = answer.duplicate ? 'had this value already' : 'is resolved';
   output.line(options.json ? JSON.stringify(answer) : `${escapeControl(name)} ${outcome}`);
   return Exit.ok;
 }

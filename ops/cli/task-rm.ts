@@ -1,6 +1,7 @@
 /** `flowbus task rm`: deletes finished tasks for good. */
 import type { DeletionPage, DeletionPreview } from '../../lib/wire/task.js';
 import { noteMissing } from './cluster-query.js';
+import { confirm } from './confirm.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
@@ -11,20 +12,22 @@ import { pathOf, TASKS } from './task-steps.js';
 export interface RemoveOptions extends ClientOptions {
   readonly all?: boolean;
   readonly dryRun?: boolean;
+  readonly yes?: boolean;
 }
 
 export const RM_EXAMPLES = `
-It needs an admin right, and reaches the whole history. Deleted tasks cannot be restored, and their ids can run
-again. Open tasks and their subtasks stay. Deleting a task does not delete its subtasks.
+It needs an admin right, and takes the finished tasks that "task ls" shows, with their subtasks and clean-ups. If
+older tasks match too, it asks for --history. Deleted tasks cannot be restored, and their ids can run again. It
+exits with 1 if a task stays, because that task, its parent or a task below it is open.
 
 --tenant alone erases the tenant: it also deletes the values of its promises and, for an admin of all topics, its
 named budgets. With a target, the budgets stay. With any other filter, such as --until, the values stay too.
 
 Examples:
   flowbus task rm review-17
-  flowbus task rm --label user=u-17 --dry-run
+  flowbus task rm --label user=u-17 --history --dry-run
   flowbus task rm --capability review --until 7d
-  flowbus task rm --tenant acme
+  flowbus task rm --tenant acme --history --yes
 ${EXIT_HELP}`;
 
 /** The singular and the plural of what goes with a tenant's tasks. */
@@ -38,36 +41,49 @@ export async function removeTasks(
   options: RemoveOptions,
   output: Output,
 ): Promise<Exit> {
-  const { all, dryRun, json = false } = options;
+  const { all, dryRun, yes, json = false } = options;
   if ([name !== undefined, filterQueryOf(options).size > 0, all].filter(Boolean).length !== 1) {
     const remedy = 'name a task, or give --all, or filters such as --label and --until';
     throw new CommandError(Exit.usage, 'BAD_OPTION', 'select the tasks in exactly one way', remedy);
   }
   const client = new HttpClient(options);
   const path = name === undefined ? TASKS : pathOf(name);
-  const query = filterQueryOf(options, ['all', 'dryRun']);
+  const query = filterQueryOf(options, name === undefined ? ['all', 'history'] : []);
   const report = (result: object, text: string, missing: ReadonlySet<string>): Exit => {
     output.line(json ? JSON.stringify(result) : text);
     noteMissing('tasks', missing, json, output);
     return missing.size > 0 ? Exit.failed : Exit.ok;
   };
-  if (dryRun) {
-    const { matched, alsoDeletes, missing } = await client.ask<DeletionPreview>('DELETE', path, query);
+  if (dryRun || (name === undefined && !yes)) {
+    const counting = new URLSearchParams([...query, ['dryRun', 'true']]);
+    const preview = await client.ask<DeletionPreview>('DELETE', path, counting);
+    const { matched, alsoDeletes, countedAt, missing } = preview;
     const others = alsoDeletes?.map((kind) => OTHERS[kind][1]).join(' and ');
-    const rest = others ? `. It would also delete the tenant's ${others}` : '';
-    return report(
-      { event: 'matched', matched, alsoDeletes },
-      `${counted(matched, 'task')} matched, none deleted${rest}`,
-      new Set(missing),
-    );
+    if (dryRun) {
+      const rest = others ? `. It would also delete the tenant's ${others}` : '';
+      const text = `${counted(matched, 'task')} matched, none deleted${rest}`;
+      return report({ event: 'matched', matched, alsoDeletes }, text, new Set(missing));
+    }
+    const deed = `delete ${counted(matched, 'task')} with all subtasks and clean-ups`;
+    const isConfirmed =
+      (matched === 0 && !others) ||
+      (await confirm(others ? `${deed}, and the tenant's ${others}` : deed, output));
+    if (!isConfirmed) return Exit.interrupted;
+    if (countedAt !== undefined) query.set('endedBy', String(countedAt));
   }
   const { missing, ...total } = await deleteAll(client, path, query);
   const others = (['budgets', 'values'] as const).flatMap((kind) =>
     total[kind] === undefined ? [] : counted(total[kind], ...OTHERS[kind]),
   );
   const erased = new Intl.ListFormat('en-GB').format([counted(total.deleted, 'task'), ...others]);
-  const rest = total.kept > 0 ? `, ${total.kept} kept because they or their parents are open or stopped` : '';
-  return report({ event: 'deleted', ...total }, `${erased} deleted${rest}`, missing);
+  const exit = report({ event: 'deleted', ...total }, `${erased} deleted`, missing);
+  if (total.kept === 0) return exit;
+  throw new CommandError(
+    Exit.failed,
+    'TASK_OPEN',
+    `${counted(total.kept, 'task is', 'tasks are')} left. A task stays while it, its parent or a task below it is open, stopped or beyond your rights`,
+    'cancel those or wait for their end, and run the command again',
+  );
 }
 
 async function deleteAll(client: HttpClient, path: string, query: URLSearchParams) {

@@ -12,6 +12,7 @@ import { DEFAULT_LIMIT, type ListOptions, list, timeOf } from './cluster-query.j
 import { checkSameInput, encrypted, encryptionOf } from './encryption.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
+import { withoutLineEnd } from './input.js';
 import {
   type ClientOptions,
   compressOption,
@@ -143,7 +144,7 @@ async function change(
       ? await encrypted(
           await encryptionOf(options),
           client,
-          await payloadOf(argument, options, output),
+          withoutLineEnd(await payloadOf(argument, options, output)),
           context,
         )
       : undefined;
@@ -308,6 +309,8 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       RM_EXAMPLES,
     ),
   )
-    .option('--all', 'all finished tasks')
-    .option('--dry-run', 'only count the finished tasks that match');
+    .option('--history', 'also tasks that ended more than taskAge ago')
+    .option('--all', 'all finished tasks of the whole history')
+    .option('--dry-run', 'only count the finished tasks that match')
+    .option('--yes', 'do not ask to confirm the count');
 }

@@ -43,9 +43,9 @@ const WHY_TUNED: Record<Tuned['reason'], string> = {
 
 const EXAMPLES = `
 The command reads the payload on standard input. Its variables are FLOWBUS_TASK_ID, FLOWBUS_TASK_ADDRESS,
-FLOWBUS_FROM (the asker), FLOWBUS_ATTEMPT (from 1), FLOWBUS_CONVERSATION, FLOWBUS_TENANT, FLOWBUS_LABELS (JSON),
-and FLOWBUS_HEADER_X_SIZE for a header x-size. Its output becomes the task's text as it comes.
-  exit code 0    the task is done, and the output is its result; beyond the broker's maxMessage the result is empty
+FLOWBUS_IDEMPOTENCY_KEY, FLOWBUS_FROM (the asker), FLOWBUS_ATTEMPT (from 1), FLOWBUS_CONVERSATION, FLOWBUS_TENANT,
+FLOWBUS_LABELS (JSON), and FLOWBUS_HEADER_X_SIZE for a header x-size. Its output becomes the task's text as it comes.
+  exit code 0    the task is done, and the output is its result; beyond the broker's maxMessage the task fails
   exit code ${LATER}   the task comes again after --later, which does not count as an attempt
   exit code ${REJECTED}   the task fails, even if its asker wants retries
   any other      the task fails with the end of standard error
@@ -108,10 +108,15 @@ class ShellWorker {
       report('stopped', `the command was stopped: ${describe(signal.reason)}`);
       return undefined;
     }
+    // A retry would repeat a command that has succeeded.
+    if (code === 0 && ended.isTooLong) {
+      const problem = `the command has ended well, but its output exceeds the ${maxMessage} bytes of a result; write it to a file, or raise maxMessage`;
+      report('failed', problem);
+      return task.fail(withoutStack(problem));
+    }
     if (code === 0) {
-      const result = this.#resultOf(task, ended, maxMessage);
       report('done', 'done');
-      return result;
+      return replyOf(ended.output, this.#options.encoding);
     }
     const error = whyBroken(this.#command, code);
     const isBroken = error !== null;
@@ -130,6 +135,7 @@ class ShellWorker {
     const variables = asVariables(task.headers, {
       TASK_ID: task.id,
       TASK_ADDRESS: task.address,
+      IDEMPOTENCY_KEY: task.idempotencyKey,
       FROM: task.from,
       ATTEMPT: `${task.attempt}`,
       CONVERSATION: task.conversation,
@@ -153,15 +159,6 @@ class ShellWorker {
     });
     void task.write(decoder.decode());
     return ended;
-  }
-
-  /** The command has succeeded, so long output must not fail its task. A part of it could pass for the whole. */
-  #resultOf(task: RunningTask, { output, isTooLong }: Ended, maxMessage: number): EncodedPayload | undefined {
-    if (!isTooLong) return replyOf(output, this.#options.encoding);
-    void task.progress(
-      `The output exceeds ${maxMessage} bytes, so the result is empty. Read the task's text.`,
-    );
-    return undefined;
   }
 }
 

@@ -67,6 +67,6 @@ export class NeededTurns {
   }
 }
 
-function conversationOf({ asker, tenant = '', conversation }: TaskRecord): string {
-  return `${asker}\n${tenant}\n${conversation}`;
+function conversationOf({ asker, owner = asker, tenant = '', conversation }: TaskRecord): string {
+  return `${owner}\n${tenant}\n${conversation}`;
 }

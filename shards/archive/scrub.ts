@@ -6,7 +6,7 @@ import { placeOfPart } from '../mailboxes/part-frames.js';
 import { blamingSchema, type Database, damage, type Text } from './database.js';
 import { intactRow } from './intact.js';
 import { mailboxNamed, rowOf } from './lookups.js';
-import { claimsIn, ERROR_TAG, framesIn, recordOfBytes, storedSizeOf, tagsOf } from './rows.js';
+import { claimsIn, differsByRelease, framesIn, recordOfBytes, storedSizeOf, tagsOf } from './rows.js';
 
 /**
  * The id of a mailbox, the `seq` of its last checked row, and the archive's highest `seq` when the scrub began. Later rows
@@ -83,9 +83,8 @@ function checkRow(
     (endedAt! <= mailbox.removedAt ||
       (found?.seq === seq && found.steps === steps && found.endedAt === endedAt)) &&
     db.number(IS_INDEXED, [seq, parent]) &&
-    // Another release may have made another pattern of the same error.
     tagsOf(record).every(
-      (tag) => tag.startsWith(ERROR_TAG) || db.number(HAS_TAG, [mailbox.id, tag, createdAt, seq]),
+      (tag) => differsByRelease(tag) || db.number(HAS_TAG, [mailbox.id, tag, createdAt, seq]),
     ) &&
     framesIn(row.parts)
       .map(placeOfPart)

@@ -74,11 +74,12 @@ export class Budgets implements KeptHooks {
   /** Throws BUDGET_SPENT after it has stored the limit, because a lowered one must hold for the running tasks too. */
   async #setLimit(counter: Counter, limit: Limit): Promise<void> {
     const before = counter.totals;
-    const totals = withLimit(before, limit);
+    const totals = withLimit(before, limit, Math.max(before?.statedAt ?? 0, counter.submittedAt), this.#now);
+    if (limit.declaredAt === undefined) counter.submittedAt = this.#now;
     const isNew = before === undefined;
     if (isNew && (this.#byTenant.get(limit.tenant)?.get(limit.owner)?.size ?? 0) >= MAX_BUDGETS)
       throw new FlowbusError(
-        'LIMIT_REACHED',
+        'TOO_MANY_BUDGETS',
         `An owner may have ${MAX_BUDGETS} named budgets for each tenant. Give the task a tenant, or use fewer names.`,
       );
     if ((['tokens', 'submitted', 'tenant'] as const).some((name) => totals[name] !== before?.[name]))

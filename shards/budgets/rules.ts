@@ -20,7 +20,9 @@ const GUESS_AGE = 2 * 60_000;
 const CONFIRMED_AGE = 5 * 60_000;
 const UNCONFIRMED_AGE = 30 * 86_400_000;
 
-export interface Totals extends Omit<Limit, 'isRetry'> {
+export interface Totals extends Omit<Limit, 'isRetry' | 'declaredAt'> {
+  /** When `tokens` was stated. */
+  readonly statedAt?: number | undefined;
   /** The limit of the latest submission. A retry changes only `tokens`. */
   readonly submitted?: number | undefined;
   readonly models: ByModel;
@@ -67,14 +69,16 @@ export function lifeOf(share: Share): number {
 
 /**
  * A submission that repeats the limit of the one before it changes nothing, so that it cannot undo the raise of a retry.
- * Throws BAD_OPTION if the budget belongs to another tenant.
+ * Nor does the run of a schedule that was declared before `statedAt`. Throws BAD_OPTION if the budget belongs to another tenant.
  */
-export function withLimit(before: Totals | undefined, limit: Limit): Totals {
-  const { owner, name, tenant, tokens, isRetry } = limit;
+export function withLimit(before: Totals | undefined, limit: Limit, statedAt: number, now: number): Totals {
+  const { owner, name, tenant, tokens, isRetry, declaredAt } = limit;
   if (before?.tenant !== undefined && tenant !== undefined) checkTenant('budget', name, before, { tenant });
   const totals = { owner, name, tokens, models: {}, ...before, tenant: before?.tenant ?? tenant };
-  if (isRetry) return { ...totals, tokens };
-  return tokens === before?.submitted ? totals : { ...totals, tokens, submitted: tokens };
+  if (isRetry) return { ...totals, tokens, statedAt: now };
+  const isOverruled = before !== undefined && declaredAt !== undefined && declaredAt <= statedAt;
+  if (isOverruled || tokens === before?.submitted) return totals;
+  return { ...totals, tokens, submitted: tokens, statedAt: declaredAt ?? now };
 }
 
 /** A budget seldom reaches zero. So it refuses new tasks once it has less left than the smallest estimate so far. */

@@ -43,14 +43,12 @@ export async function eraseBudgets(context: ConnectionContext, tenant: string): 
 export async function readBudget(
   context: ConnectionContext,
   client: TaskClient,
-  { name, owner = client.name }: BudgetCall,
+  call: BudgetCall,
 ): Promise<BudgetAnswer> {
-  const { admin } = client;
+  const { admin, owner: own = client.name } = client;
+  const { name, owner = own } = call;
   // A budget spans capabilities, so an admin of some topics may not read it.
-  if (
-    owner !== client.name &&
-    (admin?.refusal('topics', 'read') !== null || admin.scope('read') !== undefined)
-  )
+  if (owner !== own && (admin?.refusal('topics', 'read') !== null || admin.scope('read') !== undefined))
     throw new FlowbusError('FORBIDDEN', 'Only its owner and the admins of all topics may read a budget.');
   return { budget: (await askBudgets(context, { action: 'read', owner, name })).budget };
 }

@@ -35,6 +35,7 @@ export interface ConnectionContext {
   readonly node: string;
   readonly slot: number;
   readonly maxPayload: number;
+  readonly taskAge: number;
   readonly maxMessage: number;
   /** The time allowed from the upgrade to a complete hello (ms). */
   readonly helloTimeout: number;

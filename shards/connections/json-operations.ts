@@ -15,7 +15,7 @@ import type { ConnectionContext } from './context.js';
 import { refOf } from './json-message.js';
 import type { JsonPayloads } from './json-payloads.js';
 import { JsonReplays, Siblings } from './json-replays.js';
-import { openCallOf } from './json-tasks.js';
+import { openCallOf, withDigest } from './json-tasks.js';
 import { lastMessage } from './last-value.js';
 import { renew } from './renewal.js';
 import { routeOf } from './route-question.js';
@@ -152,14 +152,13 @@ export class JsonOperations {
       unsent: () => this.#client.unsent,
       fail: (...error) => this.#client.fail(...error),
     });
-    const { payload } = operation;
-    const held =
-      payload === undefined
-        ? null
-        : taskBodyOf(this.#context, clientOfSession(this.#session), this.#payloads.uploadOf(payload));
+    const upload = operation.payload === undefined ? undefined : this.#payloads.uploadOf(operation.payload);
+    const held = upload && taskBodyOf(this.#context, clientOfSession(this.#session), upload);
     try {
       this.calls.start(
-        openCallOf(operation, held?.body, this.#session.lane, (answer) => this.#client.answer(answer)),
+        openCallOf(withDigest(operation, upload), held?.body, this.#session.lane, (answer) =>
+          this.#client.answer(answer),
+        ),
         held?.free,
       );
     } catch (error) {

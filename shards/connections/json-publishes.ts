@@ -1,9 +1,10 @@
 /** Turns the operations of a JSON connection that publish into messages for its gate, and answers them. */
 
-import { randomUUID } from 'node:crypto';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { agentAddress } from '../../lib/topics/topic.js';
 import type { JsonAnswer, JsonMessage, JsonOp } from '../../lib/wire/json.js';
+import { isChosenMessageId } from '../../lib/wire/message-naming.js';
+import { generatedId } from '../../lib/wire/task-ids.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
 import type { UnframedMessage } from './framer.js';
@@ -11,7 +12,7 @@ import { refOf } from './json-message.js';
 import { JsonPayloads } from './json-payloads.js';
 import { JsonRequests } from './json-requests.js';
 import { PublishGate } from './publish-gate.js';
-import { fits, roomFor, type Upload, withStandIn } from './uploads.js';
+import { digestOfUpload, fits, namingFor, roomFor, type Upload, withStandIn } from './uploads.js';
 import type { MessageDoor, Publish } from './waiting-publishes.js';
 
 /** Of a request (ms). */
@@ -56,7 +57,7 @@ export class JsonPublishes implements MessageDoor {
     if (this.isInLine) return false;
     if (operation.op === 'request') this.#request(topic, operation, bytes);
     else if (operation.op === 'store')
-      this.#publish(topic, message, bytes, ref, operation.id ?? randomUUID());
+      this.#publish(topic, message, bytes, ref, operation.id ?? generatedId());
     else this.#publish(topic, message, bytes, ref);
     return true;
   }
@@ -96,6 +97,9 @@ export class JsonPublishes implements MessageDoor {
         delay: given.delay ?? undefined,
         retry: given.retry ?? undefined,
         messageId: id,
+        naming: isChosenMessageId(id)
+          ? namingFor(this.#session.identity!, topic, digestOfUpload(upload) ?? given.digest)
+          : undefined,
       },
     };
     const publish = { message, reference, door: this, since: this.#context.exchange.clock };

@@ -13,6 +13,7 @@ import { bodyAsJson, stepsAsJson } from '../payloads/json-content.js';
 import type { OpenCall } from './client-calls.js';
 import { binaryMessage } from './json-message.js';
 import type { WaitingMessage } from './moved-socket.js';
+import { digestOfUpload, type Upload } from './uploads.js';
 
 /** `body` is the operation's payload. `lane` is the default of the connection. Throws BAD_JSON. */
 export function openCallOf(
@@ -51,6 +52,16 @@ export function openCallOf(
         send({ op: 'piece', ref: ref || undefined, ...bodyAsJson(piece, '') });
     },
   };
+}
+
+/** Adds the digest of the payload to an operation in which a name stands for it. An id that follows from the payload needs none. */
+export function withDigest(operation: JsonTaskOp, upload: Upload | undefined): JsonTaskOp {
+  const { op, given } = operation;
+  const isChild =
+    (op === 'task' || op === 'onCancel') && given.parent != null && given.id != null && given.digest !== null;
+  const isNamedStep = op === 'step' && (given.token != null || given.kind === 'question');
+  if (upload === undefined || !(isChild || isNamedStep || op === 'share')) return operation;
+  return { ...operation, given: { ...given, digest: digestOfUpload(upload) ?? given.digest } };
 }
 
 /** The name that the client has left to the broker, if any. */

@@ -8,9 +8,9 @@ import { unpack } from '../../lib/client/payloads/packing.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { Semaphore } from '../../lib/queues/semaphore.js';
 import type { AskCall } from '../../lib/wire/calls/tasks.js';
+import { idTaken, isSameContent, MAX_PARSED } from '../../lib/wire/content.js';
 import { isEncrypted } from '../../lib/wire/encrypted.js';
 import { Encoding } from '../../lib/wire/frame.js';
-import { idTaken, isSameInput } from '../../lib/wire/same-input.js';
 import { addressInMailbox, MAX_INLINE_SIZE, standInOfBody } from '../../lib/wire/stand-in.js';
 import type { Body, TaskRecord } from '../../lib/wire/task.js';
 import { unavailable } from '../mailboxes/errors.js';
@@ -18,8 +18,6 @@ import type { ConnectionContext } from './context.js';
 import { openDownload } from './downloads.js';
 import { callTaskOnce, type TaskClient } from './task-calls.js';
 
-/** More JSON is parsed in a thread, so that it cannot block the shard. */
-const MAX_PARSED = 512 * 1024;
 /** A shard holds one pair of large inputs at a time. The limits on open calls bound those that wait. */
 const loading = new Semaphore(1);
 
@@ -57,7 +55,7 @@ async function check(task: TaskRecord, first: Body, again: Body): Promise<void> 
   if (Buffer.compare(first.data, again.data) === 0) return;
   const hasJson = first.encoding === Encoding.json || again.encoding === Encoding.json;
   const isSmall = first.data.length + again.data.length <= MAX_PARSED;
-  if (!hasJson || !(isSmall ? isSameInput(first, again) : await isSameInThread(first, again)))
+  if (!hasJson || !(isSmall ? isSameContent(first, again) : await isSameInThread(first, again)))
     throw idTaken(task);
 }
 

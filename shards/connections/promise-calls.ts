@@ -15,7 +15,7 @@ import { adminOf, pay } from './task-calls.js';
 export async function resolvePromise(
   context: ConnectionContext,
   client: ScheduleClient,
-  { to, name, body, tenant, ttl, token = randomUUID(), waitForWorker }: ResolveCall,
+  { to, name, body, tenant, ttl, token = randomUUID(), digest, waitForWorker }: ResolveCall,
 ): Promise<Resolution> {
   const { table, queries, maxPayload } = context;
   const target = splitTarget(to);
@@ -34,6 +34,16 @@ export async function resolvePromise(
       ? unavailable(`The mailbox ${to} may be on a node that is away.`)
       : neverServed(to);
   const value = { encoding: body.encoding, data: toBase64(body.data, 0, body.data.length) };
-  const query = { mailbox: to, name, tenant, owner: client.name, token, ttl, waitForWorker, body: value };
+  const query = {
+    mailbox: to,
+    name,
+    tenant,
+    owner: client.name,
+    token,
+    digest,
+    ttl,
+    waitForWorker,
+    body: value,
+  };
   return expectAnswer(await queries.home(home, { op: 'resolve', ...query }), 'resolve').resolution;
 }

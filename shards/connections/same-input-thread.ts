@@ -1,6 +1,6 @@
 /** The thread that compares two large inputs, see known-ids.ts. */
 import { parentPort, workerData } from 'node:worker_threads';
-import { isSameInput } from '../../lib/wire/same-input.js';
+import { isSameContent } from '../../lib/wire/content.js';
 import type { Body } from '../../lib/wire/task.js';
 
 /** A thread that runs out of heap inside `JSON.parse` ends the whole process. So JSON with more values is not parsed. */
@@ -20,4 +20,4 @@ function mayParse({ data }: Body): boolean {
 }
 
 const [first, again] = workerData as [Body, Body];
-parentPort!.postMessage(mayParse(first) && mayParse(again) && isSameInput(first, again));
+parentPort!.postMessage(mayParse(first) && mayParse(again) && isSameContent(first, again));

@@ -41,12 +41,12 @@ export async function callSchedule(
   call: ScheduleCall,
 ): Promise<ScheduleAnswer> {
   const { to, name } = call;
-  const owner = (call.action !== 'set' && call.owner) || client.name;
+  const owner = ownerNamed(client, call.action === 'set' ? undefined : call.owner);
   pay(context, client, call);
   const isAdmin = adminOf(client, to) === 'change';
   if (call.action === 'set' || (!isAdmin && (call.action === 'run' || call.action === 'resume')))
     checkSending(context, client, to);
-  if (!isAdmin && (owner !== client.name || isOfNamesake(context, client, to)))
+  if (!isAdmin && (owner !== ownerNamed(client) || isOfNamesake(context, client, to)))
     throw new FlowbusError('FORBIDDEN', `Only its owner and the admins of ${to} may change a schedule.`);
   const change = call.action === 'set' ? await declarationOf(context, client, call) : call;
   const mailbox = context.table.named(to);
@@ -56,16 +56,27 @@ export async function callSchedule(
   return { schedule, nextTimes, task: task && shownTo(client, task) };
 }
 
+/** A client that names itself means its owner. */
+function ownerNamed({ name, owner = name }: ScheduleClient, given = name): string {
+  return given === name ? owner : given;
+}
+
 async function declarationOf(
   context: ConnectionContext,
-  { name, rights, session }: ScheduleClient,
+  { name, owner, rights, session }: ScheduleClient,
   call: SetScheduleCall & OnBehalf,
 ): Promise<Declaration> {
   const { action, name: id, cron, timeZone, every, overlap, body, as: _, ...options } = call;
-  const identity = { ...rights.identity, name };
+  const identity = { ...rights.identity, name, owner };
   const template: Template = {
     identity,
-    ask: { ...options, call: 'ask', id, body: { ...body, data: toBase64(body.data, 0, body.data.length) } },
+    ask: {
+      ...options,
+      call: 'ask',
+      id,
+      declaredAt: Date.now(),
+      body: { ...body, data: toBase64(body.data, 0, body.data.length) },
+    },
   };
   if (
     body.encoding === STAND_IN_BODY ||
@@ -97,10 +108,12 @@ export async function listSchedules(
   call: SchedulesCall & OnBehalf,
 ): Promise<SchedulePage> {
   const { call: _call, as: _as, ...filter } = call;
-  const { admin, name } = client;
-  const isAdmin = admin?.refusal('topics', 'read') === null && filter.owner !== name;
-  if (!isAdmin && (filter.owner ?? name) !== name) return { schedules: [], cursor: null, missing: [] };
-  const viewer = isAdmin ? { scope: admin.scope('read') } : { owner: name };
+  const { admin } = client;
+  const owner = ownerNamed(client);
+  const isOwn = ownerNamed(client, filter.owner) === owner;
+  const isAdmin = admin?.refusal('topics', 'read') === null && (filter.owner === undefined || !isOwn);
+  if (!isAdmin && !isOwn) return { schedules: [], cursor: null, missing: [] };
+  const viewer = isAdmin ? { scope: admin.scope('read') } : { owner };
   const room = context.maxPayload - RECORD_ROOM;
   const { page } = expectAnswer(
     await context.queries.all({ op: 'schedules', ...filter, ...viewer, room }),
@@ -120,9 +133,14 @@ export async function submitRun(
 ): Promise<TaskRecord> {
   const { guard } = context;
   await guard.awaitedFile;
-  const client = { name: identity.name, rights: guard.rightsOf(identity) };
+  const client = { name: identity.name, owner: identity.owner, rights: guard.rightsOf(identity) };
   const refusal = storedIdentityRefusal(context, identity);
   if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
-  const call = { ...ask, id, body: { ...ask.body, data: Buffer.from(ask.body.data, 'base64') } };
+  const call = {
+    ...ask,
+    id,
+    declaredAt: ask.declaredAt ?? 0,
+    body: { ...ask.body, data: Buffer.from(ask.body.data, 'base64') },
+  };
   return (await callTaskOnce(context, client, call)).task;
 }

@@ -10,16 +10,16 @@ import type { ConnectionContext } from './context.js';
 import { resolvePromise } from './promise-calls.js';
 import { callSchedule, listSchedules } from './schedule-calls.js';
 import { share, unshare } from './share-calls.js';
+import type { TaskClient } from './task-calls.js';
 
-/** `name` is the agent's, or its owner's. */
 export async function callService(
   context: ConnectionContext,
   session: Session,
-  name: string,
+  { name, owner }: TaskClient,
   call: ServiceCall,
 ): Promise<ServiceResult> {
   if (call.call === 'quota') return callQuota(context, session, call);
-  const client = { name, rights: context.guard.rightsOf(session.identity!), session };
+  const client = { name, owner, rights: context.guard.rightsOf(session.identity!), session };
   if (call.call === 'budget') return readBudget(context, client, call);
   if (call.call === 'resolve') return resolvePromise(context, client, call);
   if (call.call === 'share') return share(context, client, call);

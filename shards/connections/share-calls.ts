@@ -17,7 +17,7 @@ import { type Body, mailboxOfTask, splitTarget, type TaskRecord } from '../../li
 import { expectAnswer } from '../admin/answers.js';
 import { type OpenShare, SHARE_AGENT, type ShareMaker } from '../control/queries/shares.js';
 import type { Query } from '../control/query.js';
-import { isInvolved } from '../tasks/access.js';
+import { isAskerOf, isInvolved } from '../tasks/access.js';
 import type { ConnectionContext } from './context.js';
 import { mayExist } from './empty-mailboxes.js';
 import type { ScheduleClient } from './schedule-calls.js';
@@ -32,14 +32,14 @@ export async function share(
   const { to, address, createdAt } = task;
   if (!isOwn) throw new FlowbusError('FORBIDDEN', 'Only its asker and its worker may share a task.');
   if (input && (await isEncryptedInput(context, input, to))) throw encryptedRefusal();
-  const { secret, answer, ttl } = call;
+  const { secret, answer, ttl, digest, run, step } = call;
   const path = `/v1/links/${secret}${Buffer.from(to).toString('base64url')}`;
   const maker = {
     ...client.rights.identity,
     name: client.name,
     capability: capabilityBehind(client, call, task),
   };
-  const link = { hash: parseLink(path).hash, address, createdAt, maker, answer, ttl };
+  const link = { hash: parseLink(path).hash, address, createdAt, maker, answer, ttl, digest, run, step };
   const made = await queryLinks(context, to, { action: 'make', ...link });
   return { path, expiresAt: made!.expiresAt };
 }
@@ -50,7 +50,7 @@ function capabilityBehind(
   { parent }: SharedTask,
   task: TaskRecord,
 ): string | undefined {
-  if (task.parent === null && task.asker === client.name) return undefined;
+  if (isAskerOf(client, task)) return undefined;
   const { kind, name } = splitTarget((parent && mailboxOfTask(parent.task)) ?? task.to);
   return kind === 'capability' ? name : undefined;
 }
@@ -108,7 +108,7 @@ async function readTask(context: ConnectionContext, client: ScheduleClient, call
   const read: ReadCall = { call: 'read', task: call.task, parent, after: 0, input: true, history: true };
   const { task, input } = await callTaskOnce(context, client, read);
   if (createdAt !== undefined && createdAt !== task.createdAt) throw new FlowbusError('UNKNOWN_TASK');
-  const isOwn = parent !== undefined || isInvolved(client.name, task);
+  const isOwn = parent !== undefined || isInvolved(client, task);
   return { task, input, isOwn: isOwn && !isOfNamesake(context, client, task.to) };
 }
 

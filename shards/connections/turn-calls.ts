@@ -27,6 +27,7 @@ import {
 import type { Place } from '../archive/search.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import { cutPage } from '../queues/pages.js';
+import { isAskerOf } from '../tasks/access.js';
 import { hasEnded } from '../tasks/life.js';
 import { cursorOf, placeOf } from '../tasks/lists.js';
 import { noCounts } from '../tasks/task-lists.js';
@@ -39,7 +40,9 @@ const SPARE = 10;
 
 /** Which turns a list gives. */
 interface Selection {
-  readonly conversation: Pick<TaskRecord, 'asker' | 'to' | 'tenant'> & { readonly conversation: string };
+  readonly conversation: Pick<TaskRecord, 'asker' | 'owner' | 'to' | 'tenant'> & {
+    readonly conversation: string;
+  };
   readonly start: Place | null;
   /** Whether a task of the conversation counts for the chain. */
   isInChain(task: TaskRecord): boolean;
@@ -74,7 +77,13 @@ export async function listTasksOrTurns(
       'A list of turns needs a target and a conversation. Its only other filters are the tenant, the asker and the state.',
     );
   return pageOfTurns(context, client, call, {
-    conversation: { asker, to, tenant, conversation },
+    conversation: {
+      asker,
+      owner: asker === client.name ? client.owner : undefined,
+      to,
+      tenant,
+      conversation,
+    },
     start: newestBy(Number.POSITIVE_INFINITY),
     isInChain: () => true,
     isWanted: ({ state }) => states?.includes(state) ?? true,
@@ -89,10 +98,10 @@ export async function listEarlierTurns(
   call: ListCall,
 ): Promise<TurnPage> {
   const held = await heldTask(context, worker, turnOf);
-  const { asker, to, tenant, conversation, createdAt, updatedAt } = held;
+  const { asker, owner, to, tenant, conversation, createdAt, updatedAt } = held;
   const { states = ['done'] } = call.filter;
   const page = await pageOfTurns(context, askerOf(held), call, {
-    conversation: { asker, to, tenant, conversation: conversation! },
+    conversation: { asker, owner, to, tenant, conversation: conversation! },
     start: placeBefore(held),
     // Of the tasks of its own millisecond, only the finished ones are known to be earlier.
     isInChain: (task) => task.createdAt < createdAt || isTurnOf(held, task),
@@ -144,7 +153,10 @@ async function linksFrom(
   count: number,
 ): Promise<Links> {
   const until = Number.isFinite(from.createdAt) ? from.createdAt + 1 : undefined;
-  const filter = { ...conversation, until, subtasks: false, history: true };
+  const { asker, owner = asker, ...names } = conversation;
+  // Any other client gets only its own tasks and its owner's.
+  const isOwn = client.admin === undefined && asker === client.name;
+  const filter = { ...names, asker: isOwn ? undefined : owner, until, subtasks: false, history: true };
   const { records, ...listed } = await wholeMilliseconds(context, client, filter, count);
   if (listed.missing.length > 0) return { ...listed, links: [] };
   // This comes second, so that a turn that goes in between is not missed by both.
@@ -237,13 +249,11 @@ async function heldTask(context: ConnectionContext, worker: TaskClient, turnOf: 
   );
 }
 
-function askerOf({ asker }: TaskRecord): TaskClient {
-  return { name: asker, rights: undefined };
+function askerOf({ asker, owner }: TaskRecord): TaskClient {
+  return { name: asker, owner, rights: undefined };
 }
 
 function isTurnOf(held: TaskRecord, task: TaskRecord): boolean {
-  const isAlike = (['asker', 'to', 'tenant', 'conversation'] as const).every(
-    (name) => task[name] === held[name],
-  );
-  return isAlike && hasEnded(task) && task.createdAt <= held.createdAt;
+  const isAlike = (['to', 'tenant', 'conversation'] as const).every((name) => task[name] === held[name]);
+  return isAlike && isAskerOf(askerOf(held), task) && hasEnded(task) && task.createdAt <= held.createdAt;
 }

@@ -1,6 +1,11 @@
 /** Takes in the payloads of HTTP and JSON clients. The broker makes the stand-ins for them, as the SDK does itself. */
+import type { Identity } from '../../lib/security/identity.js';
+import { derivedNameOf } from '../../lib/security/names.js';
+import { digestOfContent } from '../../lib/wire/content.js';
 import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
+import { isEncrypted } from '../../lib/wire/encrypted.js';
 import { Encoding, HEADER_SIZE } from '../../lib/wire/frame.js';
+import { namingOf } from '../../lib/wire/message-naming.js';
 import { extensionsSize } from '../../lib/wire/outgoing-extensions.js';
 import { noticeOf, type PayloadInfo, STAND_IN_BODY, standInValue } from '../../lib/wire/stand-in.js';
 import { type Body, TASK_MARGIN } from '../../lib/wire/task.js';
@@ -14,6 +19,22 @@ export interface Upload {
   readonly bytes: Uint8Array;
   /** Given if the bytes are packed. */
   readonly unpackedSize?: number | undefined;
+}
+
+/** Undefined if the door cannot read the payload. Its sender may then pass a digest of its own. */
+export function digestOfUpload({ encoding, bytes, unpackedSize }: Upload): number | undefined {
+  const isUnreadable = unpackedSize !== undefined || isEncrypted(encoding, bytes);
+  return isUnreadable ? undefined : digestOfContent({ encoding, data: bytes });
+}
+
+/** The extension for a message whose id its sender has chosen. */
+export function namingFor(
+  { name, owner, subject }: Identity,
+  topic: string,
+  digest: number | undefined,
+): Uint8Array | undefined {
+  const isOfSubject = owner !== undefined || (subject !== undefined && name === derivedNameOf(subject));
+  return digest === undefined ? undefined : namingOf(topic, digest, !isOfSubject);
 }
 
 /** The largest payload that travels in the frame of this message. */

@@ -30,6 +30,8 @@ export interface Charge {
 /** The door vouches for all of this. */
 export interface Caller {
   readonly name: string;
+  /** Whose its ids and other names are, if nobody has chosen `name`. See `ownerFor`. */
+  readonly owner?: string | undefined;
   /** Its right to the tasks of others in this mailbox. */
   readonly admin?: 'read' | 'change' | undefined;
   /** The hash of the share link through which the call comes. */
@@ -63,6 +65,8 @@ export interface Caller {
   readonly isShutOut?: true | undefined;
   /** The parent submits a clean-up, which gets this address. */
   readonly cleanUp?: string | undefined;
+  /** The parent submits a subtask whose id has stood for another payload, and which gets this address. */
+  readonly address?: string | undefined;
 }
 
 export interface TaskQuery<Data = Uint8Array> {

@@ -4,6 +4,9 @@ export interface Party {
   readonly tenant?: string | undefined;
   /** The task's `tenantConcurrency`, see tenant-limits.ts. */
   readonly concurrency?: number | undefined;
+  /** With `concurrency`: these fields of the task's record. */
+  readonly createdAt?: number | undefined;
+  readonly declaredAt?: number | undefined;
   /** The task was submitted earlier, so its `concurrency` may be out of date. */
   readonly isRetry?: boolean | undefined;
 }

@@ -42,7 +42,7 @@ export class TenantLimits {
     const limit = this.#byName.getOrInsertComputed(nameOfParty(party), () => new TenantLimit(party, this));
     entry.party = limit;
     limit.jobs++;
-    if (!party.isRetry) limit.set(party.concurrency!, entry.offset);
+    if (!party.isRetry) limit.set(party, entry.offset);
   }
 
   /** Call this for each message that leaves the mailbox. */
@@ -65,6 +65,10 @@ export function nameOfParty({ asker, tenant = '' }: Party): string {
   return `${asker}\n${tenant}`;
 }
 
+function timeOfLimit({ declaredAt, createdAt = 0 }: Party): number {
+  return declaredAt ?? createdAt;
+}
+
 export class TenantLimit implements Party {
   readonly asker: string;
   readonly tenant: string | undefined;
@@ -76,8 +80,9 @@ export class TenantLimit implements Party {
   /** When it last got a free place. The age of its jobs counts from then. */
   openedAt: number;
   readonly #limits: TenantLimits;
-  /** The offset of the job that has set `concurrency`. */
-  #setBy = 0;
+  /** The job that has set `concurrency`. */
+  #setBy: Party | null = null;
+  #setByOffset = 0;
   #running = 0;
   #queued = 0;
   /** Its share of `TenantLimits.excess`. */
@@ -96,11 +101,14 @@ export class TenantLimit implements Party {
     this.#limits = limits;
   }
 
-  /** The newest job decides, in whatever order a restart brings the jobs back. */
-  set(concurrency: number, offset: number): void {
-    if (offset < this.#setBy) return;
-    this.#setBy = offset;
-    this.concurrency = concurrency;
+  /** The newest job decides, in whatever order a restart brings the jobs back. A schedule's run is as old as its declaration. */
+  set(party: Party, offset: number): void {
+    const known = this.#setBy;
+    const goesByTime = known !== null && (party.declaredAt ?? known.declaredAt) !== undefined;
+    if (goesByTime ? timeOfLimit(party) < timeOfLimit(known) : offset < this.#setByOffset) return;
+    this.#setBy = party;
+    this.#setByOffset = offset;
+    this.concurrency = party.concurrency!;
     this.#update();
   }
 

@@ -10,6 +10,7 @@
 import { ERRORS, type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import { isAddress } from '../../lib/topics/topic.js';
 import type { BatchReader } from '../../lib/wire/batch.js';
+import { nameTaken } from '../../lib/wire/content.js';
 import { DELIVERY_MARGIN } from '../../lib/wire/delivery.js';
 import { Extension, type Extensions, MAX_MESSAGE_ID } from '../../lib/wire/extensions.js';
 import { copyBytes, FIRST_BULK_LANE, OFFSET_TOTAL, readU32, writeU32 } from '../../lib/wire/frame.js';
@@ -470,6 +471,9 @@ export class Assured {
   /** An error text that names the full mailbox. A refusal does not say which one is full, so the text may name a few. */
   #messageOf(code: ErrorCode | null, topic: string): string | null {
     if (code === 'LIMIT_REACHED') return STORED_REFUSAL;
+    if (code === 'NAME_TAKEN')
+      return nameTaken(`A mailbox of ${topic} has stored another topic or payload under this message id.`)
+        .message;
     if (code !== 'MAILBOX_FULL') return null;
     const mailboxes = mailboxesOf(this.#exchange.route(topic));
     const pressed = mailboxes.filter(({ pressure }) => pressure !== null);

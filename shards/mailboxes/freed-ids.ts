@@ -1,11 +1,11 @@
 /** Forgets the ids of messages that were never done, so that their publishers can send them again. */
-import { idOfFrame } from '../../lib/wire/delivery.js';
-import { endOfExtension, MAX_MESSAGE_ID } from '../../lib/wire/extensions.js';
+import { MAX_MESSAGE_ID } from '../../lib/wire/extensions.js';
 import { toBase64 } from '../../lib/wire/text.js';
 import type { RecentIds } from '../queues/recent-ids.js';
 import type { HomeEvents } from './home-record.js';
+import { messageIdOf } from './message-id.js';
 
-/** This many ids fit into one record, with their senders. */
+/** This many ids fit into one record, with their owners. */
 const PER_RECORD = 500;
 
 export interface SentFrame {
@@ -21,12 +21,11 @@ export function freeIds(
 ): void {
   for (let i = 0; i < messages.length; i += PER_RECORD) {
     const freed = messages.slice(i, i + PER_RECORD).flatMap(({ from, frame }) => {
-      const id = idOfFrame(frame, 0, frame.length);
-      const idEnd = id < 0 ? id : endOfExtension(frame, id);
+      const id = messageIdOf({ from, bytes: frame, start: 0, end: frame.length });
       // The id is missing or damaged.
-      if (idEnd <= id || idEnd - id > MAX_MESSAGE_ID) return [];
-      recent.delete(from, frame, id, idEnd);
-      return [[from, toBase64(frame, id, idEnd)] as const];
+      if (id === null || id.end <= id.start || id.end - id.start > MAX_MESSAGE_ID) return [];
+      recent.delete(id);
+      return [[id.owner, toBase64(frame, id.start, id.end)] as const];
     });
     if (freed.length > 0) write({ freed });
   }

@@ -66,6 +66,7 @@ const CODES: readonly (ErrorCode | null)[] = [
   'CHECKSUM_MISMATCH',
   'PAYLOAD_TOO_LARGE',
   'MEMORY_FULL',
+  'NAME_TAKEN',
 ];
 /** The index for any other error, also from a later release. An unknown error must never read as an ack. */
 const UNAVAILABLE = 4;

@@ -27,9 +27,23 @@ const LOW_LOAD = 0.5;
 const HIGH_LOAD = 0.625;
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
+export const NO_DIGEST = 0;
+
+/** The id is `bytes[start, end)`. */
+export interface MessageId {
+  readonly owner: string;
+  readonly bytes: Uint8Array;
+  readonly start: number;
+  readonly end: number;
+  /** What the id stands for, if a user has chosen it. */
+  readonly digest: number;
+}
+
 class Generation {
   /** High and low word of each slot. */
   words: Uint32Array;
+  /** By slot. Null until an id has one. */
+  digests: Uint32Array | null = null;
   count = 0;
 
   constructor() {
@@ -48,13 +62,26 @@ class Generation {
   }
 
   /** Grows first if more than the share `maxLoad` of the slots would be taken. */
-  add(high: number, low: number, maxLoad: number): void {
+  add(high: number, low: number, digest: number, maxLoad: number): void {
     if (2 * (this.count + 1) > maxLoad * this.words.length) this.#grow();
     const slot = this.find(high, low);
     if (slot >= 0) return;
     this.words[2 * (-1 - slot)] = high;
     this.words[2 * (-1 - slot) + 1] = low;
     this.count++;
+    if (digest === NO_DIGEST) return;
+    this.digests ??= new Uint32Array(this.words.length / 2);
+    this.digests[-1 - slot] = digest;
+  }
+
+  /** Undefined if the hash is absent. */
+  digestOf(high: number, low: number): number | undefined {
+    const slot = this.find(high, low);
+    return slot < 0 ? undefined : (this.digests?.[slot] ?? NO_DIGEST);
+  }
+
+  get bytes(): number {
+    return this.words.byteLength + (this.digests?.byteLength ?? 0);
   }
 
   delete(high: number, low: number): void {
@@ -63,10 +90,12 @@ class Generation {
   }
 
   #grow(): void {
-    const old = this.words;
+    const { words: old, digests } = this;
+    this.digests = null;
     this.words = new Uint32Array(2 * old.length);
     this.count = 0;
-    for (let i = 0; i < old.length; i += 2) if (old[i + 1] > DELETED) this.add(old[i], old[i + 1], 1);
+    for (let i = 0; i < old.length; i += 2)
+      if (old[i + 1] > DELETED) this.add(old[i], old[i + 1], digests?.[i / 2] ?? NO_DIGEST, 1);
   }
 }
 
@@ -127,6 +156,7 @@ export class RecentIds {
   #old: Generation = NO_IDS;
   #high = 0;
   #low = 0;
+  #digest = NO_DIGEST;
 
   constructor(budget = new IdBudget(), capacity = KNOWN_IDS) {
     this.#capacity = capacity;
@@ -140,22 +170,24 @@ export class RecentIds {
     return this.#young.count + this.#old.count;
   }
 
-  /** Whether `from` has sent a message with the id `b[start, end)`. */
-  has(from: string, b: Uint8Array, start: number, end: number): boolean {
-    this.#hash(from, b, start, end);
-    return this.#young.find(this.#high, this.#low) >= 0 || this.#old.find(this.#high, this.#low) >= 0;
+  /** Whether the id is new, or is known and stands for this content or for another. */
+  lookUp(id: MessageId): 'new' | 'same' | 'other' {
+    this.#hash(id);
+    const known = this.#young.digestOf(this.#high, this.#low) ?? this.#old.digestOf(this.#high, this.#low);
+    if (known === undefined) return 'new';
+    return known === id.digest || known === NO_DIGEST || id.digest === NO_DIGEST ? 'same' : 'other';
   }
 
-  /** Adds the id from the last call of `has`, without hashing it again. */
+  /** Adds the id from the last call of `lookUp`, without hashing it again. */
   addAsked(): void {
     if (this.#young === NO_IDS || this.#young.count >= this.#capacity) {
       this.#old = this.#young;
       this.#young = new Generation();
     }
     const young = this.#young;
-    const { words } = young;
-    young.add(this.#high, this.#low, this.#maxLoad);
-    if (young.words !== words || young.count === 1) this.#weigh();
+    const { words, digests } = young;
+    young.add(this.#high, this.#low, this.#digest, this.#maxLoad);
+    if (young.words !== words || young.digests !== digests || young.count === 1) this.#weigh();
   }
 
   clear(): void {
@@ -165,28 +197,28 @@ export class RecentIds {
     this.#bytes = 0;
   }
 
-  add(from: string, b: Uint8Array, start: number, end: number): void {
-    this.#hash(from, b, start, end);
+  add(id: MessageId): void {
+    this.#hash(id);
     this.addAsked();
   }
 
   /** Like `add`, for an id that must not push a newer one out. The caller limits the number of such ids. */
-  addOlder(from: string, b: Uint8Array, start: number, end: number): void {
-    if (this.has(from, b, start, end)) return;
+  addOlder(id: MessageId): void {
+    if (this.lookUp(id) !== 'new') return;
     if (this.#old === NO_IDS) this.addAsked();
-    else this.#old.add(this.#high, this.#low, this.#maxLoad);
+    else this.#old.add(this.#high, this.#low, this.#digest, this.#maxLoad);
     this.#weigh();
   }
 
-  delete(from: string, b: Uint8Array, start: number, end: number): void {
-    this.#hash(from, b, start, end);
+  delete(id: MessageId): void {
+    this.#hash(id);
     this.#young.delete(this.#high, this.#low);
     this.#old.delete(this.#high, this.#low);
   }
 
   /** Updates the budget after a table was created or has grown. */
   #weigh(): void {
-    const bytes = this.#young.words.byteLength + this.#old.words.byteLength - 2 * MIN_BYTES;
+    const bytes = this.#young.bytes + this.#old.bytes - 2 * MIN_BYTES;
     if (bytes === this.#bytes) return;
     const more = bytes - this.#bytes;
     this.#bytes = bytes;
@@ -194,18 +226,19 @@ export class RecentIds {
   }
 
   /** Two rounds of FNV-1a with different seeds, each mixed as in MurmurHash3. */
-  #hash(from: string, id: Uint8Array, start: number, end: number): void {
+  #hash({ owner, bytes, start, end, digest }: MessageId): void {
+    this.#digest = digest;
     let a = this.#seed[0];
     let b = this.#seed[1];
-    for (let i = 0; i < from.length; i++) {
-      const code = from.charCodeAt(i);
+    for (let i = 0; i < owner.length; i++) {
+      const code = owner.charCodeAt(i);
       a = Math.imul(a ^ code, 0x01000193);
       b = Math.imul(b ^ code, 0x85ebca6b);
     }
-    // Mark the boundary between the sender and the id. No sender's name contains a zero byte.
+    // Mark the boundary between the owner and the id. No name contains a zero byte.
     b = Math.imul(b ^ (b >>> 15), 0xc2b2ae35);
     for (let i = start; i < end; i++) {
-      const code = id[i];
+      const code = bytes[i];
       a = Math.imul(a ^ code, 0x01000193);
       b = Math.imul(b ^ (b >>> 13) ^ code, 0x85ebca6b);
     }

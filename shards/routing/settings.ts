@@ -19,6 +19,8 @@ export interface ExchangeSettings {
   knownIds?: number;
   /** The messages of open tasks that one mailbox may have, for the memory of their index. */
   taskMessages?: number;
+  /** The promise values, budgets, schedules and links that one shard may have. */
+  keptMessages?: number;
   /** How long a backlog that makes no progress may hold its publishers (ms). */
   stallLimit: number;
   /** How long an agent that reports no `warnAfter` may show no progress (ms). */

@@ -75,7 +75,7 @@ export class Runner {
     const round = rewound && dueAt < rewound.until ? `~${rewound.times}` : '';
     const id = `${name}@${new Date(dueAt).toISOString().replace('.000', '')}${round}`;
     const known = this.#recordOf(schedule, id);
-    // An id deduplicates only for `taskAge`, so submitting a finished run again could repeat it.
+    // A finished run may be evicted at any moment, and its id would then run again.
     let next =
       known && hasEnded(known) ? withRun(state, { dueAt, id }) : await this.#submitOrSkip(schedule, id);
     let nextAt = nextTime(timing, dueAt, dueAt);

@@ -6,10 +6,10 @@ import type { NewShare, OpenShare } from '../control/queries/shares.js';
 import type { Answer, Query } from '../control/query.js';
 import type { Reply, TaskQuery } from '../control/task-query.js';
 import { bodyOf, jsonBody } from '../tasks/messages.js';
-import type { Task } from '../tasks/task.js';
 import type { TaskIndex } from '../tasks/task-index.js';
 import type { Tasks } from '../tasks/tasks.js';
-import { type ShareState, ShareStore } from './store.js';
+import { checkOnlyOne, isOwnQuestion, mayAnswer, shownBy } from './link-question.js';
+import { ShareStore } from './store.js';
 
 export class Sharing {
   readonly #tasks: Tasks;
@@ -37,12 +37,12 @@ export class Sharing {
     const { state, entry, task } = this.#find(index, request.hash);
     const { address, expiresAt } = state;
     const maker = JSON.parse(Buffer.from(bodyOf(entry).data).toString());
-    return { op, link: { address, maker, expiresAt, canAnswer: canAnswer(state, task) } };
+    return { op, link: { address, maker, expiresAt, canAnswer: mayAnswer(state, task) } };
   }
 
   async #make(
     index: TaskIndex,
-    { hash, address, createdAt, maker, answer, ttl }: NewShare,
+    { hash, address, createdAt, maker, answer, ttl, digest, run, step }: NewShare,
   ): Promise<OpenShare> {
     const task = index.find(address);
     if (task?.safe?.createdAt !== createdAt) throw new FlowbusError('UNKNOWN_TASK');
@@ -52,7 +52,24 @@ export class Sharing {
     }
     const expiresAt = this.#store.find(index.home, hash)?.state.expiresAt ?? Date.now() + ttl;
     const answersAfter = answer ? task.safe.steps : null;
-    const state = { hash, address, createdAt, owner: maker.name, expiresAt, answersAfter };
+    const question = task.safe.question ?? undefined;
+    const state = {
+      hash,
+      address,
+      createdAt,
+      owner: maker.name,
+      expiresAt,
+      answersAfter,
+      question,
+      digest,
+      run,
+      step,
+    };
+    checkOnlyOne(
+      state,
+      this.#store.linksOf(index.home, address).filter((link) => link.createdAt === createdAt),
+      task,
+    );
     await this.#store.add(index.home, state, jsonBody(maker));
     return { address, maker, expiresAt, canAnswer: answer };
   }
@@ -70,8 +87,9 @@ export class Sharing {
     if (call.call === 'step') {
       if (state.answersAfter === null)
         throw new FlowbusError('FORBIDDEN', 'This link only shows the task. Ask for one that may answer.');
-      if (!canAnswer(state, task) && task.numberOfToken(call.token!) === undefined)
-        throw new FlowbusError('LINK_USED');
+      if (task.numberOfToken(call.token!) !== undefined) return reply;
+      if (!mayAnswer(state, task)) throw new FlowbusError('LINK_USED');
+      if (!isOwnQuestion(state, task, task.record.question)) throw new FlowbusError('NO_QUESTION');
       return reply;
     }
     const isValid = (): boolean => {
@@ -80,19 +98,9 @@ export class Sharing {
       return false;
     };
     return {
-      answer: (answer) => isValid() && reply.answer(answer),
+      answer: (answer) => isValid() && reply.answer(shownBy(state, task, answer)),
       pieces: (packed) => isValid() && reply.pieces(packed),
       fail: (error) => reply.fail(error),
     };
   }
-}
-
-/** After a fresh retry, the question may differ from the one that the link was sent for. */
-function canAnswer({ answersAfter }: ShareState, { steps, writes }: Task): boolean {
-  return (
-    answersAfter !== null &&
-    steps.freshRetry <= answersAfter &&
-    !steps.all.some(({ kind, n }) => kind === 'answer' && n > answersAfter) &&
-    !writes.some(({ mark }) => mark.kind === 'answer' || mark.fresh)
-  );
 }

@@ -24,6 +24,12 @@ export interface ShareState {
   readonly expiresAt: number;
   /** The task's latest step when the link was made. Null if the link may not answer. */
   readonly answersAfter: number | null;
+  /** The question that was open then. */
+  readonly question?: number | undefined;
+  /** See `ShareCall`. */
+  readonly digest?: number | undefined;
+  readonly run?: string | undefined;
+  readonly step?: string | undefined;
   /** A tombstone stays until the expiry, so that a node that returns cannot bring the link back. */
   readonly isWithdrawn?: true;
 }
@@ -31,6 +37,7 @@ export interface ShareState {
 interface Link extends Kept, HeapItem {
   readonly hash: string;
   readonly address: string;
+  readonly first: ShareState;
   readonly lock: Semaphore;
   stored: { readonly state: ShareState; readonly entry: MailboxEntry; readonly size: number } | null;
   /** Set once the tombstone is journaled and replicated. Until then, a repeated withdrawal writes it again. */
@@ -58,6 +65,14 @@ export class ShareStore implements KeptHooks {
     return stored && !stored.state.isWithdrawn && stored.state.expiresAt > Date.now() ? stored : null;
   }
 
+  /** The valid links of a task, also those that are being stored. */
+  linksOf(home: Home, address: string): ShareState[] {
+    const links = [...(this.#byHome.get(home)?.byTask.get(address) ?? [])];
+    return links.flatMap(({ hash, stored, first }) =>
+      stored ? (this.find(home, hash)?.state ?? []) : first,
+    );
+  }
+
   /** A repeat keeps the first state. */
   async add(home: Home, state: ShareState, maker: Body): Promise<void> {
     const link = this.#getOrCreate(home, state);
@@ -66,7 +81,8 @@ export class ShareStore implements KeptHooks {
     const isFull = byTask.get(link.address)!.size > MAX_PER_TASK || bytes > capacity * MAX_MAILBOX_FRACTION;
     await this.#change(link, async () => {
       const first = link.stored?.state ?? state;
-      if (first.isWithdrawn || link.address !== state.address || first.owner !== state.owner)
+      const isSame = (['address', 'owner', 'digest'] as const).every((name) => first[name] === state[name]);
+      if (first.isWithdrawn || !isSame || (first.answersAfter === null) !== (state.answersAfter === null))
         throw new FlowbusError('BAD_OPTION', 'This secret was used before. Draw a new one for each link.');
       if (link.stored === null && isFull) throw new FlowbusError('TOO_MANY_LINKS');
       await this.#write(link, first, maker);
@@ -128,7 +144,8 @@ export class ShareStore implements KeptHooks {
     return this.#byHome.get(link.home)?.byHash.get(link.hash) === link;
   }
 
-  #getOrCreate(home: Home, { hash, address }: ShareState): Link {
+  #getOrCreate(home: Home, first: ShareState): Link {
+    const { hash, address } = first;
     const index = this.#byHome.get(home) ?? new ShareIndex();
     const known = index.byHash.get(hash);
     if (known !== undefined) return known;
@@ -136,6 +153,7 @@ export class ShareStore implements KeptHooks {
       home,
       hash,
       address,
+      first,
       lock: new Semaphore(1),
       stored: null,
       pendingWrite: null,

@@ -1,21 +1,27 @@
 /** Finds the task of a call, if the caller may have it. */
 import { FlowbusError } from '../../lib/errors.js';
-import type { TaskRecord } from '../../lib/wire/task.js';
+import { ownerOf, type TaskRecord } from '../../lib/wire/task.js';
 import type { Caller } from '../control/task-query.js';
 import { isAttemptOf, isCancelled } from './life.js';
 import { isHeld } from './settling.js';
 import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
 
-export function owns({ name, parent }: Caller, record: TaskRecord): boolean {
-  return record.parent === null
-    ? parent === undefined && record.asker === name
-    : record.parent === parent?.address;
+/** Whether the client with these names has submitted the task, or shares its owner. */
+export function isAskerOf(
+  { name, owner = name }: Pick<Caller, 'name' | 'owner'>,
+  record: TaskRecord,
+): boolean {
+  return record.parent === null && (record.asker === name || ownerOf(record) === owner);
+}
+
+export function owns(caller: Caller, record: TaskRecord): boolean {
+  return caller.parent === undefined ? isAskerOf(caller, record) : record.parent === caller.parent.address;
 }
 
 /** Such an admin sees the task's payloads and error, whatever topics it may receive. */
-export function isInvolved(name: string, { asker, parent, worker }: TaskRecord): boolean {
-  return (asker === name && parent === null) || worker === name;
+export function isInvolved(client: Pick<Caller, 'name' | 'owner'>, record: TaskRecord): boolean {
+  return isAskerOf(client, record) || record.worker === client.name;
 }
 
 /** A foreign task seems not to exist, so that nobody learns the ids of others. */

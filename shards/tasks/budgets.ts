@@ -6,6 +6,7 @@ import type { TaskFailure, TaskRecord } from '../../lib/wire/task.js';
 import { type Budget, hasLimit, MAX_TREE, tokensLeft } from '../../lib/wire/usage.js';
 import type { Lineage } from '../control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';
+import { askerOfTree } from '../marks/mark.js';
 import { canRunAgain, hasFailedBy, isWorking } from './life.js';
 import type { Task } from './task.js';
 
@@ -35,7 +36,7 @@ export function isUnderLimit({ record: { budget }, head }: Task): boolean {
 export function lineageBelow(parent: Task): Lineage {
   const account = keepsAccount(parent.record) ? undefined : accountAbove(parent)!;
   const hasBudget = isUnderLimit(parent) || undefined;
-  return { account, hasBudget, asker: parent.head.lineage?.asker ?? parent.record.asker };
+  return { account, hasBudget, asker: askerOfTree(parent.head) };
 }
 
 /** `TaskRecord.budget` for a new task, or for one that had the budget `before` its retry. */

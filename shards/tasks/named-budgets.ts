@@ -13,6 +13,7 @@ import {
 import type { Tally } from '../control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';
 import type { Home } from '../mailboxes/home.js';
+import { askerOfTree } from '../marks/mark.js';
 import { confirmHome } from './confirming.js';
 import type { FinishedTasks } from './finished.js';
 import { repeat } from './forward.js';
@@ -121,7 +122,7 @@ export class NamedBudgets {
   }
 
   async #send(task: Task, wish?: Report['wish']): Promise<BudgetOutcome> {
-    const { address, createdAt, asker, budget } = task.record;
+    const { address, createdAt, budget } = task.record;
     const { models = {}, settled = {} } = ownTally(task) ?? {};
     const run = runOf(task);
     const hasNews = isUnsettled(task);
@@ -130,7 +131,7 @@ export class NamedBudgets {
     try {
       // A home that was cut off could repeat a report long after its successor has settled it.
       if (hasNews && task.home.notice.placement) await confirmHome(task.home);
-      const key = { owner: task.head.lineage?.asker ?? asker, name: budget!.name! };
+      const key = { owner: askerOfTree(task.head), name: budget!.name! };
       return await this.ask({
         action: 'report',
         ...key,

@@ -6,8 +6,9 @@
  */
 import { hash } from 'node:crypto';
 import type { AskCall } from '../../lib/wire/calls/tasks.js';
-import type { Replacing } from '../../lib/wire/task.js';
+import { ownerOf, type Replacing, type TaskRecord } from '../../lib/wire/task.js';
 import type { Highest } from '../archive/lookups.js';
+import { BY_ARRIVAL } from '../archive/rows.js';
 import type { Head } from '../marks/mark.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { hasEnded, type TaskEvent } from './life.js';
@@ -25,6 +26,8 @@ interface Group {
   readonly waiting: Set<Task>;
   /** The highest `order` among its tasks in memory, and those that were there. */
   highest: Highest | null;
+  /** The same for the creation times of its tasks without an `order`. */
+  latest: Highest | null;
   hasAskedArchive: boolean;
 }
 
@@ -64,7 +67,7 @@ export class Replacements {
 
   /** `key` is empty for a task without a job. */
   #join(task: Task, key: string): void {
-    const { address, replace } = task.record;
+    const { address, replace, createdAt } = task.record;
     const group = this.#byName.getOrInsertComputed(replace?.group ?? groupOf(task.head, key), newGroup);
     if (group.key === '' && key !== '') {
       group.key = key;
@@ -74,7 +77,9 @@ export class Replacements {
     this.#byTask.set(task, group);
     group.size++;
     group.waiting.add(task);
-    if (replace?.order !== undefined) raise(group, { order: replace.order, address });
+    if (replace?.order !== undefined)
+      group.highest = higherOf(group.highest, { order: replace.order, address });
+    else if (replace !== undefined) group.latest = higherOf(group.latest, { order: createdAt, address });
   }
 
   /** The task has left the memory. */
@@ -108,11 +113,22 @@ export class Replacements {
     const { group: name, order } = task.record.replace!;
     if (order === undefined) return false;
     const group = this.#byName.get(name) ?? newGroup(name);
-    if (!group.hasAskedArchive) raise(group, this.#parts.highestInArchive(name));
+    if (!group.hasAskedArchive) group.highest = higherOf(group.highest, this.#parts.highestInArchive(name));
     group.hasAskedArchive = true;
     if (group.highest === null || group.highest.order <= order) return false;
     if (isReplaceable(task)) this.#cancel(task, group.highest.address, true);
     return true;
+  }
+
+  /** The address of a task of the same group with a higher `order`, or else of one that came later. */
+  laterThan({ replace, createdAt }: TaskRecord): string | null {
+    const { group: name, order } = replace!;
+    const group = this.#byName.get(name);
+    const highest =
+      order === undefined
+        ? higherOf(group?.latest ?? null, this.#parts.highestInArchive(BY_ARRIVAL + name))
+        : higherOf(group?.highest ?? null, this.#parts.highestInArchive(name));
+    return highest !== null && highest.order > (order ?? createdAt) ? highest.address : null;
   }
 
   /** Call this when the job of a task with `replace` is safe, and when the task is restored. */
@@ -134,17 +150,17 @@ export class Replacements {
 }
 
 function newGroup(name: string): Group {
-  return { name, key: '', size: 0, waiting: new Set(), highest: null, hasAskedArchive: false };
+  return { name, key: '', size: 0, waiting: new Set(), highest: null, latest: null, hasAskedArchive: false };
 }
 
 /** A digest, because a key often names a user, and records are shown to more people than payloads are. */
 function groupOf({ task, parentAt }: Head, key: string): string {
-  const names = [task.parent ?? task.asker, parentAt, task.tenant, key];
+  const names = [task.parent ?? ownerOf(task), parentAt, task.tenant, key];
   return hash('sha256', JSON.stringify(names), 'hex').slice(0, GROUP_DIGITS);
 }
 
-function raise(group: Group, other: Highest | null): void {
-  if (other !== null && other.order > (group.highest?.order ?? -1)) group.highest = other;
+function higherOf(one: Highest | null, other: Highest | null): Highest | null {
+  return (other?.order ?? -1) > (one?.order ?? -1) ? other : one;
 }
 
 /** A retried task is not replaced, because somebody wants it to run. */

@@ -160,9 +160,10 @@ export class TaskLists {
 }
 
 /** A conversation has a list of its own, so that a look at its turns passes no other open task. */
-function keysOf({ asker, parent, conversation }: TaskRecord): string[] {
+function keysOf({ asker, owner, parent, conversation }: TaskRecord): string[] {
   if (parent !== null) return [];
-  return conversation ? [asker, keyOf(asker, conversation)] : [asker];
+  const keys = owner === undefined ? [asker] : [asker, owner];
+  return conversation ? [...keys, keyOf(owner ?? asker, conversation)] : keys;
 }
 
 function keyOf(owner: string, conversation?: string): string {

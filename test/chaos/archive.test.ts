@@ -164,7 +164,7 @@ describe('The archive of finished tasks', function () {
     assert.equal(await textOf(agent.task(to, input, { id: 'report' })), `true ${value}`);
   });
 
-  it('outlasts taskAge, after which an id makes a new task with new children', async () => {
+  it('outlasts taskAge, and its id makes a new task with new children only once it has expired', async () => {
     await start({ taskAge: 1000, archiveAge: DAY });
     let runs = 0;
     await agent.work('child', () => `run ${++runs}`);
@@ -174,11 +174,12 @@ describe('The archive of finished tasks', function () {
     const read = async (): Promise<string> =>
       JSON.parse((await fetchPage(broker!, '/v1/tasks/nightly')).body).result.data;
     assert.equal(await read(), 'run 1');
-    assert.equal(await textOf(agent.task(to, '', { id: 'nightly' })), 'run 2');
-    await archived(4);
-    assert.equal(await read(), 'run 2');
+    assert.equal(await textOf(agent.task(to, '', { id: 'nightly' })), 'run 1');
     await start({ taskAge: 1000, archiveAge: 1000 });
     await until('it has expired', async () => (await fetchPage(broker!, '/v1/tasks/nightly')).status === 404);
+    await agent.work('child', () => `run ${++runs}`);
+    await agent.work('work', (task) => textOf(task.subtask({ capability: 'child' }, '', { id: 'child' })));
+    assert.equal(await textOf(agent.task(to, '', { id: 'nightly' })), 'run 2');
   });
 
   it('keeps an unused mailbox beyond mailboxAge, until an admin removes it with its tasks', async () => {

@@ -30,7 +30,7 @@ async function checkAcross(agent: Agent, outage: (erase: (url: string) => Promis
     };
     await until('the deletion', erase, PATIENT);
   });
-  assert.equal((await agent.resolve(ORDER, 'early', 'second')).duplicate, true);
+  assert.equal((await agent.resolve(ORDER, 'early', 'first')).duplicate, true);
   await agent.resolve(ORDER, 'late', 'in time');
   const tasks = [
     waiting,

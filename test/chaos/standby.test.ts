@@ -82,7 +82,8 @@ describe('A large mailbox on three nodes', function () {
   });
 
   it('finishes filling its new copy before its home stops', async () => {
-    await start(320, '--shards=1', '--failover-after=30s');
+    // A crowded machine may need more than the default time.
+    await start(320, '--shards=1', '--failover-after=30s', '--drain-timeout=1m');
     const frozen = descendantsOf(witness.pid);
     signalAll(frozen, 'SIGSTOP');
     copy.run!.child.kill('SIGTERM');

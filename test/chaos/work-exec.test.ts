@@ -86,13 +86,10 @@ describe('flowbus work', function () {
       assert.equal(await command.exit(), 0, command.err);
       assert.equal(command.out, expected);
     }
-    for (const [size, kept] of [
-      [MAX_MESSAGE, MAX_MESSAGE],
-      [MAX_MESSAGE + 1, 0],
-    ]) {
-      const task = await boss.task({ capability: 'shell' }, `head -c ${size} /dev/zero`);
-      assert.equal((await task.result()).payload.length, kept);
-    }
+    const print = async (size: number) =>
+      (await boss.task({ capability: 'shell' }, `head -c ${size} /dev/zero`, { retry: true })).result();
+    assert.equal((await print(MAX_MESSAGE)).payload.length, MAX_MESSAGE);
+    await assert.rejects(print(MAX_MESSAGE + 1), { code: 'TASK_FAILED', message: /its output exceeds/ });
   });
 
   it('puts a task off at exit code 75, and fails it with standard error at another', async () => {

@@ -249,7 +249,8 @@ describe('docs/openapi.yaml', function () {
   it('describes the value of a promise', async () => {
     const promise = { capability: 'review', name: 'paid/17', tenant: 'acme', ttl: 60_000 };
     assert.equal((await call('resolvePromise', 200, promise, { amount: 990 })).duplicate, false);
-    assert.equal((await call('resolvePromise', 200, promise, { amount: 1 })).duplicate, true);
+    assert.equal((await call('resolvePromise', 200, promise, { amount: 990 })).duplicate, true);
+    await call('resolvePromise', 409, promise, { amount: 1 });
     await call('resolvePromise', 404, { ...promise, capability: 'nobody' }, {});
   });
 

@@ -1,7 +1,9 @@
 /** Encrypts and decrypts payloads with an agent's `encryptionKey`. docs/implementers/protocol.md has the format. */
+
 import { FlowbusError } from '../../errors.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
 import { RESOLVED } from '../../wire/checkpoint-names.js';
+import { digestOfContent } from '../../wire/content.js';
 import { ENCRYPTION_MARK, ENCRYPTION_OVERHEAD } from '../../wire/encrypted.js';
 import { Encoding } from '../../wire/frame.js';
 import { shortNameIn } from '../../wire/promise-waits.js';
@@ -114,6 +116,14 @@ export class Encryption {
   /** The bytes from which a subtask gets its id. A digest of the payload itself would let the broker test guesses. */
   disguise(payload: Uint8Array, key = 0): Uint8Array {
     return this.encrypts ? this.#hmac(this.#keys[key].key, 'flowbus subtask', payload) : payload;
+  }
+
+  /** See `digestOfContent`. Encrypted payloads have the same one only if their bytes and the first key are the same. */
+  digestOf({ bytes, encoding }: { readonly bytes: Uint8Array; readonly encoding: Encoding }): number {
+    return digestOfContent({
+      data: this.disguise(bytes),
+      encoding: this.encrypts ? Encoding.bytes : encoding,
+    });
   }
 
   countKeys(): number {

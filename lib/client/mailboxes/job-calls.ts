@@ -87,6 +87,11 @@ export class JobCalls {
     value: unknown,
     run: RunningHandler | null,
   ): void {
+    // A handler that heeds its signal may return before its work is done.
+    if (message.hasAborted && message.isOpen) {
+      this.failed(consumer, message, message.signal.reason, run);
+      return;
+    }
     if (message.replyTo !== null && value !== undefined) this.own.replies.answer(message, value);
     void message.ack();
     this.noteFinished(consumer, message, run);

@@ -5,7 +5,7 @@ import { badOption, checkCallOptions } from '../checks.js';
 import { checkCapability } from '../mailbox-options.js';
 import { encodePayload, type Payload } from '../payload.js';
 import type { CapabilityTarget } from '../requests/directory.js';
-import { dataOf } from './bodies.js';
+import { exactDataOf } from './bodies.js';
 
 /** The part of Standard Schema (standardschema.dev) that flowbus uses. Zod, Valibot and ArkType implement it. */
 export interface Schema<Given = unknown, Checked = Given> {
@@ -99,7 +99,11 @@ export function checkValue(to: Capability, part: Part, value: unknown): unknown 
 export function checkInput(to: unknown, payload: Payload): Promise<unknown> | undefined {
   if (!isDeclared(to) || to.schemas.input === undefined) return undefined;
   const { bytes, encoding } = encodePayload(payload);
-  const outcome = checkValue(to, 'input', dataOf(ENCODING_NAMES[encoding], bytes));
+  const outcome = checkValue(
+    to,
+    'input',
+    exactDataOf({ encoding: ENCODING_NAMES[encoding], payload: bytes }),
+  );
   return outcome instanceof Promise ? outcome : undefined;
 }
 

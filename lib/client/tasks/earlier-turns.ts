@@ -4,20 +4,24 @@
  */
 import type { FlowbusError } from '../../errors.js';
 import { COPIED_TURNS, TURNS } from '../../wire/checkpoint-names.js';
-import {
-  ADDRESS_DIGITS,
-  type Parent,
-  type TaskRecord,
-  type TurnGap,
-  type TurnPage,
-} from '../../wire/task.js';
+import { ADDRESS_DIGITS, type Parent, type TaskRecord, type TurnPage } from '../../wire/task.js';
 import { fromBase64, utf8 } from '../../wire/text.js';
 import type { Asker } from './asker.js';
-import { dataOf, type TaskInput } from './bodies.js';
+import { dataOf, exactDataOf, type TaskInput } from './bodies.js';
 import type { Durable } from './durable/durable.js';
 import { onBehalf } from './on-behalf.js';
 import type { TaskParts } from './task.js';
-import { latest, type ReadTurn, readEach, readListed, type Turn, type Turns, withGaps } from './turns.js';
+import {
+  DEFAULT_LIMIT,
+  type Gap,
+  latest,
+  type ReadTurn,
+  readEach,
+  readListed,
+  type Turn,
+  type Turns,
+  withGaps,
+} from './turns.js';
 
 /**
  * The value of the checkpoint, which the Python client shares. It stands for the latest `count` of the turns that ended
@@ -29,7 +33,7 @@ interface Choice {
   /** The digits of their addresses. */
   readonly late: readonly string[];
   readonly checksum: number;
-  readonly gaps?: readonly TurnGap[] | undefined;
+  readonly gaps?: readonly Gap[] | undefined;
 }
 
 /** Release 0.4.0 has stored each turn like this. The text of bytes is base64. */
@@ -61,8 +65,8 @@ export class EarlierTurns {
     this.#durable = durable;
   }
 
-  async latest(limit: number, all: boolean): Promise<Turns> {
-    const key = limit + (all ? ' all' : '');
+  async latest(limit: number | undefined, all: boolean): Promise<Turns> {
+    const key = (limit ?? DEFAULT_LIMIT) + (all ? ' all' : '');
     // A step that threw keeps its name, so the read after a failure needs another.
     const load = (): Promise<MakeTurns> =>
       this.#load(this.#failures === 0 ? key : `${key} ${this.#failures}`, limit, all).catch((error) => {
@@ -73,7 +77,7 @@ export class EarlierTurns {
     return (await this.#known.getOrInsertComputed(key, load))();
   }
 
-  async #load(key: string, limit: number, all: boolean): Promise<MakeTurns> {
+  async #load(key: string, limit: number | undefined, all: boolean): Promise<MakeTurns> {
     const durable = this.#durable;
     let read: Turns<ReadTurn> | undefined;
     const choose = async (): Promise<Choice> => {
@@ -143,7 +147,8 @@ function checksumOf(turns: readonly ReadTurn[]): number {
 }
 
 function turnOf({ task: { id, state }, input, result }: ReadTurn, all: boolean): Turn {
-  const copyOf = ({ encoding, payload }: TaskInput): unknown => dataOf(encoding, new Uint8Array(payload));
+  const copyOf = ({ encoding, payload }: TaskInput): unknown =>
+    exactDataOf({ encoding, payload: new Uint8Array(payload) });
   return { id, input: copyOf(input), result: result && copyOf(result), ...(all && { state }) };
 }
 

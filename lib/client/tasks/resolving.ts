@@ -31,8 +31,8 @@ export async function resolve(
   checkCallOptions(options, namesOf(RESOLVE_OPTIONS));
   const to = mailboxOf(target);
   const fields = new Fields({ ...options, to, name, token: asker.newName() }, 'BAD_OPTION', 'resolve');
-  const body = asker.bodies.ofValue(to, shortNameOf(promiseNameFrom(fields)), value);
-  const call = resolveCallFrom(fields, body);
+  const { body, digest } = asker.bodies.ofValue(to, shortNameOf(promiseNameFrom(fields)), value);
+  const call = { ...resolveCallFrom(fields, body), digest };
   await startOf(to);
   return line.service(call, { patience: ASK_PATIENCE });
 }

@@ -1,5 +1,3 @@
-/** Declares and changes the schedules of an agent. See docs/guides/schedules.md. */
-import { FlowbusError } from '../../errors.js';
 import { Fields } from '../../wire/fields.js';
 import {
   type ChangeScheduleCall,
@@ -86,11 +84,6 @@ export class Schedules {
     options: ScheduleOptions = {},
   ): Promise<Schedule> {
     checkCallOptions(options, OPTIONS);
-    if (!this.#settings.hasFixedId)
-      throw new FlowbusError(
-        'BAD_OPTION',
-        'A schedule belongs to its agent, so it needs a fixed agentId or an owner. Pass one to connect(), or each start would add another schedule.',
-      );
     const to = mailboxOf(target);
     const lane = options.priority === undefined ? this.#settings.lane : laneOf(options.priority);
     const body = this.#asker.bodies.ofAsk(to, payload);

@@ -49,6 +49,7 @@ async def on_cancel(
         priority=check.priority(priority) or scope.priority,
         headers=headers,
     )
+    op |= scope.naming(is_chosen=id is not None)
     # Clean-ups count apart from subtasks, so a deploy that adds one changes no subtask's id.
     id = _text("id", id) or scope.new_id(f"{ON_CANCEL} {_mailbox(to)}", content, "clean-up")
     op |= check.given(op="onCancel", id=id, traceparent=outgoing(traceparent), parent=scope.parent)

@@ -33,6 +33,8 @@ class Job:
         self.on_again: Callable[[], object] | None = None
         """Called when the job is delivered again, after the loss of a connection, a shard or a node."""
         self.is_lost = False
+        self.is_given_up = False
+        """Its handler has seen that it is lost, and may have returned before the work was done."""
         self.is_settled = False
         self.nack_reason: str | None = None
         self._mailbox = mailbox
@@ -63,6 +65,13 @@ class Job:
 
     def ack(self) -> None:
         self._settle({"op": "ack"})
+
+    def finish(self) -> None:
+        """The handler has returned, or the loop goes on."""
+        if self.is_given_up:
+            self.release()
+        else:
+            self.ack()
 
     def nack(self, reason: str, stack: str | None = None, retry: int | Literal[False] | None = None) -> None:
         """`retry` is the wait in milliseconds, or False for a dead letter."""

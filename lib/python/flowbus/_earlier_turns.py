@@ -19,7 +19,7 @@ from ._durable import Durable
 from ._errors import FlowbusError
 from ._handles import ENDS, Scope, TaskState
 from ._line import Event
-from ._turns import MOST_TURNS, ReadTurn, Turn, Turns, latest, read_each, read_listed
+from ._turns import DEFAULT_LIMIT, ReadTurn, Turn, Turns, check_limit, latest, read_each, read_listed
 
 _ADDRESS_DIGITS = 20
 
@@ -32,13 +32,13 @@ class EarlierTurns:
         self._read: dict[str, list[ReadTurn]] = {}
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    async def get(self, limit: int, all: bool) -> Turns[Turn]:
+    async def get(self, limit: int | None, all: bool) -> Turns[Turn]:
         """Each call gives new values, so a handler may change them."""
-        check.whole("limit", limit, 1, MOST_TURNS)
+        check_limit(limit)
         attempt, durable = self._attempt, self._attempt.durable
         if attempt.record.get("conversation") is None:
             return Turns()
-        key = f"{limit}{' all' if all else ''}"
+        key = f"{limit or DEFAULT_LIMIT}{' all' if all else ''}"
         async with self._locks[key]:
             if key not in self._stored:
                 self._stored[key] = await self._step(key, lambda: attempt.act(self._choose(key, limit, all)))
@@ -63,7 +63,7 @@ class EarlierTurns:
     def _scope(self) -> Scope:
         return Scope(self._attempt.calls.on_behalf({"turnOf": self._attempt.parent}))
 
-    async def _choose(self, key: str, limit: int, all: bool) -> Event:
+    async def _choose(self, key: str, limit: int | None, all: bool) -> Event:
         records, first = await latest(self._scope, _filters(all), limit)
         turns = self._read[key] = await read_listed(self._scope, records)
         until = first["completeUntil"]

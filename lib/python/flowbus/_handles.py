@@ -23,6 +23,7 @@ from ._following import Subscription, TextCursor
 from ._generics import Data
 from ._large import is_large, receive
 from ._line import Event, Line
+from ._names import generated_id
 from ._schemas import Schema
 from ._task_calls import TaskCalls
 from ._threads import Blocking, Handler, blocking, log, on_line, wait
@@ -157,8 +158,7 @@ class Scope:
     def new_id(self, mailbox: str, content: Content, kind: str = "subtask") -> str:
         """Each attempt of a parent makes the same ids, and so finds the children of the one before."""
         if self.parent is None:
-            # By this form the broker knows that nobody has chosen the id, see lib/wire/task-ids.ts.
-            return f"auto-{secrets.token_hex(12)}"
+            return generated_id()
         prefix = f"{mailbox} {content.encoding} ".encode()
         forms = self.calls.line.keys.digestibles(content.payload)
         return self.number(kind, [hashlib.sha256(prefix + form).hexdigest()[:24] for form in forms])
@@ -167,6 +167,14 @@ class Scope:
         """Tells apart the children with one target and payload. Each key of the bus gives a stem."""
         count = self._children[stems[0]] = self._children.get(stems[0], 0) + 1
         return f"{stems[0]}-{count}"
+
+    def naming(self, *, is_chosen: bool) -> Event:
+        """The fields by which the broker judges the id of a child, see shards/tasks/child-ids.ts."""
+        if self.parent is None:
+            return {}
+        if not is_chosen:
+            return {"digest": None}
+        return {"inStep": True} if self.durable and self.durable.steps else {}
 
     def known_ids(self) -> Container[str]:
         """The children that the earlier runs of a durable task have submitted."""
@@ -443,14 +451,22 @@ class TaskHandle(Generic[Data]):
 
     @on_line
     async def share(
-        self, *, answer: bool = False, ttl: float | None = None, origin: str | None = None
+        self,
+        *,
+        answer: bool = False,
+        question: object = None,
+        ttl: float | None = None,
+        origin: str | None = None,
     ) -> str:
         """Makes a URL with which anybody can follow this task for `ttl` seconds, by default 7 days.
 
-        With `answer`, it may answer one question. `origin` is where people reach the broker.
+        With `answer`, it may answer the open question, or else the next. With `question`, it may answer only
+        that one, and shows no other. `origin` is where people reach the broker.
         """
         task = _sharing.target(self._record, self._scope.parent)
-        return await self._scope.change(_sharing.share(self._scope.calls, task, answer, ttl, origin))
+        return await self._scope.change(
+            _sharing.share(self._scope.calls, task, answer, question, ttl, origin)
+        )
 
     @on_line
     async def unshare(self, link: str | None = None) -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
+import zlib
 
 from ._checkpoint_names import short_name_of
 from ._content import Content, decode, encode, message_of
 from ._encryption import full_kind, step_context, topic_context, value_context
 from ._errors import FlowbusError
 from ._line import CALL_TIMEOUT, Event, Line
+from ._names import needs_digest
 from ._repeating import is_worth_repeating
 
 # Room in a message for the ref and the encoding, and for the fields of a put.
@@ -25,6 +27,8 @@ async def call_with(
     """Like `line.call`, for an operation with a payload. It uploads what does not fit into the operation."""
     # An empty last value stays plain, so that the broker clears the topic.
     if not op.get("retain") or content.payload:
+        if line.keys.encrypts and needs_digest(op):
+            op = op | {"digest": zlib.crc32(line.keys.digestibles(content.payload)[0])}
         content = line.keys.encrypt(content, _context(op.get("as", line.agent_id), op))
     payload = content.payload
     if not payload or len(payload) + len(message_of(op)) <= _part_size(line):

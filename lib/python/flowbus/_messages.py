@@ -42,8 +42,11 @@ class _Fields(Content):
 
     @property
     def is_lost(self) -> bool:
-        """The job is no longer yours, and the next of its key may run. To stop, raise an error."""
-        return self._job is not None and self._job.is_lost
+        """The job is no longer yours, and the next of its key may run. A return then acks nothing."""
+        if self._job is None or not self._job.is_lost:
+            return False
+        self._job.is_given_up = True
+        return True
 
 
 class Message(_Fields):

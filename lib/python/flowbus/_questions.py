@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import math
 import time
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ._actions import QUESTION
@@ -25,6 +26,10 @@ class Questions:
         self._turn = asyncio.Lock()
         # A new question takes the place of one that an earlier run has left open.
         self._has_asked = False
+        # The questions that are open or wait for their turn.
+        self._unanswered = 0
+        # Each withdraws a link that names no question, and whose question has had no answer.
+        self._unclear_links: list[Callable[[], Awaitable[None]]] = []
 
     async def ask(self, question: Content, timeout: float) -> Any:
         durable = self._attempt.durable
@@ -33,8 +38,14 @@ class Questions:
             n, answer = stored.step.n, stored.answer
             self._note_in_scopes(n)
         else:
-            async with self._turn:
-                n, answer = await self._pose(question, stored, timeout)
+            self._unanswered += 1
+            try:
+                await self._refuse_unclear_links()
+                async with self._turn:
+                    n, answer = await self._pose(question, stored, timeout)
+            finally:
+                self._unanswered -= 1
+        self._unclear_links.clear()
         content = None if answer["from"] == BUS else await self._attempt.content_of(answer)
         if content is not None and not content.encrypted and not isinstance(question, Unencrypted):
             check_plain(
@@ -45,6 +56,20 @@ class Questions:
         if content is None:
             raise FlowbusError("TIMEOUT", "Nobody has answered the question within its timeout.")
         return content.data
+
+    async def add_link(self, withdraw: Callable[[], Awaitable[None]]) -> None:
+        """The handler has made a link that answers the open question, or else the next."""
+        self._unclear_links.append(withdraw)
+        await self._refuse_unclear_links()
+
+    async def _refuse_unclear_links(self) -> None:
+        """The broker gets the questions one at a time, so it cannot see that two branches ask."""
+        if self._unanswered < 2 or not self._unclear_links:
+            return
+        links, self._unclear_links = self._unclear_links, []
+        await asyncio.gather(*(withdraw() for withdraw in links))
+        problem = "The handler has two questions at once, so a link could answer the wrong question."
+        raise FlowbusError("BAD_OPTION", f"{problem} Give each link its question, as in share(question=…).")
 
     def _note_in_scopes(self, n: int) -> None:
         for scope in self._attempt.durable.around if self._attempt.durable else ():
@@ -66,7 +91,9 @@ class Questions:
             if durable is not None:
                 durable.history.is_behind = False
                 durable.history.answers.confirm()
-            n, until = (await attempt.store({"kind": "question"}, question))["n"], time.time() + timeout
+            limit = {} if timeout == math.inf else {"ms": math.ceil(timeout * 1000)}
+            n = (await attempt.store({"kind": "question"} | limit, question))["n"]
+            until = time.time() + timeout
         answer = self._answer_to(n, until)
         if durable is not None:
             self._note_in_scopes(n)

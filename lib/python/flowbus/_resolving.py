@@ -20,7 +20,7 @@ class Resolution:
     """The outcome of `Bus.resolve`."""
 
     duplicate: bool
-    """An earlier call has given the promise its value, and that value stands."""
+    """An earlier call has given the promise the same value."""
     expires_at: float
     """When the stored value expires, in seconds since the Unix epoch."""
 
@@ -36,7 +36,9 @@ async def resolve(
     ttl: float | None = None,
     wait_for_worker: bool = False,
 ) -> Resolution:
-    """Gives `data` to the tasks of `to` that wait for the promise `name`, now or later. The first value wins.
+    """Gives `data` to the tasks of `to` that wait for the promise `name`, now or later.
+
+    Raises NAME_TAKEN if the promise has another value.
 
     Args:
         data: At most 60 KiB.

@@ -1,4 +1,4 @@
-"""Says whether a task is submitted again with its own input. lib/wire/same-input.ts has the same rule."""
+"""Says whether a task is submitted again with its own input. lib/wire/content.ts has the same rule."""
 
 from __future__ import annotations
 

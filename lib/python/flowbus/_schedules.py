@@ -162,9 +162,6 @@ async def schedule(
         traceparent: Has no default, because the runs outlast the trace of the running handler.
     """
     scope, content = self._scope, encode_input(to, data)
-    if scope.calls.line.has_random_name and scope.calls.line.owner is None:
-        problem = "A schedule belongs to its agent, which could not find it again under a new random name."
-        raise FlowbusError("BAD_OPTION", f"{problem} Pass agent_id or owner to connect().")
     if (cron is None) == (every is None):
         raise FlowbusError(
             "BAD_OPTION", 'Give exactly one of cron, such as "0 3 * * *", and every, in seconds.'

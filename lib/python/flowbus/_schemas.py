@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 from collections.abc import Iterator
 from typing import Any, overload
@@ -65,16 +66,25 @@ class Schema:
             problem = f"The {self.part} does not fit the schema of {self.capability}."
             raise FlowbusError("SCHEMA_MISMATCH", f"{problem} {issues}") from None
 
-    def check_unchanged(self, sent: object, content: Content) -> None:
-        """A model's JSON may hide a secret or lack a field, and its validators run again at the worker."""
-        arrived = self.check(content)
-        if not isinstance(sent, self._model) or type(arrived) is not type(sent):
+    def check_unchanged(self, sent: object, arrived: object) -> None:
+        """A model's JSON may hide a secret or lack a field, and its validators run again on arrival."""
+        if (path := next(self._changes(sent, arrived, self.part), None)) is not None:
+            receiver = "worker" if self.part == "input" else "asker"
+            problem = f"{path} would reach the {receiver} of {self.capability} as another value."
+            remedy = "Use a model that reads back what it writes, or pass a dict."
+            raise FlowbusError("SCHEMA_MISMATCH", f"{problem} {remedy}")
+
+    def _changes(self, sent: Any, arrived: Any, path: str) -> Iterator[str]:
+        """The fields of models and dataclasses that differ. Any other value is meant to be converted."""
+        if type(arrived) is not type(sent):
             return
-        for name in type(sent).model_fields:
-            if getattr(sent, name) != getattr(arrived, name):
-                problem = f"{self.part}.{name} would reach the worker of {self.capability} as another value."
-                remedy = "Use a model that reads back what it writes, or pass a dict."
-                raise FlowbusError("SCHEMA_MISMATCH", f"{problem} {remedy}")
+        if isinstance(sent, self._model) or dataclasses.is_dataclass(sent):
+            names: Any = getattr(type(sent), "model_fields", getattr(sent, "__dataclass_fields__", ()))
+            yield from (f"{path}.{n}" for n in names if getattr(sent, n, None) != getattr(arrived, n, None))
+        elif isinstance(sent, list | tuple | dict):
+            parts = (each.values() if isinstance(each, dict) else each for each in (sent, arrived))
+            for one, other in zip(*parts, strict=False):
+                yield from self._changes(one, other, f"{path}[]")
 
     @functools.cached_property
     def classes(self) -> dict[str, type]:
@@ -122,6 +132,17 @@ def capability(name: str, *, input: object = None, result: object = None) -> Cap
     )
 
 
+def encode_result(schema: Schema, result: object) -> Content:
+    """Raises SCHEMA_MISMATCH if the asker would get another value."""
+    content = schema.encode(result)
+    try:
+        arrived = schema.check(content)
+    except FlowbusError:  # The asker judges a misfit, because its schema may be another.
+        return content
+    schema.check_unchanged(result, arrived)
+    return content
+
+
 def encode_input(to: check.Target, data: object, *, checks: bool = True) -> Content:
     content = to._input.encode(data) if isinstance(to, Capability) and to._input else encode(data)
     if checks:
@@ -132,4 +153,4 @@ def encode_input(to: check.Target, data: object, *, checks: bool = True) -> Cont
 def check_input(to: check.Target, data: object, content: Content) -> None:
     """Checks the payload as it will arrive, because JSON may change it. Raises SCHEMA_MISMATCH."""
     if isinstance(to, Capability) and to._input is not None:
-        to._input.check_unchanged(data, content)
+        to._input.check_unchanged(data, to._input.check(content))

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import math
 import random
-import uuid
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from ._errors import FlowbusError
 from ._large import call_with, receive
 from ._line import Event, Line
 from ._messages import Message
+from ._names import generated_id
 from ._subscriptions import Subscriptions
 from ._threads import on_line
 from ._trace import address_of, outgoing
@@ -257,7 +257,7 @@ def _fields(key: object, ttl: object, priority: object, headers: object, tracepa
 
 def _storing(assured: bool, id: str | None, delay: float | None) -> Event:
     if assured:
-        id = str(uuid.uuid4()) if id is None else check.text("id", id, 64)
+        id = generated_id() if id is None else check.text("id", id, 64)
         return check.given(assured=True, id=id, delay=check.millis("delay", delay or None, most=7 * 86_400))
     if id is not None or delay is not None:
         raise FlowbusError("BAD_OPTION", "id and delay need assured=True.")

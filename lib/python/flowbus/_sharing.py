@@ -6,6 +6,7 @@ import re
 import secrets
 
 from . import _checks as check
+from ._content import encode
 from ._errors import FlowbusError
 from ._line import Event
 from ._task_calls import PATIENCE, TaskCalls
@@ -20,7 +21,9 @@ def target(record: Event, parent: Event | None = None) -> Event:
     return check.given(task=record["address"], createdAt=record["createdAt"], parent=parent)
 
 
-async def share(calls: TaskCalls, task: Event, answer: bool, ttl: float | None, origin: str | None) -> str:
+async def share(
+    calls: TaskCalls, task: Event, answer: bool, question: object, ttl: float | None, origin: str | None
+) -> str:
     if not isinstance(answer, bool):
         check.refuse("answer", "True or False", answer)
     if origin is not None and not re.fullmatch(
@@ -31,8 +34,9 @@ async def share(calls: TaskCalls, task: Event, answer: bool, ttl: float | None, 
         problem = "An encrypted task cannot be shared, because a link has no key."
         raise FlowbusError("FORBIDDEN", f"{problem} Serve it from a program that has the key.")
     millis = check.millis("ttl", ttl, _MAX_TTL)
-    op = check.given(op="share", secret=secrets.token_hex(16), answer=answer, ttl=millis, **task)
-    made = await calls.call(op, patience=PATIENCE)
+    content = None if question is None else encode(question)
+    op = check.given(op="share", secret=secrets.token_hex(16), answer=answer or None, ttl=millis, **task)
+    made = await calls.call(op, content, patience=PATIENCE)
     return f"{(origin or calls.line.http_url).rstrip('/')}{made['path']}"
 
 

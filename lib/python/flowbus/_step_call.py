@@ -7,12 +7,16 @@ import concurrent.futures
 import contextvars
 import inspect
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 
 from ._checkpoints import encode_value
+from ._errors import FlowbusError
 from ._step_run import StepRun
 from ._threads import line_loop, wait
+
+_HAS_BLOCKED = "Its function has blocked the event loop. To end it in time, pass asyncio.to_thread before it."
 
 
 async def run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
@@ -22,9 +26,12 @@ async def run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, 
             has_returned = False
             try:
                 with run.entered(), run.span():
+                    began = time.monotonic()
                     value = run.call(function, args)
                     if inspect.isawaitable(value):
                         value = await (value if run.timeout is None else _await_in_time(run, value))
+                    elif run.timeout is not None and time.monotonic() - began > run.timeout:
+                        raise FlowbusError("TIMEOUT", f"{run.expire().message} {_HAS_BLOCKED}")
                 has_returned = True
                 stored = await run.succeeded(encode_value(run.name, value))
             except Exception as error:

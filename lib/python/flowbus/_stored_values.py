@@ -23,7 +23,6 @@ from ._class_names import class_of, name_of, reference_to
 from ._secrets import is_secret_name
 
 CLASS = "$flowbusClass"
-_MASK = "**********"
 _FROM_TEXT = (uuid.UUID, decimal.Decimal, pathlib.PurePath)
 _COLLECTIONS = (tuple, set, frozenset)
 _URLS = {"AnyUrl", "_BaseMultiHostUrl", "Url", "MultiHostUrl"}
@@ -56,10 +55,11 @@ def _content_of(value: Any, holders: tuple[int, ...]) -> Any:
         return [value.days, value.seconds, value.microseconds]
     if isinstance(value, _FROM_TEXT) or _is_pydantic(type(value), _URLS):
         return str(value)
-    # A secret outside a field is refused, because such a step is meant to deliver it.
-    if holders and _is_pydantic(type(value), _SECRETS):
-        secret = value.get_secret_value()
-        return tagged(_MASK.encode() if isinstance(secret, bytes) else "" if secret == "" else _MASK)
+    if _is_pydantic(type(value), _SECRETS):
+        # A TypeError would leave the field to a serializer, which may reveal it.
+        if (secret := value.get_secret_value()) not in ("", b""):
+            raise ValueError("it has a secret. Fetch that inside each step that needs it")
+        return tagged(secret)
     if isinstance(value, _COLLECTIONS) or type(value) is dict:
         return tagged(list(value.items() if isinstance(value, dict) else value), holders)
     if type(value) is bytes:
@@ -154,7 +154,7 @@ def _stored_record(record: Any, holders: tuple[int, ...]) -> dict[str, Any]:
                     left_out.append((part, name, value, str(error), is_hidden or part == "private"))
                 continue
             if is_hidden and not _is_pydantic(type(value), _SECRETS):
-                reason = "it is excluded or may be a secret, so it would be lost. Clear it, or use SecretStr"
+                reason = "it is excluded or may be a secret, so it would be lost. Clear it"
                 left_out.append((part, name, value, reason, False))
             else:
                 stored.setdefault(part, {})[name] = data
@@ -166,7 +166,7 @@ def _stored_record(record: Any, holders: tuple[int, ...]) -> dict[str, Any]:
     for exclude_unset in (False, True):
         stored["value"], again = None, {}
         with contextlib.suppress(Exception):
-            if _is_model(kind):  # In the copy the secrets are masked, so no serializer can reveal them.
+            if _is_model(kind):
                 dump = record.model_copy(update=untagged(stored["fields"])).model_dump
                 stored["value"] = dump(
                     mode="json", by_alias=True, exclude_unset=exclude_unset, warnings=False

@@ -231,10 +231,11 @@ class Subscription:
                 result = await handler(message if handler.is_async else BlockingMessage(message))
             # One of many subscribers may have nothing to say, but an agent that is asked must answer.
             has_answer = result is not None or self._plan.source is INBOX
-            if message.is_request and has_answer and not message._has_replied:
+            is_done = job is None or not job.is_given_up
+            if message.is_request and has_answer and is_done and not message._has_replied:
                 await self._answer(message, result)
             if job is not None:
-                job.ack()
+                job.finish()
         except Exception as error:
             if self._line.ended is None:
                 log.exception("The handler of %s failed with a message from %s.", self._name, message.sender)
@@ -331,7 +332,7 @@ class Subscription:
         """Acks the job of the loop's last turn, and gives the next message."""
         if reader.message is not None:
             if reader.message._job is not None:
-                reader.message._job.ack()
+                reader.message._job.finish()
             reader.message = None
             self._finish()
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import hashlib
 import math
 import re
 import time
@@ -82,6 +83,19 @@ class Task(Content[Data]):
         self.headers: dict[str, str] = job.get("headers", {})
         self.traceparent: str | None = job.get("traceparent")
         self._scope: Attempt = attempt
+
+    @property
+    def idempotency_key(self) -> str:
+        """The key for a service that must act only once for this task.
+
+        It is the same in every attempt and retry, and no other task has it, not even one with the same `id`.
+        Add a word for each effect, as in `f"{task.idempotency_key}-refund"`.
+        """
+        record, job = self._scope.record, self._scope.job.event
+        if self.address is not None:
+            return f"{self.address.partition('@')[0]}-{record['createdAt']}"
+        name = f"{self.sender} {job['topic']} {self.id} {job['sequence']}"
+        return f"{hashlib.sha256(name.encode()).hexdigest()[:16]}-{job['timestamp']}"
 
     @property
     def stopped(self) -> bool:
@@ -166,14 +180,28 @@ class Task(Content[Data]):
 
     @on_line
     async def share(
-        self, *, answer: bool = False, ttl: float | None = None, origin: str | None = None
+        self,
+        *,
+        answer: bool = False,
+        question: object = None,
+        ttl: float | None = None,
+        origin: str | None = None,
     ) -> str:
         """Makes a URL with which anybody can follow this task for `ttl` seconds, by default 7 days.
 
-        With `answer`, it may answer one question. `origin` is where people reach the broker.
+        With `answer`, it may answer the open question, or else the next. With `question`, it may answer only
+        that one, and shows no other. `origin` is where people reach the broker.
         """
-        task = _sharing.target(self._scope.record)
-        return await self._scope.change(_sharing.share(self._scope.calls, task, answer, ttl, origin))
+        attempt, durable = self._scope, self._scope.durable
+        task = _sharing.target(attempt.record)
+        # Nobody gets a link that a replay makes again on its way.
+        if is_sent := not (durable and durable.is_silent):
+            step = durable.steps[-1].step if durable and durable.steps else None
+            task |= check.given(run=attempt.parent and attempt.parent["run"], step=step)
+        link = await attempt.change(_sharing.share(attempt.calls, task, answer, question, ttl, origin))
+        if is_sent and answer and question is None:
+            await self._questions.add_link(lambda: self.unshare(link))
+        return link
 
     @on_line
     async def unshare(self, link: str | None = None) -> None:
@@ -188,13 +216,13 @@ class Task(Content[Data]):
         return [] if self.address is None else await self._notes.take(seconds)
 
     @on_line
-    async def turns(self, *, limit: int = 20, all: bool = False) -> Turns[Turn]:
+    async def turns(self, *, limit: int | None = None, all: bool = False) -> Turns[Turn]:
         """The earlier done tasks with this one's asker, target, tenant and `conversation`, oldest first.
 
-        It gives the latest `limit` of them, at most 1,000. Without a conversation there are none.
+        It gives the latest `limit` of them: 20 by default, and 1,000 at most.
         A durable handler gets the same ones in every replay. Raises BAD_OPTION in a subtask.
         `all` includes the cancelled and failed tasks, which a turn's `state` tells apart.
-        If some turns are gone, the list's `gaps` says why.
+        If some turns are missing, the list's `gaps` says why.
         """
         return await self._turns.get(limit, all)
 
@@ -436,6 +464,7 @@ class BlockingTask(Blocking[Task[Data]]):
     labels: dict[str, str]
     tenant: str | None
     headers: dict[str, str]
+    idempotency_key: str
     stopped: bool
     suspended: bool
     encrypted: bool

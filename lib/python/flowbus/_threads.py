@@ -38,7 +38,11 @@ _IDLE_THREAD_LIFE = 10.0
 _TURNS = 10
 _caller: contextvars.ContextVar[Loop | None] = contextvars.ContextVar("flowbus_caller", default=None)
 _is_user_thread = contextvars.ContextVar("flowbus_is_user_thread", default=False)
+# The calls that the running handler has made, and that nothing has awaited yet.
+_unawaited = contextvars.ContextVar["dict[object, Any] | None"]("flowbus_unawaited", default=None)
 _HANDLER_THREAD = "flowbus-handler"
+# A call that a handler has passed to another task or loop begins within these seconds.
+_HANDOVER = 0.2
 
 
 class _Threads:
@@ -145,7 +149,9 @@ def on_line(method: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Coroutin
     """Makes a coroutine function run on the line's loop. Cancellation and context variables follow it."""
 
     @functools.wraps(method)
-    async def hop(*args: P.args, **kwargs: P.kwargs) -> R:
+    async def hop(on_await: Callable[[], object] | None, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        if on_await is not None:
+            on_await()
         loop = asyncio.get_running_loop()
         if loop is line_loop():
             return await method(*args, **kwargs)
@@ -156,7 +162,17 @@ def on_line(method: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Coroutin
                 raise asyncio.CancelledError from None
             raise
 
-    return hop
+    @functools.wraps(method)
+    def call(*args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]:
+        if (unawaited := _unawaited.get()) is None:
+            return hop(None, *args, **kwargs)
+        key = object()
+        work = unawaited[key] = hop(lambda: unawaited.pop(key), *args, **kwargs)
+        return work
+
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(call)
+    return call
 
 
 async def shielded(work: Coroutine[Any, Any, R]) -> R:
@@ -249,9 +265,21 @@ class Handler:
         be stopped, and still takes up its place. A second cancel ends that wait.
         ABORTED says that others have cancelled the function, or that its loop has closed.
         """
-        result = await (self._on_loop if self.is_async else self._in_thread)(self.function, args)
-        # A lambda may return a coroutine.
-        return await self._on_loop(lambda: result, ()) if inspect.isawaitable(result) else result
+        unawaited: dict[object, Any] = {}
+        token = _unawaited.set(unawaited)
+        try:
+            result = await (self._on_loop if self.is_async else self._in_thread)(self.function, args)
+            if inspect.isawaitable(work := result):  # A lambda may return a coroutine.
+                result = await self._on_loop(lambda: work, ())
+        finally:
+            _unawaited.reset(token)
+        if _first_dropped(unawaited):
+            await (self._on_loop(asyncio.sleep, (_HANDOVER,)) if self.is_async else asyncio.sleep(_HANDOVER))
+        if name := _first_dropped(unawaited):
+            problem = f"The handler has called {name}() without await, so that call was never made."
+            remedy = "In a plain def, pass it to asyncio.run(), or connect with flowbus.sync.connect()."
+            raise FlowbusError("BAD_OPTION", problem if self.is_async else f"{problem} {remedy}")
+        return result
 
     def after_turn(self, then: Callable[[], object], turns: int = _TURNS) -> None:
         """Calls `then` on the line's loop once an `async def` could run. Other code may block its loop."""
@@ -307,6 +335,12 @@ class Handler:
             raise _aborted()
         loop.call_soon_threadsafe(start)
         return await _outcome(ended, cancel)
+
+
+def _first_dropped(calls: dict[object, Any]) -> str | None:
+    """The name of a call that has neither begun, nor been cancelled."""
+    states = ((each.__name__, inspect.getcoroutinestate(each)) for each in calls.copy().values())
+    return next((name for name, state in states if state == inspect.CORO_CREATED), None)
 
 
 def _aborted() -> FlowbusError:

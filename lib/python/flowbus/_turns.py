@@ -18,8 +18,9 @@ from ._threads import log, on_line
 
 H = TypeVar("H")
 T = TypeVar("T")
-Gap = Literal["deleted", "evicted", "expired"]
-MOST_TURNS = 1000
+Gap = Literal["deleted", "evicted", "expired", "limit"]
+DEFAULT_LIMIT = 20
+_MOST_TURNS = 1000
 # All turns of a call are in memory at once.
 _MOST_MIB = 256
 _READ_AT_ONCE = 32
@@ -68,7 +69,7 @@ class Turns(list[T]):
     """A list of turns, oldest first."""
 
     gaps: tuple[Gap, ...]
-    """Why turns that belong here are gone: `deleted`, `evicted` or `expired`. Empty if none are."""
+    """Why turns are missing: `deleted`, `evicted`, `expired`, or the default `limit`. Empty if none are."""
 
     def __init__(self, turns: Iterable[T] = (), gaps: Iterable[Gap] = ()) -> None:
         super().__init__(turns)
@@ -89,17 +90,17 @@ async def turns(
     conversation: str,
     *,
     tenant: str | EllipsisType | None = ...,
-    limit: int = 20,
+    limit: int | None = None,
 ) -> Turns[AskedTurn[TaskHandle]]:
     """The latest turns of a conversation, oldest first, each with its input and its result.
 
     Args:
         tenant: Only the turns of this tenant, or with None those without one. It is required if the
             turns have one.
-        limit: From 1 to 1,000.
+        limit: From 1 to 1,000. Default: 20.
     """
     scope = self._scope
-    check.whole("limit", limit, 1, MOST_TURNS)
+    check_limit(limit)
     filters = check.given(
         conversation=check.text("conversation", conversation, 128),
         tenant=None if tenant is None or tenant is ... else check.text("tenant", tenant, 64),
@@ -120,10 +121,19 @@ async def turns(
     return Turns(asked, read.gaps)
 
 
+def check_limit(limit: int | None) -> None:
+    if limit is not None:
+        check.whole("limit", limit, 1, _MOST_TURNS)
+
+
 async def latest(
-    scope: Scope, filters: Event, limit: int, is_meant: Callable[[Event], bool] = lambda _: True
+    scope: Scope, filters: Event, limit: int | None, is_meant: Callable[[Event], bool] = lambda _: True
 ) -> tuple[Turns[Event], Event]:
     """The latest `limit` records of a list, oldest first, and its first page."""
+    if limit is None:  # Who has chosen no limit must learn that there is one.
+        more, first = await latest(scope, filters, DEFAULT_LIMIT + 1, is_meant)
+        is_cut = len(more) > DEFAULT_LIMIT
+        return Turns(more[-DEFAULT_LIMIT:], (*more.gaps, "limit") if is_cut else more.gaps), first
     op: Event = {"op": "tasks", **filters, "limit": min(limit, PAGE)}
     page = first = await read_page(scope.calls, op)
     records = list(filter(is_meant, page["tasks"]))

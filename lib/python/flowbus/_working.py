@@ -20,6 +20,7 @@ from ._errors import FlowbusError
 from ._generics import Input, Result
 from ._line import Event
 from ._pieces import PieceWindow
+from ._schemas import encode_result
 from ._slots import Slots
 from ._task import BlockingTask, Task
 from ._task_calls import TaskCalls
@@ -350,7 +351,7 @@ class _Worker:
                     self._fail(error)
                     attempt.give_back()
             raise
-        return declared._result.encode(result) if declared._result and attempt.record else result
+        return encode_result(declared._result, result) if declared._result and attempt.record else result
 
     async def _tick(self) -> None:
         queued: set[Attempt] = set()

@@ -152,9 +152,8 @@ def test_links_to_a_parent_are_made_anew():
     assert [child._parent is got for child in got.children] == [True, True]
 
 
-def test_secret_fields_are_masked():
-    got = again(Login(password=KEY, more=[KEY.encode()]))
-    assert (got.password, got.more) == (SecretStr("*" * 10), (SecretBytes(b"*" * 10),))
+def test_an_empty_secret_is_stored():
+    assert again(Login(more=[b""])) == Login(more=[b""])
 
 
 def test_a_value_that_would_change_is_refused_and_a_replay_knows_the_refusal():
@@ -164,6 +163,8 @@ def test_a_value_that_would_change_is_refused_and_a_replay_knows_the_refusal():
         Login(note=KEY),
         Box(item=hidden),
         SecretStr(KEY),
+        Login(password=KEY),
+        Login(more=[KEY.encode()]),
         Box(item=collections.Counter("a")),
         float("nan"),
     ]:

@@ -32,7 +32,7 @@ def test_another_instance_finds_a_typed_handle_and_answers_its_question(url, nam
 
 
 async def test_only_the_same_asker_target_and_id_find_a_task(url, name):
-    async with flowbus.connect(url) as bus, flowbus.connect(url) as other:
+    async with flowbus.connect(url) as bus, flowbus.connect(url, agent_id=name) as other:
         await bus.task(capability(name), id="one", wait_for_worker=True)
         assert await other.find_task(capability(name), "one") is None
         assert await bus.find_task(name, "one") is None
@@ -72,7 +72,7 @@ async def test_a_stale_handle_gets_the_open_question_and_answers_no_later_one(ur
 
 
 async def test_a_found_handle_does_not_answer_a_later_task_with_its_id(start_broker):
-    async with flowbus.connect(start_broker("--task-age", "1s", "--archive-age", "1h").url) as bus:
+    async with flowbus.connect(start_broker("--task-age", "1s", "--archive-age", "1s").url) as bus:
         bus.work("pay")(lambda task: task.ask(task.data))
         first = await bus.task(capability("pay"), 5, id="one")
         await until(first.question)
@@ -80,7 +80,7 @@ async def test_a_found_handle_does_not_answer_a_later_task_with_its_id(start_bro
         await first.answer("yes")
 
         async def asks_again():
-            with contextlib.suppress(flowbus.FlowbusError):  # The id is taken until task_age is over.
+            with contextlib.suppress(flowbus.FlowbusError):  # The id is taken until its record expires.
                 return await (await bus.task(capability("pay"), 5000, id="one")).question()
 
         await until(asks_again)

@@ -63,9 +63,3 @@ def test_the_blocking_bus_counts_calls_outside_its_client(url, name):
         until_sync(lambda: bus.budget(name).used == 7)
         with pytest.raises(FlowbusError, match="named budget's tokens"):
             bus.task(capability(name), "", budget=Budget(name=name))
-
-
-async def test_an_agent_with_a_random_name_cannot_name_a_budget(url, name):
-    async with flowbus.connect(url) as bus:
-        with pytest.raises(FlowbusError, match="fixed agent_id or an owner"):
-            await bus.task(capability(name), "", budget=Budget(name=name, tokens=1))

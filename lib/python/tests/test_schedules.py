@@ -120,14 +120,16 @@ async def test_a_bad_option_stores_no_schedule(url, name, options):
         assert await bus.schedules() == []
 
 
-async def test_a_schedule_needs_a_name_that_outlasts_a_restart(url, name, tmp_path, start_broker):
+async def test_a_schedule_belongs_to_a_name_that_outlasts_a_restart(url, name, tmp_path, start_broker):
     (tmp_path / "secret").write_text(SECRET)
     secure = start_broker("--auth-secret-file", tmp_path / "secret", "--many-agents").url
     ann = token_for("ann@example.com", send={"capabilities": [name]})
     for address, token in [(url, None), (secure, ann)]:
         async with flowbus.connect(address, token=token) as bus:
-            with pytest.raises(BadValue, match="agent_id"):
-                await bus.schedule("s", capability(name), **IDLE)
+            await bus.schedule(name, capability(name), **IDLE)
+        async with flowbus.connect(address, token=token) as bus:
+            assert name in [each.name for each in await bus.schedules()]
+            await bus.unschedule(name, capability(name))
     for agent_id, token in [(name, ann), (None, token_for("py-planner", send={"capabilities": [name]}))]:
         async with flowbus.connect(secure, agent_id=agent_id, token=token) as bus:
             await (await bus.schedule("s", capability(name), **IDLE)).run()

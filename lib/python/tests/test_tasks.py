@@ -1,7 +1,6 @@
 """Tasks from the asker's side and from the worker's, against real brokers."""
 
 import asyncio
-import contextlib
 import dataclasses
 import os
 import re
@@ -11,7 +10,7 @@ import threading
 import time
 
 import pytest
-from support import Broker, until
+from support import until
 
 import flowbus
 from flowbus import FlowbusError, capability
@@ -94,27 +93,6 @@ async def test_a_task_has_a_record_and_its_id_finds_it_again(url, name):
         assert (record.state, record.worker, record.attempts) == ("done", name, 1)
         assert abs(record.deadline_at - time.time() - 60) < 30
         assert (await (await bus.task(name, {"n": 1}, id="a")).result()).data == seen
-
-
-async def test_a_listed_handle_reads_its_own_task_after_the_id_is_used_again(tmp_path):
-    with Broker(tmp_path, "--shards", "1", "--task-age", "1s", "--archive-age", "1d") as broker:
-        async with flowbus.connect(broker.url) as bus:
-            bus.work("echo")(lambda task: task.text())
-
-            async def submit(text):
-                return (await (await bus.task(capability("echo"), text, id="same")).result()).text()
-
-            await submit("old")
-            [listed] = await bus.tasks(history=True)
-
-            async def is_free():
-                with contextlib.suppress(FlowbusError):  # The id is taken until task_age is over.
-                    return await submit("new")
-
-            assert await until(is_free) == "new"
-            assert (await listed.result()).text() == "old"
-            with pytest.raises(FlowbusError, match="can only be read"):
-                await (await bus.tasks(history=True))[1].retry()
 
 
 async def test_tasks_lists_all_pages_and_filters(url, name):

@@ -3,6 +3,8 @@
  * their compact encoding and the names of their options all follow from these tables. rules.ts has the rules that span
  * fields. Browsers load this file, so it must not import from Node.
  */
+
+import { MAX_DIGEST } from '../content.js';
 import {
   Extension,
   GREATEST_SIZE,
@@ -94,6 +96,9 @@ const HEADERS: Optional<Readonly<Record<string, string>>> = {
   holds: isObject,
 };
 
+/** What a name stands for, see `digestOfContent`. The doors for JSON and HTTP compute it for each payload that they can read. */
+export const DIGEST: Optional<number> = count(0, MAX_DIGEST);
+
 export const CHECKPOINT: Optional<Checkpoint> = record<Checkpoint>({
   name: required(name()),
   ms: required(count(), 0),
@@ -174,6 +179,12 @@ const ASK = {
   parent: PARENT,
   /** Only stores the call in `parent`, as a clean-up. The answer has the parent's record. */
   onCancel: trueOrAbsent,
+  /** For a subtask or a clean-up with a chosen id. shards/tasks/child-ids.ts has the rules. */
+  digest: DIGEST,
+  /** The parent calls inside a step, so the payload may come from work that no checkpoint holds. */
+  inStep: trueOrAbsent,
+  /** For a schedule's run: when the schedule was declared. A limit that was submitted later stays. */
+  declaredAt: internal(count()),
 };
 
 const READ = {
@@ -264,8 +275,10 @@ const STEP = {
   misfit: on(['failed'], flag),
   /** The number of the last note that the handler has got, or 0. The home counts the later ones in `unreadNotes`. */
   lastNote: on(['done'], count()),
-  /** The milliseconds until the task is handed out again. */
-  ms: on(['later', 'suspended'], count(0, MAX_SLEEP)),
+  /** The payload that the `token` stands for, or by which a link knows its question. */
+  digest: on(['answer', 'note', 'question'], DIGEST),
+  /** The milliseconds until the task is handed out again, or within which the answer to a question counts. */
+  ms: on(['later', 'suspended', 'question'], count(0, MAX_SLEEP)),
   usage: on(['usage', 'checkpoint'], CALL_USAGE),
   waits: on(['suspended'], required(WAITS)),
   ...RETRY_OPTIONS,

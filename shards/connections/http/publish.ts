@@ -1,25 +1,24 @@
 /** `POST /v1/publish/<topic>`: parses and checks the request, and publishes its message. */
 
 import { isUtf8 } from 'node:buffer';
-import { randomUUID } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import { topicProblem } from '../../../lib/topics/topic.js';
+import { MAX_PARSED } from '../../../lib/wire/content.js';
 import { MAX_KEY, MAX_MESSAGE_ID } from '../../../lib/wire/extensions.js';
 import { Encoding, LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
 import { nearJsonProblem } from '../../../lib/wire/json-text.js';
+import { isChosenMessageId } from '../../../lib/wire/message-naming.js';
 import { checkRetry, type Retry } from '../../../lib/wire/retry.js';
+import { generatedId } from '../../../lib/wire/task-ids.js';
 import { utf8 } from '../../../lib/wire/text.js';
 import { plainText } from '../../../lib/wire/windows-text.js';
 import { clientOfRequest } from '../client-of.js';
-import { Pooled, reserve, roomFor } from '../uploads.js';
+import { digestOfUpload, namingFor, Pooled, reserve, roomFor } from '../uploads.js';
 import { type AuthorisedCall, answerJson } from './answer.js';
 import type { HttpApi } from './api.js';
 import { extensionsOf, type HttpPublishOptions } from './publishers.js';
 import { checkNames } from './query.js';
-
-/** Larger bodies are not parsed. Parsing JSON of this size stops the shard for up to 15 ms. */
-const MAX_PARSED = 512 * 1024;
 
 /** Each parameter may also be given as the header `flowbus-<name>`. */
 export const PUBLISH_PARAMETERS = [
@@ -71,7 +70,14 @@ export async function readContent(
   id?: string,
 ): Promise<{ content: [Uint8Array, Encoding, HttpPublishOptions]; pooled: Pooled | null; warning?: string }> {
   const { req, rights } = call;
-  const message = { topic, lane: options.lane, extensions: { ...extensionsOf(options), messageId: id } };
+  const isNamed = isChosenMessageId(id);
+  // The extension has the same size for every digest.
+  const naming = isNamed ? namingFor(rights.identity, topic, 0) : undefined;
+  const message = {
+    topic,
+    lane: options.lane,
+    extensions: { ...extensionsOf(options), messageId: id, naming },
+  };
   const client = clientOfRequest(rights);
   const small = roomFor(message, context.maxPayload);
   const body = await bodies.read(call, {
@@ -84,13 +90,17 @@ export async function readContent(
   });
   context.limiter.charge(rights, 'bytes', body.length);
   const { payload, encoding, warning } = payloadOf(req.headers['content-type'], body);
-  if (payload.length <= small) return { content: [payload, encoding, options], pooled: null, warning };
-  const pooled = new Pooled(context, client, { encoding, bytes: payload });
+  const upload = { encoding, bytes: payload };
+  const named = isNamed
+    ? { ...options, naming: namingFor(rights.identity, topic, digestOfUpload(upload)) }
+    : options;
+  if (payload.length <= small) return { content: [payload, encoding, named], pooled: null, warning };
+  const pooled = new Pooled(context, client, upload);
   await pooled.share(message).catch((error: unknown) => {
     throw failed(error, pooled, id);
   });
   return {
-    content: [pooled.notice, Encoding.json, { ...options, standIn: pooled.standIn }],
+    content: [pooled.notice, Encoding.json, { ...named, standIn: pooled.standIn }],
     pooled,
     warning,
   };
@@ -204,7 +214,7 @@ export function retryOf(req: IncomingMessage, query: URLSearchParams): Retry | n
 function assuredIdOf(req: IncomingMessage, query: URLSearchParams): string | undefined {
   const assured = switchOf(req, query, 'assured');
   const id = optionText(req, query, 'id');
-  if (id === null) return assured ? randomUUID() : undefined;
+  if (id === null) return assured ? generatedId() : undefined;
   if (!assured) throw new FlowbusError('BAD_OPTION', 'id is for messages with assured=true.');
   if (id === '' || Buffer.byteLength(id) > MAX_MESSAGE_ID)
     throw new FlowbusError('BAD_OPTION', `id must be 1 to ${MAX_MESSAGE_ID} bytes.`);

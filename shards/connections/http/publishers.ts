@@ -32,6 +32,8 @@ export interface HttpPublishOptions extends Partial<ReplyAddress> {
   readonly retain: boolean;
   /** Given if the payload is only the notice of a stand-in. */
   readonly standIn?: Uint8Array;
+  /** Given if the client has chosen the id. */
+  readonly naming?: Uint8Array | undefined;
 }
 
 /**
@@ -169,13 +171,14 @@ export class HttpPublisher {
 }
 
 export function extensionsOf(options: HttpPublishOptions): OutgoingExtensions {
-  const { ttl, key, delay, retry, standIn, replyTo, correlation } = options;
+  const { ttl, key, delay, retry, standIn, naming, replyTo, correlation } = options;
   return {
     ttl: ttl ?? undefined,
     key: key ?? undefined,
     delay: delay ?? undefined,
     retry: retry ?? undefined,
     standIn,
+    naming,
     replyTo,
     correlation,
   };

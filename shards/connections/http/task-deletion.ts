@@ -5,16 +5,15 @@ import {
   type DeletionPage,
   type DeletionPreview,
   type ListCall,
-  type TaskDeletion,
   type TaskRecord,
   topicOfTarget,
 } from '../../../lib/wire/task.js';
 import { expectAnswer } from '../../admin/answers.js';
-import type { Query } from '../../control/query.js';
-import { notServedHere } from '../../mailboxes/errors.js';
 import { hasEnded } from '../../tasks/life.js';
+import { cursorOf, reachesHistory } from '../../tasks/lists.js';
 import { eraseBudgets } from '../budget-calls.js';
 import type { ConnectionContext } from '../context.js';
+import { TreeDeletion } from '../tree-deletion.js';
 import type { RouteCall } from './answer.js';
 import type { HttpApi } from './api.js';
 import { isConfirmed } from './query.js';
@@ -24,7 +23,7 @@ import { deletionCallOf, readCallOf } from './task-query.js';
 /** After this time (ms) a request begins no further page, and answers with a cursor. */
 const WORK_TIME = 1000;
 /** The parameters of a deletion that covers all tasks of a tenant, and of one that covers all in one mailbox. */
-const WHOLE_TENANT = ['tenant', 'history', 'cursor', 'dryRun'];
+const WHOLE_TENANT = ['tenant', 'history', 'cursor', 'dryRun', 'endedBy'];
 const TENANT_IN_MAILBOX = [...WHOLE_TENANT, 'capability', 'agent'];
 
 type Served = Promise<DeletionPage | DeletionPreview>;
@@ -35,49 +34,75 @@ export async function deleteTask(call: RouteCall, { context }: HttpApi): Served 
   const isDryRun = isConfirmed(call.query, 'dryRun');
   // A read of the steps could count the result as read.
   const { task } = await caller.call({ ...readCallOf(call, ['dryRun']), input: true });
-  const { address, to, state, parent } = task;
+  const { to, state } = task;
   checkRight(call.admin.changeRefusal(topicOfTarget(to)));
   if (!hasEnded(task))
     throw new FlowbusError('TASK_OPEN', `The task is still ${state}. Cancel it, or wait for its end.`);
   if (isDryRun) return { matched: 1, missing: [] };
-  const deletion = await deleteAtHome(context, to, [{ address }]);
-  if (deletion.kept === 0) return { ...deletion, cursor: null, missing: [] };
-  if (isStopped(task))
-    throw new FlowbusError('TASK_OPEN', 'The task has stopped, and waits for a retry. Cancel it first.');
-  const why =
-    parent === null ? 'The task runs again.' : `The task's parent ${parent} is still open, or has stopped.`;
-  throw new FlowbusError('TASK_OPEN', why);
+  const deletion = new TreeDeletion(context, call.admin);
+  if ((await deletion.delete([task], false)) > 0) throw new FlowbusError('TASK_OPEN', whyKept(task));
+  return { deleted: deletion.deleted, kept: 0, cursor: null, missing: [] };
+}
+
+function whyKept(task: TaskRecord): string {
+  if (isStopped(task)) return 'The task has stopped, and waits for a retry. Cancel it first.';
+  const parent = task.parent === null ? '' : `its parent ${task.parent} is open or has stopped, or `;
+  return `The task stays, because ${parent}one of its subtasks or clean-ups is open, beyond your rights, or on a node that is away.`;
 }
 
 export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served {
   const caller = admit(call, context);
-  const list = deletionCallOf(call);
+  const { list, endedBy = Number.POSITIVE_INFINITY } = deletionCallOf(call);
   const others = othersOf(call, list);
+  if (list.cursor === null && !reachesHistory(list.filter)) await checkNoneOlder(context, caller, list);
+  const whole = { ...list, filter: { ...list.filter, history: true } };
   if (isConfirmed(call.query, 'dryRun')) {
-    const { counts, missing } = await caller.listToChange({ ...list, cursor: null, limit: 1 });
+    const countedAt = Date.now();
+    const { counts, missing } = await caller.listToChange({ ...whole, cursor: null, limit: 1 });
     const matched = list.filter.states!.reduce((sum, state) => sum + counts[state], 0);
-    return { matched, alsoDeletes: others.length > 0 ? others : undefined, missing };
+    return { matched, countedAt, alsoDeletes: others.length > 0 ? others : undefined, missing };
   }
   const end = performance.now() + WORK_TIME;
-  const total = { deleted: 0, kept: 0, cursor: list.cursor };
-  const missing = new Set<string>();
+  const deletion = new TreeDeletion(context, call.admin, end);
+  const { missing } = deletion;
+  let { cursor } = list;
+  let kept = 0;
   do {
-    const page = await caller.listToChange({ ...list, cursor: total.cursor });
-    for (const { deleted, kept } of await deleteListed(context, page.tasks)) {
-      total.deleted += deleted;
-      total.kept += kept;
-    }
-    // Only the first page has counts.
-    if (!call.query.has('state'))
-      total.kept += page.counts.waiting + page.counts.working + page.counts.asking;
+    const page = await caller.listToChange({ ...whole, cursor });
     for (const name of page.missing) missing.add(name);
-    total.cursor = page.cursor;
-  } while (total.cursor !== null && performance.now() < end && !call.res.destroyed);
-  if (total.cursor !== null) return { ...total, missing: [...missing] };
+    const tasks = page.tasks.filter(({ endedAt }) => endedAt! <= endedBy);
+    kept += await deletion.delete(tasks);
+    // Only the first page has counts.
+    const open = page.counts.waiting + page.counts.working + page.counts.asking;
+    if (!call.query.has('state')) kept += open + page.tasks.length - tasks.length;
+    cursor = deletion.isCutShort ? cursorOf({ ...tasks[0], createdAt: tasks[0].createdAt + 1 }) : page.cursor;
+  } while (cursor !== null && performance.now() < end && !call.res.destroyed);
+  const total = { deleted: deletion.deleted, kept, cursor };
+  if (cursor !== null) return { ...total, missing: [...missing] };
   const budgets = others.includes('budgets') ? await eraseBudgets(context, list.filter.tenant!) : undefined;
   const values = others.includes('values') ? await deleteValues(call, context, list) : undefined;
   for (const name of values?.missing ?? []) missing.add(name);
   return { ...total, budgets, values: values?.count, missing: [...missing] };
+}
+
+/** A list with this filter shows only recent tasks. Taking older ones would be a surprise, and so would leaving them. */
+async function checkNoneOlder(
+  { taskAge }: ConnectionContext,
+  caller: TaskCaller,
+  list: ListCall,
+): Promise<void> {
+  const until = Date.now() - taskAge;
+  let cursor: string | null = null;
+  do {
+    const page = await caller.listToChange({ ...list, cursor, filter: { ...list.filter, until } });
+    const older = page.tasks.find(({ endedAt }) => endedAt! < until);
+    if (older !== undefined)
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `Tasks that a list with these filters no longer shows match too, such as ${older.id}. Add "history" to delete those as well, or "since" to keep them.`,
+      );
+    cursor = page.cursor as string | null;
+  } while (cursor !== null);
 }
 
 /**
@@ -113,23 +138,4 @@ function admit(call: RouteCall, context: ConnectionContext): TaskCaller {
 
 function checkRight(refusal: string | null): void {
   if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
-}
-
-/** `createdAt` spares other tasks with the same address, which may not match the filter. */
-function deleteListed(context: ConnectionContext, records: readonly TaskRecord[]): Promise<TaskDeletion[]> {
-  const tasksOf = (mailbox: string) =>
-    records.filter(({ to }) => to === mailbox).map(({ address, createdAt }) => ({ address, createdAt }));
-  const mailboxes = [...new Set(records.map(({ to }) => to))];
-  return Promise.all(mailboxes.map((mailbox) => deleteAtHome(context, mailbox, tasksOf(mailbox))));
-}
-
-async function deleteAtHome(
-  { table, queries }: ConnectionContext,
-  mailbox: string,
-  tasks: Query<'task-delete'>['tasks'],
-): Promise<TaskDeletion> {
-  const home = table.named(mailbox);
-  if (home === undefined) throw notServedHere(mailbox);
-  const answer = await queries.home(home, { op: 'task-delete', mailbox, tasks });
-  return expectAnswer(answer, 'task-delete').deletion;
 }

@@ -219,17 +219,21 @@ export function listCallOf({ query }: HttpCall, names: string[]): ListCall {
 }
 
 /** Lists the tasks to delete. A forgotten parameter or an unset variable must not widen the choice. */
-export function deletionCallOf(call: HttpCall): ListCall {
-  const list = listCallOf(call, ['all', 'dryRun']);
+export function deletionCallOf(call: HttpCall): { list: ListCall; endedBy: number | undefined } {
+  const list = listCallOf(call, ['all', 'dryRun', 'endedBy']);
   for (const name of FILTERS)
     if (call.query.get(name)?.trim() === '') throw badParameter(name, 'must not be empty');
-  const { history: _history, ...filter } = list.filter;
+  const { history, ...filter } = list.filter;
   const isFiltered = Object.values(filter).some((value) => value !== undefined);
   if (isFiltered === isConfirmed(call.query, 'all'))
     throw new FlowbusError('BAD_OPTION', 'Choose the tasks in one way: by filters, or with all=true.');
   const states = [...new Set(filter.states ?? TASK_STATES.filter(hasEnded))];
   if (!states.every(hasEnded)) throw badParameter('state', 'may name only done, failed and cancelled');
-  return { ...list, filter: { ...filter, states, history: true } };
+  const given = new Parameters({ endedBy: numberIn(textOf(call.query, 'endedBy')) });
+  return {
+    list: { ...list, filter: { ...filter, states, history: history ?? (isFiltered ? undefined : true) } },
+    endedBy: given.integerOrNull('endedBy', 0, Number.MAX_SAFE_INTEGER) ?? undefined,
+  };
 }
 
 /** Milliseconds, and 0 without the parameter. */

@@ -13,7 +13,7 @@ import { utf8 } from '../../../lib/wire/text.js';
 import { bodyAsJson, stepsAsJson } from '../../payloads/json-content.js';
 import { hasEnded } from '../../tasks/life.js';
 import { clientOfRequest } from '../client-of.js';
-import { reserve, taskBodyOf } from '../uploads.js';
+import { digestOfUpload, reserve, taskBodyOf } from '../uploads.js';
 import { type AuthorisedCall, answer, answerEmpty, answerJson, statusOf } from './answer.js';
 import type { HttpApi } from './api.js';
 import { comeBackHeaders, EVENT_STREAM, EventWriter, RETRY_FIELD } from './event-writer.js';
@@ -115,7 +115,8 @@ export const showInput: TaskHandler = handler(async (call, caller) => {
 export function addStep(kind: AskerStep): TaskHandler {
   return handler(async (call, caller, api) => {
     const posted = kind === 'answer' || kind === 'note' ? await bodyOf(call, api) : undefined;
-    const { task, isRepeat } = await caller.call(stepCallOf(call, kind, posted?.body));
+    const digest = posted && digestOfUpload(posted.upload);
+    const { task, isRepeat } = await caller.call({ ...stepCallOf(call, kind, posted?.body), digest });
     return { task, duplicate: isRepeat, warning: posted?.warning };
   });
 }
@@ -175,7 +176,8 @@ export async function bodyOf(call: AuthorisedCall, { bodies, context }: HttpApi)
   });
   if (call.res.destroyed) throw new FlowbusError('DISCONNECTED');
   const { payload, encoding, warning } = payloadOf(call.req.headers['content-type'], posted);
-  const { body, free } = taskBodyOf(context, client, { encoding, bytes: payload });
+  const upload = { encoding, bytes: payload };
+  const { body, free } = taskBodyOf(context, client, upload);
   call.res.once('close', free);
-  return { body: { ...body, signature }, free, warning };
+  return { body: { ...body, signature }, upload, free, warning };
 }

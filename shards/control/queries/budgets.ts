@@ -40,7 +40,14 @@ const report = object({
 });
 export type Report = Checked<typeof report>;
 
-const limit = object({ ...key, tenant: orNothing(text), tokens: count, isRetry: orNothing(flag) });
+/** A schedule's run has `declaredAt`. */
+const limit = object({
+  ...key,
+  tenant: orNothing(text),
+  tokens: count,
+  isRetry: orNothing(flag),
+  declaredAt: orNothing(count),
+});
 export type Limit = Checked<typeof limit>;
 
 export const request = object({

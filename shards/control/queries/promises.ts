@@ -12,6 +12,7 @@ export const resolve = object({
   tenant: orNothing(text),
   owner: text,
   token: text,
+  digest: orNothing(count),
   ttl: count,
   waitForWorker: orNothing(flag),
   /** The data is base64. */

@@ -20,6 +20,10 @@ const make = object({
   maker,
   answer: flag,
   ttl: count,
+  /** See `ShareCall`. */
+  digest: orNothing(count),
+  run: orNothing(text),
+  step: orNothing(text),
 });
 export type NewShare = Checked<typeof make>;
 

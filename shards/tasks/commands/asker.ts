@@ -1,6 +1,8 @@
 /** The commands of a task's asker, and of admins. life.ts says in which state a task takes each. */
-import { FlowbusError } from '../../../lib/errors.js';
+
+import { ERRORS, FlowbusError } from '../../../lib/errors.js';
 import type { AskCall, StepCall } from '../../../lib/wire/calls/tasks.js';
+import { isSameDigest, nameTaken } from '../../../lib/wire/content.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
 import { checkTenant } from '../../../lib/wire/tenants.js';
@@ -9,6 +11,7 @@ import { addressOf } from '../../control/task-address.js';
 import { type Caller, ignoreRefusal, type Reply, refuse, replyWith } from '../../control/task-query.js';
 import { neverServed, unavailable } from '../../mailboxes/errors.js';
 import { type Head, readMark } from '../../marks/mark.js';
+import { BUS_NAME } from '../../routing/sender-ids.js';
 import { find } from '../access.js';
 import { budgetOf, failureFromParent, largerOf, raisesNamed } from '../budgets.js';
 import { PAST_DEADLINE } from '../failures.js';
@@ -27,16 +30,25 @@ import type { Command } from './command.js';
 import { type AddingCall, type CommandParts, type Query, waitingParentOf } from './command.js';
 import { waitsForPayload } from './payload-first.js';
 
-export function addressOfAsk({ name, parent, cleanUp }: Caller, { to, id }: AskCall): string {
-  return cleanUp ?? addressOf(to, parent?.address ?? name, id);
+/** The addresses that an id may have. A new task gets the first. 0.5.0 has stored every id under its asker's own name. */
+export function addressesOf({ name, owner, parent }: Caller, to: string, id: string): string[] {
+  const own = addressOf(to, parent?.address ?? name, id);
+  return owner === undefined ? [own] : [addressOf(to, owner, id), own];
+}
+
+export function addressesOfAsk(caller: Caller, { to, id }: AskCall): string[] {
+  const given = caller.cleanUp ?? caller.address;
+  return given === undefined ? addressesOf(caller, to, id) : [given];
 }
 
 /** Stores a new task as a job. If the asker has used the id before, it gets that task instead. */
 export const submit: Command<AskCall> = (index, query, reply, parts) => {
   const { caller, call } = query;
   const { parent } = caller;
-  const address = addressOfAsk(caller, call);
-  const known = index.findById(address, parent?.createdAt);
+  const [address, former] = addressesOfAsk(caller, call);
+  const known =
+    index.findById(address, parent?.createdAt) ??
+    (former === undefined ? former : index.findById(former, undefined));
   if (known !== undefined) {
     checkTenant('task', call.id, known.record, call);
     submitAgain(index, known, query, reply, parts);
@@ -49,7 +61,13 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   const turnBefore = call.after === undefined ? undefined : turnBeforeOf(index, caller, call);
   if (parent === undefined && call.budget?.name !== undefined && call.budget.tokens !== undefined) {
     checkRoom(index, query);
-    setLimitFirst({ asker: caller.name, tenant: call.tenant }, call.budget, query, reply, parts);
+    setLimitFirst(
+      { asker: caller.name, owner: caller.owner, tenant: call.tenant },
+      call.budget,
+      query,
+      reply,
+      parts,
+    );
     return;
   }
   if (waitsForPayload(index, null, query, reply, parts)) return;
@@ -61,8 +79,6 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
     lineage: parent?.lineage,
   };
   if (turnBefore !== undefined) Object.assign(head.task, turnBefore);
-  const { tenantConcurrency } = call;
-  if (tenantConcurrency !== undefined) Object.assign(head.task, { tenantConcurrency });
   if (call.replace !== undefined) {
     createReplacing(index, head, query, reply);
     return;
@@ -75,12 +91,14 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
 /** The fields of the record that name the turn before. Throws UNKNOWN_TASK. */
 function turnBeforeOf(
   index: TaskIndex,
-  { name }: Caller,
+  caller: Caller,
   call: AskCall,
 ): Pick<TaskRecord, 'after' | 'afterCreatedAt'> {
   const { to, after, conversation, tenant } = call;
   if (!after) return { after };
-  const turn = index.find(addressOf(to, name, after))?.record;
+  const turn = addressesOf(caller, to, after)
+    .flatMap((address) => index.find(address)?.record ?? [])
+    .at(0);
   if (turn !== undefined && turn.conversation === conversation && turn.tenant === tenant)
     return { after, afterCreatedAt: turn.createdAt };
   throw new FlowbusError(
@@ -117,7 +135,7 @@ function submitAgain(
 ): void {
   const { caller, call } = query;
   index.keepForParent(task);
-  if (!runsAgainWithParent(task, caller)) {
+  if (!runsAgainWithParent(task, caller) || laterOf(index, task) !== null) {
     whenSafe(index, task, reply, { isRepeat: true });
     return;
   }
@@ -141,9 +159,10 @@ export const tellHandler: Command<AddingCall> = (index, query, reply, parts) => 
   const task = taskToChange(index, query, reply);
   if (task === null) return;
   const { kind, body, token, question } = query.call;
-  const event = { kind, from: query.caller.name, body, token, question };
+  const event = { kind, from: query.caller.name, body, token, digest: digestOfStep(query.call), question };
   checkStepCount(task);
   checkTaken(task, event);
+  if (kind === 'answer') checkInTime(index, task);
   checkNotPlain(task, kind, body);
   if (kind === 'answer' && question === undefined) checkFirstQuestion(task);
   if (waitsForPayload(index, task, query, reply, parts)) return;
@@ -177,6 +196,7 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
   const { token, fresh, failedSteps, budget } = query.call;
   const event: TaskEvent = { kind: 'retry', from: query.caller.name, token, fresh, failedSteps, budget };
   checkTaken(task, event);
+  checkNotOutdated(index, task);
   checkRunningAgain(index, task, fresh, parts);
   if (!fresh) checkStepCount(task);
   if (task.safe?.steps !== record.steps)
@@ -206,11 +226,56 @@ export function taskToChange(index: TaskIndex, { caller, call }: Query<StepCall>
   const task = find(index, caller, call.task, 'change');
   const known = call.token === undefined ? undefined : task.numberOfToken(call.token);
   if (known !== undefined) {
+    checkSameStep(task, call);
     whenSafe(index, task, reply, { after: known, isRepeat: true });
     return null;
   }
   catchUp(index, task);
   return task;
+}
+
+/** An answer stands for its question too. */
+function digestOfStep({ digest, question = 0 }: StepCall): number | undefined {
+  return digest === undefined ? undefined : (digest ^ question) >>> 0;
+}
+
+function checkSameStep(task: Task, call: StepCall): void {
+  const first = task.markOfToken(call.token!);
+  // A `wake` is stored as a step of another kind.
+  const isSameKind = first?.kind === call.kind || (call.kind === 'wake' && first?.from === BUS_NAME);
+  if (first === undefined || (isSameKind && isSameDigest(first.digest, digestOfStep(call)))) return;
+  throw nameTaken(
+    `The id ${call.token} stands for event ${first.task.steps} (${first.kind}) of the task ${task.record.id}, which differs.`,
+  );
+}
+
+/** Without a worker, nothing ends a question at its timeout. So the first late answer does. */
+function checkInTime(index: TaskIndex, task: Task): void {
+  if (index.now <= endOfQuestion(task)) return;
+  index.addStep(task, { kind: 'answer', from: BUS_NAME });
+  throw new FlowbusError('NO_QUESTION', `The question of the task ${task.record.id} has timed out.`);
+}
+
+/** A question that 0.5.0 has stored shows its timeout only in the suspension. */
+function endOfQuestion({ record: { question, suspended }, steps }: Task): number {
+  const step = steps.find(question);
+  const timeout = step && readMark(step.entry)?.timeout;
+  if (timeout !== undefined) return step!.at + timeout;
+  return (suspended?.for.join() === 'answer' && suspended.until) || Number.POSITIVE_INFINITY;
+}
+
+/** The address of a task that counts for more than this one. A stopped task that holds its key is still ahead of it. */
+function laterOf(index: TaskIndex, task: Task): string | null {
+  return task.record.replace === undefined || task.keyOfStop
+    ? null
+    : index.replacements.laterThan(task.record);
+}
+
+function checkNotOutdated(index: TaskIndex, task: Task): void {
+  const address = laterOf(index, task);
+  if (address === null) return;
+  const problem = `The task ${task.record.id} would undo the later task ${address}, which replaces it.`;
+  throw new FlowbusError('TASK_OUTDATED', `${problem} ${ERRORS.TASK_OUTDATED.remedy}`);
 }
 
 function checkTaken({ head, record }: Task, event: TaskEvent): void {
@@ -258,14 +323,15 @@ function checkNotDeleting(index: TaskIndex, { record: { address, id } }: Task): 
 
 /** Stores the limit of a named budget. The command then starts again without the tokens, which are no limit of the task's own. */
 function setLimitFirst(
-  { asker, tenant }: Pick<TaskRecord, 'asker' | 'tenant'>,
+  { asker, owner = asker, tenant }: Pick<TaskRecord, 'asker' | 'owner' | 'tenant'>,
   { name, tokens, tasks }: Budget,
   query: Query<AskCall | StepCall>,
   reply: Reply,
   { accounts, restart }: CommandParts,
 ): void {
   const call = { ...query.call, budget: { name, tasks } };
-  const limit = { owner: asker, name: name!, tenant, tokens: tokens!, isRetry: call.call === 'step' };
+  const origin = call.call === 'step' ? { isRetry: true } : { declaredAt: call.declaredAt };
+  const limit = { owner, name: name!, tenant, tokens: tokens!, ...origin };
   const stored = accounts.named.ask({ action: 'limit', ...limit });
   replyWith(
     stored.then(() => answerOf(restart, { ...query, call })),

@@ -42,10 +42,10 @@ export class Promises implements PromiseHooks, ValueListener {
   }
 
   async resolve(query: Query<'resolve'>): Promise<Resolution> {
-    const { mailbox, name, tenant, owner, token, ttl, body } = query;
+    const { mailbox, name, tenant, owner, token, digest, ttl, body } = query;
     const { home, now: at } = this.#host.servedIndex(mailbox);
     if (home.isUnserved && !query.waitForWorker) throw neverServed(mailbox);
-    const state = { group: groupOf(tenant), name, owner, token, at, expiresAt: at + ttl };
+    const state = { group: groupOf(tenant), name, owner, token, digest, at, expiresAt: at + ttl };
     const data = Buffer.from(body.data, 'base64');
     const first = await this.values.add(home, state, { encoding: body.encoding, data });
     return { duplicate: first.token !== token || first.owner !== owner, expiresAt: first.expiresAt };
@@ -118,7 +118,7 @@ export class Promises implements PromiseHooks, ValueListener {
   isOwed(home: Home, state: ValueState): boolean {
     if (home.dormant?.awaits(state.name)) return true;
     const waits = this.waits.for(home, state).values();
-    return waits.some(({ task, at }) => at < state.expiresAt && !hasEnded(task.record));
+    return waits.some((wait) => endsWait(state, wait) && !hasEnded(wait.task.record));
   }
 
   #setDue({ task, id }: PromiseWait): void {
@@ -126,10 +126,16 @@ export class Promises implements PromiseHooks, ValueListener {
   }
 
   /** The earlier of its tenant's value and the one for all tenants. */
-  #valueFor({ task, groups, name, at }: PromiseWait): StoredValue | undefined {
+  #valueFor(wait: PromiseWait): StoredValue | undefined {
+    const { task, groups, name } = wait;
     return groups
       .flatMap((group) => this.values.find(task.home, group, name) ?? [])
-      .filter(({ state }) => at < state.expiresAt)
+      .filter(({ state }) => endsWait(state, wait))
       .sort((a, b) => a.state.at - b.state.at)[0];
   }
+}
+
+/** A value counts if it has not expired before the wait, and has come by its timeout. */
+function endsWait(value: ValueState, { at, until }: PromiseWait): boolean {
+  return at < value.expiresAt && (until === null || value.at <= Math.max(at, until));
 }

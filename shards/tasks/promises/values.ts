@@ -1,5 +1,7 @@
 /** Keeps the values of promises. Each is one kept message in its mailbox, whose mark has its state. */
 import { FlowbusError } from '../../../lib/errors.js';
+import { isSameContent, isSameDigest, nameTaken } from '../../../lib/wire/content.js';
+import { isEncrypted } from '../../../lib/wire/encrypted.js';
 import type { Body } from '../../../lib/wire/task.js';
 import { keptMarkOf } from '../../../lib/wire/task-mark.js';
 import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
@@ -9,7 +11,7 @@ import { Role } from '../../mailboxes/role.js';
 import { DeadlineHeap, type HeapItem } from '../../queues/deadline-heap.js';
 import { BUS_NAME } from '../../routing/sender-ids.js';
 import type { Kept, KeptWriter } from '../kept-writer.js';
-import { NO_BODY, payloadSizeOf } from '../messages.js';
+import { bodyOf, NO_BODY, payloadSizeOf } from '../messages.js';
 
 /** The rest of a mailbox's bytes is left for its tasks. */
 const MAX_MAILBOX_FRACTION = 1 / 2;
@@ -28,6 +30,8 @@ export interface ValueState {
   /** The agent that has resolved the promise. */
   readonly owner: string;
   readonly token?: string | undefined;
+  /** For an encrypted value. */
+  readonly digest?: number | undefined;
   readonly at: number;
   readonly expiresAt: number;
 }
@@ -88,13 +92,15 @@ export class Values {
     return [...this.#shelves].flatMap(([home, { groups }]) => (groups.has(group) ? home : []));
   }
 
-  /** Stores the value unless the promise has one. Resolves with the state of the first value, once that is safe. */
+  /** Stores the value unless the promise has it. Resolves with the state of the first, once that is safe. Rejects with NAME_TAKEN. */
   async add(home: Home, given: ValueState, body: Body): Promise<ValueState> {
     const value = this.#open(home, given);
     if (value.writing !== null) return this.#afterWrite(value).then(() => this.add(home, given, body));
     try {
-      if (value.stored !== null && !this.#hasExpired(home, value.stored.state, given.at))
+      if (value.stored !== null && !this.#hasExpired(home, value.stored.state, given.at)) {
+        checkSameValue(value.stored, given, body);
         return value.stored.state;
+      }
       const size = body.data.length + OVERHEAD;
       checkRoom(home, value.group, size);
       // A clock that was set back must not put the value before a deletion.
@@ -229,6 +235,14 @@ export class Values {
     group.values.delete(name);
     if (group.values.size === 0) group.shelf.groups.delete(group.key);
   }
+}
+
+function checkSameValue({ state, entry }: StoredValue, { digest }: ValueState, again: Body): void {
+  const first = bodyOf(entry);
+  const areEncrypted = [first, again].every(({ encoding, data }) => isEncrypted(encoding, data));
+  if (areEncrypted ? isSameDigest(state.digest, digest) : isSameContent(first, again)) return;
+  const when = new Date(state.at).toISOString();
+  throw nameTaken(`The promise ${state.name} has had another value since ${when}, from ${state.owner}.`);
 }
 
 function addBytes(group: Group, bytes: number): void {

@@ -239,7 +239,7 @@ describe('mailboxes by JSON and HTTP', () => {
     const sender = await text(0);
     const { op, stored, id } = await sender.ask({ op: 'send', to: agentId, data: 'kept', assured: true });
     assert.deepEqual([op, stored], ['stored', 1]);
-    assert.match(id!, /^[0-9a-f-]{36}$/);
+    assert.match(id!, /^auto-[0-9a-f]+$/);
     const second = await text(1, agentId);
     await second.ask({ op: 'subscribe', mailbox: true });
     await until('it', () => second.messages.length === 1);

@@ -386,11 +386,11 @@ describe('the history of tasks', () => {
       assert.equal(idsOf((await reader.call('GET ?history=true')).tasks), 'old reused');
     });
 
-    it('deletes one task, frees its id and leaves its subtask', async () => {
+    it('deletes one task, with its subtask, and frees its id', async () => {
       await cli('root', 'rm single --dry-run');
-      assert.equal((await cli('root', 'rm single')).out, '1 task deleted\n');
+      assert.equal((await cli('root', 'rm single')).out, '2 tasks deleted\n');
       assert.equal((await root.call('GET /single')).code, 'UNKNOWN_TASK');
-      assert.equal(idsOf(await ls('--id-prefix single')), 'single-child');
+      assert.equal(idsOf(await ls('--id-prefix single')), '');
       assert.equal((await cli('owner', 'run red anew --id single')).lines.at(-1), 'anew in run 2');
     });
 
@@ -398,31 +398,41 @@ describe('the history of tasks', () => {
       await root.call('POST ?capability=red&id=open&wait=10000', 'open');
       for (const id of ['open', 'open-child'])
         assert.match((await cli('root', `rm ${id}`, 1)).err, /TASK_OPEN/);
-      assert.match((await cli('root', 'rm --id-prefix open')).out, /^0 tasks deleted, 2 kept/);
+      assert.match((await cli('root', 'rm --id-prefix open --yes', 1)).err, /2 tasks are left.*TASK_OPEN/);
       await root.call('POST /open/answer', 'yes');
       await root.call('GET /open?wait=10000');
-      assert.equal((await cli('root', 'rm --id-prefix open')).out, '2 tasks deleted\n');
+      assert.equal((await cli('root', 'rm --id-prefix open --yes')).out, '2 tasks deleted\n');
     });
 
-    it('exports and deletes exactly the listed task of two with one address', async () => {
+    it('takes older tasks only with the history, and frees their ids only then', async () => {
       const early = await joinWith(hasty, 'early');
       await early.work('echo', (task) => task.text());
-      const [before] = (await early.tasks({ id: 'reused', history: true })).tasks;
-      await finish(early, 'echo', 'today', { id: 'reused', labels: { use: '2' } });
-      const listed = (await ls('--all --id reused', hasty)) as (TaskRecord & { exact: string })[];
-      const inputOf = async (name: string) =>
-        JSON.parse((await cli('early', `show --input --json ${name}`, 0, hasty)).out).input.data;
-      const inputs = await Promise.all([listed[0].exact, listed[1].exact, listed[1].address].map(inputOf));
-      assert.deepEqual(inputs, ['today', 'long ago', 'long ago']);
-      const { tasks: handles } = await early.tasks({ id: 'reused', history: true });
-      assert.deepEqual((await before.refresh()).labels, { use: '1' });
-      await assert.rejects(handles[1].retry(), /can only be read/);
-      assert.notEqual((await handles[1].result()).text(), 'today');
-      assert.equal((await cli('root', 'rm --id reused --label use=1', 0, hasty)).out, '1 task deleted\n');
-      assert.deepEqual(
-        (await ls('--all --id reused', hasty)).map(({ labels }) => labels),
-        [{ use: '2' }],
-      );
+      const again = () => finish(early, 'echo', 'today', { id: 'reused' });
+      await assert.rejects(again(), { code: 'TASK_ID_TAKEN' });
+      assert.deepEqual(await ls('--id reused', hasty), []);
+      assert.match((await cli('root', 'rm --id reused --yes', 2, hasty)).err, /such as reused.*history/);
+      assert.equal((await cli('root', 'rm --id reused --history --yes', 0, hasty)).out, '1 task deleted\n');
+      assert.equal((await (await again()).result()).text(), 'today');
+    });
+
+    it('spares the tasks that have ended since the count', async () => {
+      const owner = await joinWith(node, 'counter');
+      const add = (id: string) => finish(owner, 'red', 'x', { id });
+      await add('counted-1');
+      const query = 'DELETE ?idPrefix=counted-&state=done';
+      const { matched, countedAt } = JSON.parse((await root.call(`${query}&dryRun=true`)).text);
+      await until('a later time', () => Date.now() > countedAt);
+      await add('counted-2');
+      const { deleted } = JSON.parse((await root.call(`${query}&endedBy=${countedAt}`)).text);
+      assert.deepEqual([matched, deleted, idsOf(await ls('--id-prefix counted-'))], [1, 1, 'counted-2']);
+    });
+
+    it('keeps a task whose subtask is beyond the rights of the admin', async () => {
+      await finish(await joinWith(node, 'builder'), 'red', 'parent', { id: 'tree' });
+      const red = await curlOf('red', { admin: ['_capability.red'] });
+      const { deleted, kept } = JSON.parse((await red.call('DELETE ?id=tree')).text);
+      assert.deepEqual([deleted, kept], [0, 1]);
+      assert.equal((await cli('root', 'rm --id tree --capability red --yes')).out, '2 tasks deleted\n');
     });
 
     it('exports, counts and deletes all pages', async () => {
@@ -431,7 +441,8 @@ describe('the history of tasks', () => {
       assert.equal(JSON.parse((await cli('root', `rm ${filter} --dry-run --json`)).out).matched, BULK);
       const ids = (await ls(`${filter} --all`)).map(({ id }) => id);
       assert.deepEqual([ids.length, new Set(ids).size], [BULK, BULK]);
-      assert.equal((await cli('root', `rm ${filter}`)).out, `${BULK} tasks deleted\n`);
+      assert.match((await cli('root', `rm ${filter}`, 2)).err, new RegExp(`delete ${BULK} tasks.*--yes`));
+      assert.equal((await cli('root', `rm ${filter} --yes`)).out, `${BULK} tasks deleted\n`);
       assert.deepEqual(await ls(`${filter} --all`), []);
     });
   });

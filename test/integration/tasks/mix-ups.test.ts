@@ -132,17 +132,6 @@ describe('a call that could be mistaken for another', () => {
       assert.match((await run(1, '{"a":9}', ...key)).err, new RegExp(`${out.trim()}.*TASK_ID_TAKEN`));
       assert.match((await run(1, '{"a":1,"b":2}')).err, /encrypted input.*TASK_ID_TAKEN/);
     });
-
-    it('stays a name for a subtask', async () => {
-      await worker.work(`${to.capability}-child`, (task) => task.text());
-      await worker.work(to.capability, async (task) => {
-        const ask = (text: string) =>
-          task.subtask({ capability: `${to.capability}-child` }, text, { id: 'one' });
-        await ask('first');
-        return (await (await ask('second')).result()).data;
-      });
-      assert.equal((await (await asker.task(to, '')).result()).data, 'first');
-    });
   });
 
   describe('an answer', () => {

@@ -194,7 +194,7 @@ describe('A named budget', () => {
     await until('the usage', async () => (await shown()).used === CALL_TOKENS);
   });
 
-  it('refuses a bad name, a name without tokens or owner, and a name for a subtask or a retry', async () => {
+  it('refuses a bad name, a name without tokens, and a name for a subtask or a retry', async () => {
     for (const budget of [
       { name },
       { name: '', tokens: 1 },
@@ -202,8 +202,6 @@ describe('A named budget', () => {
       { name: 'a\nb', tokens: 1 },
     ])
       await assert.rejects(submit(1, { budget }), { code: 'BAD_OPTION', message: /budget/ });
-    const anonymous = (await connect()).task({ capability: name }, '', { budget: { name, tokens: 1 } });
-    await assert.rejects(anonymous, { code: 'BAD_OPTION', message: /fixed agentId or an owner/ });
     await assert.rejects(desk.budget(''), { code: 'BAD_OPTION' });
     await work((task) =>
       task.subtask({ capability: name }, '', { id: 'a', budget: { name: 'b', tokens: 1 } }),

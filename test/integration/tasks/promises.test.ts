@@ -78,9 +78,12 @@ describe('A task that waits', function () {
       const early = await Promise.all([submit('paid/1'), submit('paid/1')]);
       for (const task of early) await untilSuspended(task);
       const rival = await joinWith(node, 'rival');
-      const outcomes = await Promise.all([agent, rival].map((one, n) => one.resolve(to, 'paid/1', { n })));
-      const n = outcomes.findIndex(({ duplicate }) => !duplicate);
-      assert.equal(outcomes[1 - n].duplicate, true);
+      const outcomes = await Promise.all(
+        [agent, rival].map((one, n) => one.resolve(to, 'paid/1', { n }).catch(({ code }) => code)),
+      );
+      const n = 1 - outcomes.indexOf('NAME_TAKEN');
+      assert.equal(outcomes[n].duplicate, false);
+      assert.equal((await rival.resolve(to, 'paid/1', { n })).duplicate, true);
       assert.ok(Math.abs(outcomes[n].expiresAt - Date.now() - 7 * DAY) < 60_000);
       assert.deepEqual(await Promise.all([...early, submit('paid/1')].map(resultOf)), [{ n }, { n }, { n }]);
     });

@@ -94,16 +94,14 @@ describe('replace', function () {
     assert.deepEqual(ran, ['begun', 'last']);
   });
 
-  it('replaces nothing for a repeated id or a retry, and no retried task', async () => {
-    const [first, second] = [await submit('first'), await submit('second')];
-    await submit('first');
-    await first.retry();
-    assert.deepEqual(
-      [await statesOf([first, second]), first.replacedBy],
-      [['waiting', 'waiting'], undefined],
-    );
+  it('replaces nothing for a repeated id, and no retried task, and refuses the retry of a replaced one', async () => {
+    const [replaced, retried] = [await submit('replaced'), await submit('retried')];
+    await submit('replaced');
+    await assert.rejects(replaced.retry(), { code: 'TASK_OUTDATED', message: new RegExp(retried.address) });
+    await retried.cancel();
+    await retried.retry();
     await submit('third');
-    assert.deepEqual(await statesOf([first, second]), ['waiting', 'cancelled']);
+    assert.deepEqual(await statesOf([retried, replaced]), ['waiting', 'cancelled']);
   });
 
   it('begins the delay anew, but not beyond within', async () => {
@@ -132,7 +130,7 @@ describe('replace', function () {
     await broker.begin();
     assert.equal((await withOrder('v8', 8)).replacedBy, newest.address);
     await (await withOrder('v10-again', 10)).result();
-    assert.match(await command('task', 'rm', '--tenant=acme', `--capability=${to.capability}`), /4/);
+    assert.match(await command('task', 'rm', '--yes', '--tenant=acme', `--capability=${to.capability}`), /4/);
     await (await withOrder('v1', 1)).result();
     assert.deepEqual(ran, ['v10', 'v10-again', 'v1']);
   });

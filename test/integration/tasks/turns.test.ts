@@ -127,8 +127,7 @@ describe('The turns of a conversation', function () {
     const late = await say('first', { after: 'a', replace: { order: 1 } });
     await assert.rejects(late.result(), { code: 'TASK_CANCELLED' });
     assert.equal(await seenBy(say('next')), 'a second');
-    await late.retry();
-    assert.equal(await seenBy(late), 'a');
+    await assert.rejects(late.retry(), { code: 'TASK_OUTDATED' });
   });
 
   it('refuse an `after` that names no turn of the same asker, tenant and conversation', async () => {

@@ -10,6 +10,7 @@ import { HomeSlots } from '../../../shards/mailboxes/home-slots.js';
 import { Recovery } from '../../../shards/mailboxes/recovery.js';
 import { reshard, rewriteInThread } from '../../../shards/resharding/resharding.js';
 import { type Rewrite, rewriteJournals } from '../../../shards/resharding/rewrite.js';
+import { knowsId } from '../../support/message-ids.js';
 import {
   ack,
   assured,
@@ -84,7 +85,7 @@ describe('a data directory with another number of shards', () => {
         // A shard creates its letter box itself, whatever the name hashes to.
         if (!isLetterBox(record.name)) {
           assert.equal(slots.ofName(record.name), slot);
-          for (const id of IDS) assert.ok(recent.has('p', Buffer.from(id), 0, id.length), id);
+          for (const id of IDS) assert.ok(knowsId(recent, 'p', id), id);
         }
         for (const { offset, storedAt, attempts, heir, bytes, start, end } of entries)
           found.push([record, offset, storedAt, attempts, heir?.name, bytes.subarray(start, end)]);

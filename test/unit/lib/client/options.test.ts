@@ -19,7 +19,7 @@ describe('checkOptions', () => {
       lane: 2,
       heartbeatInterval: 15_000,
       connectTimeout: 10_000,
-      hasFixedId: false,
+      hasChosenName: false,
       waitForBroker: 0,
       warnAfter: 30_000,
       minDelay: 100,

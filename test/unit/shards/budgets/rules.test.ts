@@ -25,7 +25,7 @@ describe('The rules of a named budget', () => {
   let share: Share | undefined;
 
   beforeEach(() => {
-    totals = withLimit(undefined, { ...KEY, tokens: 1000 });
+    totals = withLimit(undefined, { ...KEY, tokens: 1000 }, 0, 0);
     share = undefined;
   });
 
@@ -78,7 +78,7 @@ describe('The rules of a named budget', () => {
     assert.equal(refusalOfTask(totals), undefined);
     report({ models: calls(8) });
     assert.equal(refusalOfTask(totals)?.code, 'BUDGET_SPENT');
-    assert.equal(refusalOfTask(withLimit(totals, { ...KEY, tokens: 2000 })), undefined);
+    assert.equal(refusalOfTask(withLimit(totals, { ...KEY, tokens: 2000 }, 0, 0)), undefined);
   });
 
   it('guesses the mean call, until the task reports a call or brings an estimate', () => {
@@ -96,16 +96,23 @@ describe('The rules of a named budget', () => {
   it('keeps the limit of a retry until a submission brings another limit than the one before it', () => {
     const limits = [{ tokens: 8000, isRetry: true }, { tokens: 1000 }, { tokens: 500 }, { tokens: 1000 }].map(
       (limit) => {
-        totals = withLimit(totals, { ...KEY, ...limit });
+        totals = withLimit(totals, { ...KEY, ...limit }, 0, 0);
         return totals.tokens;
       },
     );
     assert.deepEqual(limits, [8000, 8000, 500, 1000]);
   });
 
+  it("takes the limit of a schedule's run only if the schedule was declared after the last limit", () => {
+    const run = (declaredAt: number) => withLimit(totals, { ...KEY, tokens: 5, declaredAt }, 100, 300).tokens;
+    assert.deepEqual([run(50), run(200)], [1000, 5]);
+  });
+
   it('belongs to the first tenant that names it', () => {
-    const ofAcme = withLimit(totals, { ...KEY, tokens: 5, tenant: 'acme' });
-    assert.equal(withLimit(ofAcme, { ...KEY, tokens: 6 }).tenant, 'acme');
-    assert.throws(() => withLimit(ofAcme, { ...KEY, tokens: 6, tenant: 'other' }), { code: 'BAD_OPTION' });
+    const ofAcme = withLimit(totals, { ...KEY, tokens: 5, tenant: 'acme' }, 0, 0);
+    assert.equal(withLimit(ofAcme, { ...KEY, tokens: 6 }, 0, 0).tenant, 'acme');
+    assert.throws(() => withLimit(ofAcme, { ...KEY, tokens: 6, tenant: 'other' }, 0, 0), {
+      code: 'BAD_OPTION',
+    });
   });
 });

@@ -81,44 +81,39 @@ const change = fc.record({
 describe('the roll of voters', () => {
   it('never gives both sides of a partition a majority, and admits all nodes when they meet again', () => {
     const sides = fc.array(fc.boolean(), { minLength: 2, maxLength: 6 });
-    const property = fc.property(
-      sides,
-      fc.array(change, { maxLength: 14 }),
-      (first, changes) => {
-        const network = new Network();
-        for (const seed of first.keys()) network.start(false, seed + 2);
-        const names = network.on(false);
-        for (const [at, name] of names.entries()) network.sides.set(name, first[at]);
-        const unnoticed = network
-          .on(true)
-          .flatMap((one) =>
-            network.on(false).flatMap((other) => [[one, other] as const, [other, one] as const]),
-          );
-        let hasLeft = false;
-        const noticeAll = () => {
-          for (const pair of unnoticed.splice(0)) network.notice(...pair);
-        };
-        for (const { kind, side, seed } of changes) {
-          const here = network.on(side);
-          // New nodes that reach no old one are a cluster of their own.
-          if (kind === 'start' && here.length > 0) network.start(side, seed);
-          if (kind === 'leave' && here.length > 1) network.leave(here[seed % here.length]);
-          hasLeft ||= kind === 'leave';
-          if (kind === 'notice' && unnoticed.length > 0)
-            network.notice(...unnoticed.splice(seed % unnoticed.length, 1)[0]);
-          if (kind !== 'wait') continue;
-          noticeAll();
-          network.pass(side ? SETTLING : HOUR);
-          assert.ok(!network.hasMajority(true) || !network.hasMajority(false));
-        }
+    const property = fc.property(sides, fc.array(change, { maxLength: 14 }), (first, changes) => {
+      const network = new Network();
+      for (const seed of first.keys()) network.start(false, seed + 2);
+      const names = network.on(false);
+      for (const [at, name] of names.entries()) network.sides.set(name, first[at]);
+      const unnoticed = network
+        .on(true)
+        .flatMap((one) =>
+          network.on(false).flatMap((other) => [[one, other] as const, [other, one] as const]),
+        );
+      let hasLeft = false;
+      const noticeAll = () => {
+        for (const pair of unnoticed.splice(0)) network.notice(...pair);
+      };
+      for (const { kind, side, seed } of changes) {
+        const here = network.on(side);
+        // New nodes that reach no old one are a cluster of their own.
+        if (kind === 'start' && here.length > 0) network.start(side, seed);
+        if (kind === 'leave' && here.length > 1) network.leave(here[seed % here.length]);
+        hasLeft ||= kind === 'leave';
+        if (kind === 'notice' && unnoticed.length > 0)
+          network.notice(...unnoticed.splice(seed % unnoticed.length, 1)[0]);
+        if (kind !== 'wait') continue;
         noticeAll();
+        network.pass(side ? SETTLING : HOUR);
         assert.ok(!network.hasMajority(true) || !network.hasMajority(false));
-        network.heal();
-        if (hasLeft) return;
-        for (const { roll } of network.nodes.values())
-          assert.deepEqual(roll!.names, network.on(false).sort());
-      },
-    );
+      }
+      noticeAll();
+      assert.ok(!network.hasMajority(true) || !network.hasMajority(false));
+      network.heal();
+      if (hasLeft) return;
+      for (const { roll } of network.nodes.values()) assert.deepEqual(roll!.names, network.on(false).sort());
+    });
     fc.assert(property, { numRuns: 2000, seed: 121 });
   });
 });

@@ -17,6 +17,7 @@ import { BLOCK_HEADER } from '../../../../shards/journal/records.js';
 import { MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { type RecoveredMailbox, Recovery } from '../../../../shards/mailboxes/recovery.js';
 import { budgetInMemory } from '../../../../shards/runtime/budget.js';
+import { knowsId } from '../../../support/message-ids.js';
 import { tempDir } from '../../../support/temp-dir.js';
 import { until } from '../../../support/until.js';
 
@@ -143,7 +144,7 @@ describe('Journal', () => {
     assert.deepEqual(texts(mailboxes), ['3:m3', '4:m4']);
     const [{ record, recent, entries: found }] = mailboxes;
     assert.deepEqual(record, { ...RECORD, nextOffset: 5 });
-    const knows = (offset: number) => recent.has('püblisher', Buffer.from(`\xff${offset}`, 'latin1'), 0, 2);
+    const knows = (offset: number) => knowsId(recent, 'püblisher', Buffer.from(`\xff${offset}`, 'latin1'));
     assert.deepEqual([1, 2, 3, 4, 5].map(knows), [true, true, true, true, false]);
     const [third, fourth] = [...found];
     assert.equal(third.failures, 7);
@@ -345,7 +346,7 @@ describe('Journal', () => {
     const [{ recent }] = begin().mailboxes;
     const knows = (offset: number): boolean => {
       const id = Buffer.from(`\xff${offset}`, 'latin1');
-      return recent.has('püblisher', id, 0, id.length);
+      return knowsId(recent, 'püblisher', id);
     };
     assert.deepEqual([knows(1), knows(last), knows(last + 1)], [true, true, false]);
   });
@@ -358,7 +359,7 @@ describe('Journal', () => {
     for (let i = 0; i < 5; i++) {
       const { journal: again, mailboxes } = begin();
       const id = Buffer.from('\xff1', 'latin1');
-      assert.ok(mailboxes[0].recent.has('püblisher', id, 0, id.length));
+      assert.ok(knowsId(mailboxes[0].recent, 'püblisher', id));
       assert.equal(again.segmentToCompact, null);
       put(again, 2 + i, 'new');
       again.close();

@@ -176,7 +176,7 @@ describe('HTTP API', () => {
       for (const [query, extensions] of [
         ['?retain=true', 0],
         ['?retain=true&ttl=5&key=k', 7 + 4],
-        ['?retain=true&assured=true&id=7&maxAttempts=1&delay=5', 4 + 13 + 7 + DELIVERY_MARGIN],
+        ['?retain=true&assured=true&id=7&maxAttempts=1&delay=5', 4 + 8 + 13 + 7 + DELIVERY_MARGIN],
       ] as const) {
         const room = 1024 - HEADER_SIZE - 1 - extensions;
         assert.ok((await post(`/v1/publish/a${query}`, 'x'.repeat(room))).ok);
