@@ -168,7 +168,8 @@ paths:
       tags: [tasks]
       summary: Delete finished tasks
       description: >-
-        Permanently deletes the finished tasks that match the filters, however old they are. It needs an admin, and
+        Permanently deletes the finished tasks that a list with these filters shows, with their subtasks and clean-ups.
+        If older tasks match too, it is refused unless it has `history`, `since` or `until`. It needs an admin, and
         either filters or `all`. An empty filter is refused, and `state` may name only `done`, `failed` and
         `cancelled`. One request works for about a second, so repeat it with its `cursor` until that is null.
         With `tenant` and no other filter but the target, it also deletes the values of that tenant's promises.
@@ -195,6 +196,10 @@ paths:
           description: Selects all finished tasks, in place of filters. Send `true` or leave it out.
           schema: { type: boolean, const: true }
         - $ref: '#/components/parameters/dryRun'
+        - name: endedBy
+          in: query
+          description: Spares the tasks that have ended later. Pass the `countedAt` of a dry run.
+          schema: { type: integer, format: int64, minimum: 0 }
         - $ref: '#/components/parameters/cursor'
       responses:
         '200': { $ref: '#/components/responses/Deleted' }
@@ -226,8 +231,8 @@ paths:
       tags: [tasks]
       summary: Delete one finished task
       description: >-
-        Permanently deletes the task, and earlier tasks with the same address. Its subtasks remain. It needs an
-        admin, and is refused with `TASK_OPEN` while the task or its parent is open or stopped.
+        Permanently deletes the task, its subtasks and clean-ups, and earlier tasks with the same address. It needs an
+        admin, and is refused with `TASK_OPEN` while the task, its parent or a task below it is open or stopped.
       parameters:
         - $ref: '#/components/parameters/dryRun'
       responses:
@@ -449,7 +454,7 @@ paths:
       parameters:
         - name: answer
           in: query
-          description: Lets whoever has the link answer the task's questions.
+          description: Lets whoever has the link answer the open question, or else the next.
           schema: { type: boolean, default: false }
         - name: ttl
           in: query
@@ -508,7 +513,7 @@ paths:
       summary: Give a promise its value
       description: >-
         The body is the value, of up to 60 KiB. Each task of the target that waits for the name gets it, now or within
-        `ttl`. The first value wins. Give either `capability` or `agent`. It needs the right `resolve`, or an admin of the
+        `ttl`. Another value gives `NAME_TAKEN`. Give either `capability` or `agent`. It needs the right `resolve`, or an admin of the
         target.
       parameters:
         - $ref: '#/components/parameters/capability'
@@ -537,7 +542,7 @@ paths:
                 type: object
                 required: [duplicate, expiresAt]
                 properties:
-                  duplicate: { type: boolean, description: 'An earlier request has resolved the promise, and its value stands.' }
+                  duplicate: { type: boolean, description: An earlier request has given the promise the same value. }
                   expiresAt: { type: integer, format: int64, description: When the stored value expires. }
                   warning: { type: string, description: Says that the body is almost JSON. }
         '400': { $ref: '#/components/responses/BadRequest' }
@@ -742,8 +747,8 @@ paths:
         - name: id
           in: query
           description: >-
-            1 to 64 bytes that make the request idempotent. It must be unique among all clients with the same sender
-            name, and is random by default.
+            1 to 64 bytes that make the request idempotent. With another topic or body, it gives `NAME_TAKEN`.
+            It is random by default.
           schema: { type: string }
         - name: delay
           in: query
@@ -2114,8 +2119,8 @@ components:
           schema: { $ref: '#/components/schemas/ErrorBody' }
     TaskConflict:
       description: >-
-        Several tasks have this id, so use the address (`AMBIGUOUS_TASK`). Or the id was submitted with another input (`TASK_ID_TAKEN`).
-        Or the task's state does not allow the change
+        Several tasks have this id, so use the address (`AMBIGUOUS_TASK`). Or the id was submitted with another input (`TASK_ID_TAKEN`),
+        or another name stands for another content (`NAME_TAKEN`). Or the task's state does not allow the change
         (`NO_QUESTION`, `NO_TIMED_WAIT`, `TASK_ENDED`, `TASK_NOT_FAILED`, `TASK_CLEANED_UP`, `TASK_OPEN`, `TASK_FULL`, `LINK_USED`, `TOO_MANY_LINKS`, `TOO_MANY_PROMISES`).
       content:
         application/json:
@@ -2310,6 +2315,7 @@ components:
         id: { type: string, description: The name that its asker gave it. }
         to: { type: string, description: 'Its mailbox, as `capability:<capability>` or `agent:<agentId>`.' }
         asker: { type: string, description: The agent that submitted it. }
+        owner: { type: string, description: Whose its id and its conversation are. Absent if they are the asker's. }
         parent: { type: [string, 'null'], description: 'For a subtask, the address of its parent.' }
         depth: { type: integer, description: The number of tasks above it. }
         conversation: { type: [string, 'null'], description: The conversation that it was submitted with. }
@@ -2334,6 +2340,7 @@ components:
           description: Its own labels and those of its parent. Absent if it has none.
         tenant: { type: string, description: "Its own tenant, or else its parent's." }
         tenantConcurrency: { type: integer, description: The limit with which it was submitted or which it has inherited. }
+        declaredAt: { $ref: '#/components/schemas/Time', description: "For a schedule's run with that limit, when the schedule was declared." }
         replace:
           type: object
           description: Absent unless it was submitted with `replace`.
@@ -2593,8 +2600,8 @@ components:
       type: object
       required: [deleted, kept, cursor, missing]
       properties:
-        deleted: { type: integer, description: The number of tasks that this request deleted. }
-        kept: { type: integer, description: The number of matching tasks that remain because they or their parents are open or stopped. }
+        deleted: { type: integer, description: 'The number of tasks that this request deleted, with subtasks and clean-ups.' }
+        kept: { type: integer, description: 'The number of matching tasks that remain because they, their parents or tasks below them are open or stopped. The deletion is complete only if it is 0.' }
         budgets: { type: integer, description: "On the last page of a deletion that covers a tenant's named budgets, their number." }
         values: { type: integer, description: The same for the values of its promises. }
         cursor: { $ref: '#/components/schemas/Cursor' }
@@ -2604,6 +2611,7 @@ components:
       required: [matched, missing]
       properties:
         matched: { type: integer, description: 'The number of finished tasks that match, including subtasks of open parents.' }
+        countedAt: { $ref: '#/components/schemas/Time', description: 'When the count began, for `endedBy`.' }
         alsoDeletes:
           type: array
           description: What the deletion of a tenant covers besides tasks. Absent if nothing.

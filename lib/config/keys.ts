@@ -153,12 +153,12 @@ const SETTINGS = {
   mailboxAge: setting(
     kind.duration(SECOND, 365 * DAY),
     7 * DAY,
-    'how long a mailbox keeps a message, and how long a mailbox without consumers is kept; the mailbox of an agent or a capability must also be empty to be removed',
+    'how long a mailbox keeps a message, and how long the empty mailbox of an agent or a capability is kept without consumers',
   ),
   taskAge: setting(
     kind.duration(SECOND, 365 * DAY),
     DAY,
-    'how long the id of a finished task finds that task instead of making a new one, and how far back lists reach by default',
+    'how far back lists reach by default, and how long a finished task with a chosen id or an unread result is kept at least',
   ),
   archiveAge: computed(
     kind.duration(SECOND, 3650 * DAY),

@@ -97,9 +97,13 @@ describe('the first steps of a new user', function () {
     assert.equal(run.out, 'sensor.kitchen { celsius: 21 }\n');
   });
 
-  it("the README's durable task runs there too", async () => {
+  it("the README's durable task runs there too, and only once", async () => {
     saveExample('A durable task');
-    await walk(['node app.mjs'], [/^Published: A short post on otters\.\n$/]);
+    const published = /^Published: A short post on otters\.\n$/;
+    await walk(
+      ['node app.mjs', 'node app.mjs', 'npx flowbus task ls --capability publish --json | wc -l'],
+      [published, published, /^\s*1\n$/],
+    );
   });
 
   it('the same import gives browsers their own entry point', () => {
