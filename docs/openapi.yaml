@@ -2007,7 +2007,7 @@ components:
       in: query
       description: >-
         Includes the tasks that ended longer ago than the broker's setting `taskAge`. `since`, `until` and `parent`
-        imply it, and so does a deletion.
+        imply it, and so does a deletion with `all`.
       schema: { type: boolean, default: false }
 
     # Dead letters and the cluster.
@@ -2120,7 +2120,7 @@ components:
     TaskConflict:
       description: >-
         Several tasks have this id, so use the address (`AMBIGUOUS_TASK`). Or the id was submitted with another input (`TASK_ID_TAKEN`),
-        or another name stands for another content (`NAME_TAKEN`). Or the task's state does not allow the change
+        or a name was used again with another content (`NAME_TAKEN`). Or the task's state does not allow the change
         (`NO_QUESTION`, `NO_TIMED_WAIT`, `TASK_ENDED`, `TASK_NOT_FAILED`, `TASK_CLEANED_UP`, `TASK_OPEN`, `TASK_FULL`, `LINK_USED`, `TOO_MANY_LINKS`, `TOO_MANY_PROMISES`).
       content:
         application/json:
@@ -2315,7 +2315,7 @@ components:
         id: { type: string, description: The name that its asker gave it. }
         to: { type: string, description: 'Its mailbox, as `capability:<capability>` or `agent:<agentId>`.' }
         asker: { type: string, description: The agent that submitted it. }
-        owner: { type: string, description: Whose its id and its conversation are. Absent if they are the asker's. }
+        owner: { type: string, description: The owner of its id and its conversation. Absent if that is the asker. }
         parent: { type: [string, 'null'], description: 'For a subtask, the address of its parent.' }
         depth: { type: integer, description: The number of tasks above it. }
         conversation: { type: [string, 'null'], description: The conversation that it was submitted with. }
@@ -2604,6 +2604,7 @@ components:
         kept: { type: integer, description: 'The number of matching tasks that remain because they, their parents or tasks below them are open or stopped. The deletion is complete only if it is 0.' }
         budgets: { type: integer, description: "On the last page of a deletion that covers a tenant's named budgets, their number." }
         values: { type: integer, description: The same for the values of its promises. }
+        schedules: { type: array, items: { type: string }, description: "On that page, the names of up to ten of the tenant's schedules. They stay, so remove them." }
         cursor: { $ref: '#/components/schemas/Cursor' }
         missing: { $ref: '#/components/schemas/Missing' }
     DeletionPreview:
@@ -3095,6 +3096,7 @@ components:
         name:
           type: string
           description: The `agentId` that the token gets by itself, or `http` if it has no `sub`.
+        owner: { type: string, description: The owner of its ids and conversations. Absent if that is `name`. }
         node: { type: string, description: The node that responded. }
         clustered: { type: boolean, description: 'Whether the node has a mesh port, and so serves `listNodes`.' }
         needsToken: { type: boolean, description: Whether the node requires tokens. }

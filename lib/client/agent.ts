@@ -39,8 +39,7 @@ import {
   timeoutOf,
   type WriteOptions,
 } from './message-options.js';
-import type { Payload } from './payload.js';
-import { encodePayload } from './payload.js';
+import { encodePayload, type Payload } from './payload.js';
 import type { QuotaOptions, QuotaTicket } from './quotas.js';
 import { type LoopOptions, Loops, type Messages } from './receiving/loops.js';
 import {

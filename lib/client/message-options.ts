@@ -35,8 +35,8 @@ export interface AssuredOptions extends SendOptions {
    */
   assured?: boolean | undefined;
   /**
-   * Identifies the message, 1 to 64 bytes. A mailbox stores a repeat with the same id and the same sender
-   * only once. Default for assured messages: a random id.
+   * Identifies the message, 1 to 64 bytes. A mailbox stores a repeat only once, and refuses another topic
+   * or payload with NAME_TAKEN. Default for assured messages: a random id.
    */
   messageId?: string | Uint8Array | undefined;
   /**

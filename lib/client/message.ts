@@ -367,8 +367,8 @@ export class Message {
   /**
    * Aborts when the work is no longer wanted. The handler may then stop, and any error it throws is not reported.
    *
-   * For a job, its lease has ended or another consumer has finished it. For a live request, its asker has given
-   * up or this agent has ended. It never aborts for other live messages.
+   * For a job, its lease has ended or another consumer has finished it, and a return acks nothing. For a live request,
+   * its asker has given up or this agent has ended. It never aborts for other live messages.
    */
   get signal(): AbortSignal {
     let controller = controllers.get(this);

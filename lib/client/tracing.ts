@@ -4,7 +4,6 @@
  * The user passes the API in, so the SDK depends on no package. Tracing wraps the methods of one agent, so all other
  * agents run without a single check for it.
  */
-
 import { describe, FlowbusError } from '../errors.js';
 import { isGeneratedName } from '../security/generated-names.js';
 import { agentAddress, capabilityAddress, REPLY_PREFIX } from '../topics/topic.js';

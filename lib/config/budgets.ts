@@ -71,7 +71,10 @@ export function budgetsFor(memory: number): Budgets {
   };
 }
 
-/** For one shard. Each takes about 2.5 kB. A mailbox lives in one shard, so each gets more than its part of a quarter. */
+/**
+ * How many promise values, budgets, schedules and links a shard may keep, at about 2.5 kB each. A shard gets half of its
+ * part of `memory`, and at most a quarter of the whole.
+ */
 export function keptMessagesFor(memory: number, shards: number): number {
   return Math.min(1_000_000, Math.floor(memory / Math.max(4, 2 * shards) / 2500));
 }

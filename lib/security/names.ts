@@ -82,7 +82,7 @@ export function ownerFor(name: string, claims?: TokenClaims, naming: Naming = {}
 }
 
 /**
- * Whose message ids those of a publisher are, if nobody has chosen its name. A mailbox knows only that name, so the
+ * The owner of an unnamed publisher's message ids. A mailbox knows only the publisher's generated name, so the
  * digest in it stands for the subject.
  */
 export function ownerOfMessageIds(name: string): string {

@@ -219,9 +219,14 @@ function rowsToShow(rows: readonly RunRow[], limit: number): Set<RunRow> {
   return new Set([...new Set([...troubled.slice(0, limit / 2), ...longest])].slice(0, limit));
 }
 
+/** After a retry, a second event may name the same subtask. */
+function childrenIn(steps: readonly RunStep[]): NonNullable<RunStep['child']>[] {
+  return [...new Map(steps.flatMap(({ child }) => (child ? [[child.address, child]] : []))).values()];
+}
+
 /** A subtask that is deleted or out of reach counts as unknown, so that the sum stays right. */
 function countsOf({ records }: Run, steps: readonly RunStep[]): string | undefined {
-  const children = steps.flatMap(({ kind, child }) => (kind === 'child' && child) || []);
+  const children = childrenIn(steps.filter(({ kind }) => kind === 'child'));
   if (children.length < 2) return undefined;
   const counts = { done: 0, failed: 0, cancelled: 0, asking: 0, working: 0, waiting: 0, unknown: 0 };
   for (const { address } of children) counts[records.get(address)?.state ?? 'unknown']++;
@@ -257,9 +262,10 @@ export function waterfallOf(run: Run, limits: Limits, now: number): Waterfall {
   const rowsFrom = (task: RunRow, siblings: number): RunRow[] => {
     const steps = run.steps.get(task.address) ?? [];
     // A clean-up has a row only once it is submitted.
-    const children = steps.flatMap(({ kind, child }) =>
-      child && (kind === 'child' || run.records.has(child.address)) ? taskRow(child, task.depth + 1) : [],
+    const submitted = steps.filter(
+      ({ kind, child }) => kind === 'child' || (child && run.records.has(child.address)),
     );
+    const children = childrenIn(submitted).map((child) => taskRow(child, task.depth + 1));
     const all = [...stepRowsOf(task, steps, now), ...children];
     if (all.length === 0) return [task];
     const fits = Math.min(all.length, ROWS_PER_TASK) <= room;

@@ -11,7 +11,7 @@ import { equals, utf8 } from './text.js';
 const decoder = new TextDecoder('utf-8', { fatal: true });
 const LONG_INTEGER = /\d{16}/;
 export const MAX_DIGEST = 0xffff_ffff;
-/** Parsing JSON of this size stops a shard for up to 15 ms, so it parses no more in one turn (bytes). */
+/** The most JSON that a shard parses at once (bytes). Parsing it takes up to 15 ms. */
 export const MAX_PARSED = 512 * 1024;
 
 /** Doors and languages write one JSON value in different ways, so JSON is compared by its value. */
@@ -23,7 +23,7 @@ export function isSameContent(a: Body, b: Body): boolean {
 }
 
 /**
- * Stands for a content where its name outlasts it, or where its home cannot read it. Of two different contents, one pair
+ * A checksum that replaces a content which the broker no longer has, or cannot read. Of two different contents, one pair
  * in four billion has the same digest.
  */
 export function digestOfContent(body: Body): number {

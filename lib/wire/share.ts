@@ -67,7 +67,7 @@ function taskFrom(f: Fields): SharedTask {
 export function unclearLink(why: string): FlowbusError {
   return new FlowbusError(
     'BAD_OPTION',
-    `${why}, so a link could answer the wrong question. Give each link its question, as in share({ question }).`,
+    `${why}, so it could answer the wrong one. Give each link its question, as in share({ question }), and let the questions differ.`,
   );
 }
 

@@ -18,7 +18,7 @@ export interface ResolveOptions extends PayloadOptions {
 }
 
 export const RESOLVE_EXAMPLES = `
-Each task that waits for the promise gets the value, now or within --ttl. The first value wins. It needs the right
+Each task that waits for the promise gets the value, now or within --ttl. Another value gives NAME_TAKEN. It needs the right
 resolve, or an admin right.
 
 Examples:

@@ -8,6 +8,7 @@ import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { filterQueryOf } from './task-filters.js';
 import { pathOf, TASKS } from './task-steps.js';
+import { escapeControl } from './text.js';
 
 export interface RemoveOptions extends ClientOptions {
   readonly all?: boolean;
@@ -71,12 +72,19 @@ export async function removeTasks(
     if (!isConfirmed) return Exit.interrupted;
     if (countedAt !== undefined) query.set('endedBy', String(countedAt));
   }
-  const { missing, ...total } = await deleteAll(client, path, query);
+  const { missing, schedules = [], ...total } = await deleteAll(client, path, query);
   const others = (['budgets', 'values'] as const).flatMap((kind) =>
     total[kind] === undefined ? [] : counted(total[kind], ...OTHERS[kind]),
   );
   const erased = new Intl.ListFormat('en-GB').format([counted(total.deleted, 'task'), ...others]);
   const exit = report({ event: 'deleted', ...total }, `${erased} deleted`, missing);
+  if (schedules.length > 0)
+    throw new CommandError(
+      Exit.failed,
+      'BAD_OPTION',
+      `the tenant still has schedules, such as ${escapeControl(schedules.join(', '))}`,
+      'remove each with "flowbus schedule rm", and run the command again',
+    );
   if (total.kept === 0) return exit;
   throw new CommandError(
     Exit.failed,
@@ -93,7 +101,8 @@ async function deleteAll(client: HttpClient, path: string, query: URLSearchParam
     total.deleted += page.deleted;
     total.kept += page.kept;
     for (const name of page.missing) total.missing.add(name);
-    if (page.cursor === null) return { ...total, budgets: page.budgets, values: page.values };
+    if (page.cursor === null)
+      return { ...total, budgets: page.budgets, values: page.values, schedules: page.schedules };
     query.set('cursor', page.cursor);
   }
 }

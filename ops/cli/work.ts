@@ -110,7 +110,7 @@ class ShellWorker {
     }
     // A retry would repeat a command that has succeeded.
     if (code === 0 && ended.isTooLong) {
-      const problem = `the command has ended well, but its output exceeds the ${maxMessage} bytes of a result; write it to a file, or raise maxMessage`;
+      const problem = `the command succeeded, but its output exceeds the ${maxMessage} bytes of a result; write it to a file, or raise maxMessage`;
       report('failed', problem);
       return task.fail(withoutStack(problem));
     }

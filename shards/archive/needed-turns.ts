@@ -2,7 +2,7 @@
  * A replay reads the earlier turns of its conversation again. So an expired turn stays while its conversation has an open
  * task that was submitted between the turn and its expiry. Each sweep of the archive has one `NeededTurns`.
  */
-import { MAX_TASK_PAGE, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
+import { MAX_TASK_PAGE, ownerOf, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
 import type { Query } from '../control/query.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import type { Candidate } from './surplus.js';
@@ -67,6 +67,6 @@ export class NeededTurns {
   }
 }
 
-function conversationOf({ asker, owner = asker, tenant = '', conversation }: TaskRecord): string {
-  return `${owner}\n${tenant}\n${conversation}`;
+function conversationOf(task: TaskRecord): string {
+  return `${ownerOf(task)}\n${task.tenant ?? ''}\n${task.conversation}`;
 }

@@ -6,7 +6,7 @@
  * offers those links together with the mailbox's rows.
  */
 import { hash } from 'node:crypto';
-import { ADDRESS_DIGITS, type TaskRecord, type TurnGap } from '../../lib/wire/task.js';
+import { ADDRESS_DIGITS, ownerOf, type TaskRecord, type TurnGap } from '../../lib/wire/task.js';
 import type { Query } from '../control/query.js';
 import { addressOf } from '../control/task-address.js';
 import type { Database, Text } from './database.js';
@@ -51,14 +51,14 @@ export function linkOf(turn: TaskRecord): TurnLink {
 }
 
 export function placeBefore(turn: TaskRecord): Place | null {
-  const { to, asker, owner = asker, createdAt, after, afterCreatedAt, replace, replacedBy } = turn;
+  const { to, createdAt, after, afterCreatedAt, replace, replacedBy } = turn;
   // The link of an edit that came too late would skip the edit that has won. A retry clears `replacedBy`.
   if (after === undefined || (replace?.outdated && replacedBy !== undefined)) return newestBy(createdAt);
-  return after === null ? null : { createdAt: afterCreatedAt!, address: addressOf(to, owner, after) };
+  return after === null ? null : { createdAt: afterCreatedAt!, address: addressOf(to, ownerOf(turn), after) };
 }
 
 export function digestOf(of: Pick<TaskRecord, 'to' | 'asker' | 'owner' | 'tenant' | 'conversation'>): string {
-  const names = [of.to, of.owner ?? of.asker, of.tenant, of.conversation];
+  const names = [of.to, ownerOf(of), of.tenant, of.conversation];
   return hash('sha256', JSON.stringify(names), 'hex').slice(0, ADDRESS_DIGITS);
 }
 

@@ -37,7 +37,7 @@ export class Counter implements Kept {
   pendingWrite: Kept['pendingWrite'] = null;
   /** The version of a write that has failed while its message waits for the copy. Later changes must build on that message. */
   awaited: number | null = null;
-  /** When a task has last come with a limit. One that changes nothing is not stored. */
+  /** When a task last brought a limit. `totals` omits a limit that changes nothing. */
   submittedAt = 0;
   /** By task. */
   readonly #shares = new Map<string, Stored>();

@@ -13,11 +13,11 @@ import {
   type UnshareCall,
 } from '../../lib/wire/share.js';
 import { addressInMailbox, standInOfBody } from '../../lib/wire/stand-in.js';
-import { type Body, mailboxOfTask, splitTarget, type TaskRecord } from '../../lib/wire/task.js';
+import { type Body, isAskerOf, mailboxOfTask, splitTarget, type TaskRecord } from '../../lib/wire/task.js';
 import { expectAnswer } from '../admin/answers.js';
 import { type OpenShare, SHARE_AGENT, type ShareMaker } from '../control/queries/shares.js';
 import type { Query } from '../control/query.js';
-import { isAskerOf, isInvolved } from '../tasks/access.js';
+import { isInvolved } from '../tasks/access.js';
 import type { ConnectionContext } from './context.js';
 import { mayExist } from './empty-mailboxes.js';
 import type { ScheduleClient } from './schedule-calls.js';

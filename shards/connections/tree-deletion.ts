@@ -13,7 +13,8 @@ import {
 } from '../../lib/wire/task.js';
 import { expectAnswer } from '../admin/answers.js';
 import { notServedHere } from '../mailboxes/errors.js';
-import { hasEnded } from '../tasks/life.js';
+import { recordOf } from '../tasks/forward.js';
+import { hasEnded, lastNeedOfSubtasks } from '../tasks/life.js';
 import type { ConnectionContext } from './context.js';
 
 /** The events of a task that has only begun and ended. */
@@ -38,17 +39,49 @@ export class TreeDeletion {
 
   /** Resolves with the number of `tasks` that stay. Without `isExact`, earlier tasks with the same addresses go too. */
   async delete(tasks: readonly TaskRecord[], isExact = true): Promise<number> {
+    // A task that stays may run again, and would then repeat the subtasks that it has lost.
+    const held = await this.#withHeldChildren(tasks, isExact);
+    for (const parent of new Set(tasks.filter(mayHaveChildren).flatMap((task) => task.parent ?? [])))
+      if (await this.#needsChildren(parent))
+        for (const task of tasks) if (task.parent === parent) held.add(task.address);
+    const free = tasks.filter((task) => !this.#isHeld(task, held));
+    return tasks.length - free.length + (await this.#deleteTrees(free, isExact));
+  }
+
+  /** The addresses of the tasks that have one below them which cannot go. */
+  async #withHeldChildren(tasks: readonly TaskRecord[], isExact: boolean): Promise<Set<string | null>> {
+    const addresses = new Set<string | null>();
+    for await (const children of this.#childrenOf(tasks, isExact)) {
+      const below = await this.#withHeldChildren(children.filter(hasEnded), true);
+      for (const child of children)
+        if (!this.#mayDelete(child) || below.has(child.address)) addresses.add(child.parent);
+    }
+    return addresses;
+  }
+
+  async #needsChildren(parent: string): Promise<boolean> {
+    const record = await recordOf((query, reply) => this.#context.taskRouter.call(query, reply), parent);
+    return lastNeedOfSubtasks(record) === Number.POSITIVE_INFINITY;
+  }
+
+  /** A silent node may have subtasks of any task. */
+  #isHeld(task: TaskRecord, held: ReadonlySet<string | null>): boolean {
+    return held.has(task.address) || (this.missing.size > 0 && mayHaveChildren(task));
+  }
+
+  async #deleteTrees(tasks: readonly TaskRecord[], isExact: boolean): Promise<number> {
     let hasChildren = false;
     for await (const children of this.#childrenOf(tasks, isExact)) {
       hasChildren = true;
-      await this.delete(children.filter((child) => this.#mayDelete(child)));
+      await this.#deleteTrees(
+        children.filter((child) => this.#mayDelete(child)),
+        true,
+      );
       this.isCutShort ||= this.deleted > 0 && performance.now() > this.#end;
       if (this.isCutShort) return 0;
     }
     const held = await this.#withChildren(hasChildren ? tasks : [], isExact);
-    const isHeld = (task: TaskRecord): boolean =>
-      held.has(task.address) || (this.missing.size > 0 && mayHaveChildren(task));
-    const free = tasks.filter((task) => !isHeld(task));
+    const free = tasks.filter((task) => !this.#isHeld(task, held));
     const kept = await this.#deleteAtHomes(free, isExact);
     // A clean-up may have been submitted since the last look.
     const late = await this.#withChildren(free.filter(callsForCleanUps), isExact);

@@ -5,6 +5,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import {
+  isAskerOf,
   type ListCall,
   MAX_TASK_PAGE,
   type Parent,
@@ -27,7 +28,6 @@ import {
 import type { Place } from '../archive/search.js';
 import { ignoreRefusal } from '../control/task-query.js';
 import { cutPage } from '../queues/pages.js';
-import { isAskerOf } from '../tasks/access.js';
 import { hasEnded } from '../tasks/life.js';
 import { cursorOf, placeOf } from '../tasks/lists.js';
 import { noCounts } from '../tasks/task-lists.js';

@@ -30,7 +30,7 @@ export interface Charge {
 /** The door vouches for all of this. */
 export interface Caller {
   readonly name: string;
-  /** Whose its ids and other names are, if nobody has chosen `name`. See `ownerFor`. */
+  /** The owner of the caller's ids, if nobody has chosen `name`. See `ownerFor`. */
   readonly owner?: string | undefined;
   /** Its right to the tasks of others in this mailbox. */
   readonly admin?: 'read' | 'change' | undefined;

@@ -27,12 +27,7 @@ function questionsOf({ answersAfter, question, digest }: ShareState, { steps, re
 function isUnused(link: ShareState, task: Task, own: readonly KeptStep[]): boolean {
   const { steps, writes, head } = task;
   // After a fresh retry, the question may differ from the one that the link was sent for.
-  if (
-    link.answersAfter === null ||
-    steps.freshRetry > link.answersAfter ||
-    writes.some(({ mark }) => mark.fresh)
-  )
-    return false;
+  if (steps.freshRetry > link.answersAfter! || writes.some(({ mark }) => mark.fresh)) return false;
   // The same holds for a plain attempt that has ended before its question.
   const run = own.length === 0 ? head.run : readMark(own[0].entry)?.run;
   if (link.run !== undefined && link.digest === undefined && !head.isDurable && link.run !== run)
@@ -47,7 +42,8 @@ function isUnused(link: ShareState, task: Task, own: readonly KeptStep[]): boole
 
 /** False only if the link will never answer. A link that names its question waits while others are open. */
 export function mayAnswer(link: ShareState, task: Task): boolean {
-  const own = link.answersAfter === null ? [] : questionsOf(link, task);
+  if (link.answersAfter === null) return false;
+  const own = questionsOf(link, task);
   const isReplaced =
     own.length > 0 && (task.record.question ?? 0) > own.at(-1)!.n && link.digest === undefined;
   return isUnused(link, task, own) && !isReplaced;
@@ -74,7 +70,7 @@ export function shownBy(link: ShareState, task: Task, answer: TaskAnswer): TaskA
  * Nothing tells two branches of a handler apart. So of the links that name no question, only those of one step may wait
  * at a time. A link outside steps is made anew in each run. Throws BAD_OPTION.
  */
-export function checkOnlyOne(link: ShareState, others: readonly ShareState[], task: Task): void {
+export function checkNoRivalLink(link: ShareState, others: readonly ShareState[], task: Task): void {
   const isUnclear = ({ run, digest, answersAfter }: ShareState): boolean =>
     run !== undefined && digest === undefined && answersAfter !== null;
   const isRival = (other: ShareState): boolean =>
@@ -83,5 +79,7 @@ export function checkOnlyOne(link: ShareState, others: readonly ShareState[], ta
     (other.step === undefined ? other.run === link.run : other.step !== link.step) &&
     mayAnswer(other, task);
   if (isUnclear(link) && others.some(isRival))
-    throw unclearLink('Another link of this handler still waits for its answer');
+    throw unclearLink(
+      'This link names no question, and another one of the handler still waits for its answer',
+    );
 }

@@ -8,7 +8,7 @@ import type { Reply, TaskQuery } from '../control/task-query.js';
 import { bodyOf, jsonBody } from '../tasks/messages.js';
 import type { TaskIndex } from '../tasks/task-index.js';
 import type { Tasks } from '../tasks/tasks.js';
-import { checkOnlyOne, isOwnQuestion, mayAnswer, shownBy } from './link-question.js';
+import { checkNoRivalLink, isOwnQuestion, mayAnswer, shownBy } from './link-question.js';
 import { ShareStore } from './store.js';
 
 export class Sharing {
@@ -65,7 +65,7 @@ export class Sharing {
       run,
       step,
     };
-    checkOnlyOne(
+    checkNoRivalLink(
       state,
       this.#store.linksOf(index.home, address).filter((link) => link.createdAt === createdAt),
       task,

@@ -1,19 +1,11 @@
 /** Finds the task of a call, if the caller may have it. */
 import { FlowbusError } from '../../lib/errors.js';
-import { ownerOf, type TaskRecord } from '../../lib/wire/task.js';
+import { isAskerOf, type TaskRecord } from '../../lib/wire/task.js';
 import type { Caller } from '../control/task-query.js';
 import { isAttemptOf, isCancelled } from './life.js';
 import { isHeld } from './settling.js';
 import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
-
-/** Whether the client with these names has submitted the task, or shares its owner. */
-export function isAskerOf(
-  { name, owner = name }: Pick<Caller, 'name' | 'owner'>,
-  record: TaskRecord,
-): boolean {
-  return record.parent === null && (record.asker === name || ownerOf(record) === owner);
-}
 
 export function owns(caller: Caller, record: TaskRecord): boolean {
   return caller.parent === undefined ? isAskerOf(caller, record) : record.parent === caller.parent.address;

@@ -4,11 +4,13 @@
  * - Within one run of the parent, the id stands for one payload.
  * - A replay finds the child by its id alone, because a deploy may have changed the payload.
  * - Where the earlier payload came from work that was thrown away, another payload makes a new child. That holds after a
- *   plain attempt, after a retry that discards results, and inside a step.
+ *   plain attempt, after a retry that discards results, and in the next try of a step.
  */
 import type { AskCall } from '../../lib/wire/calls/tasks.js';
 import { idTaken, isSameDigest } from '../../lib/wire/content.js';
 import { addressOf } from '../control/task-address.js';
+import type { Mark } from '../marks/mark.js';
+import { BUS_NAME } from '../routing/sender-ids.js';
 import { jsonOf } from './messages.js';
 import type { Task } from './task.js';
 
@@ -18,11 +20,10 @@ export interface Child {
   readonly token: string;
 }
 
-/** By parent: the digests that its running attempt has given with each id. Its limit of steps bounds them. */
-const askedInRun = new WeakMap<
-  Task,
-  { readonly run: string | undefined; readonly digests: Map<string, number> }
->();
+type Asked = Map<string, Pick<AskCall, 'digest' | 'inStep'>>;
+
+/** By parent: what its running attempt has last asked under each id. Its limit of steps bounds that. */
+const askedInRun = new WeakMap<Task, { readonly run: string | undefined; readonly asked: Asked }>();
 
 /** Throws TASK_ID_TAKEN. */
 export function childFor(parent: Task, call: AskCall): Child {
@@ -39,40 +40,50 @@ export function childFor(parent: Task, call: AskCall): Child {
   const childWith = (content: number | undefined): Child => {
     const own = childAt(addressOf(to, `${owner}\n${content}`, id));
     if (parent.numberOfToken(own.token) !== undefined) return own;
-    // The usual address makes the id a name for the replays, which a child inside a step must not do.
+    // Replays find the usual address by the id alone, so a child inside a step must not take it.
     return (first === undefined ? !inStep : isSameDigest(first.digest, content)) ? usual : own;
   };
-  const digests = digestsOfRun(parent);
-  const earlier = digests.getOrInsert(usual.token, digest);
-  if (inStep) return childWith(digest);
-  if (earlier !== digest) throw idTaken({ id, address: childWith(earlier).address });
-  if (!head.isDurable) return childWith(digest);
+  const asked = askedBy(parent);
+  const earlier = asked.get(usual.token) ?? call;
+  // The next try of a step has thrown away the work of the try before.
+  if (earlier.digest !== digest && (inStep === undefined || inStep !== earlier.inStep))
+    throw idTaken({ id, address: childWith(earlier.digest).address });
+  asked.set(usual.token, { digest, inStep });
+  if (inStep !== undefined || !head.isDurable) return childWith(digest);
 
-  const since = lastDiscardOf(parent);
-  const token = `${usual.token} ${since}`;
-  const named =
-    parent.markOfToken(token) ?? (first?.isDurable && first.task.steps > since ? first : undefined);
+  const namedSince = (since: number): Mark | undefined =>
+    parent.markOfToken(`${usual.token} ${since}`) ??
+    (first?.isDurable && first.task.steps > since ? first : undefined);
+  const since = lastDiscardBefore(parent, namedSince(steps.freshRetry));
+  const named = namedSince(since);
   const child = childWith(named === undefined ? digest : named.digest);
   // A new home knows only the steps of this run.
   if (named?.run === head.run && !isSameDigest(named?.digest, digest))
     throw idTaken({ id, address: child.address });
   return first === undefined && child === usual
     ? usual
-    : { address: child.address, token: named?.token ?? token };
+    : { address: child.address, token: named?.token ?? `${usual.token} ${since}` };
 }
 
-function digestsOfRun(parent: Task): Map<string, number> {
+function askedBy(parent: Task): Asked {
   const { run } = parent.head;
-  if (askedInRun.get(parent)?.run !== run) askedInRun.set(parent, { run, digests: new Map() });
-  return askedInRun.get(parent)!.digests;
+  if (askedInRun.get(parent)?.run !== run) askedInRun.set(parent, { run, asked: new Map() });
+  return askedInRun.get(parent)!.asked;
 }
 
-/** The number of the last retry that has discarded stored results or errors, or 0. */
-function lastDiscardOf({ head, steps }: Task): number {
-  const retry = head.round
-    ? steps.all.findLast(
-        ({ kind, entry }) => kind === 'retry' && jsonOf<{ failedSteps?: true }>(entry).failedSteps,
-      )
-    : undefined;
-  return Math.max(steps.freshRetry, retry?.n ?? 0);
+/**
+ * The number of the last retry that has discarded what the child's payload may have come from, or 0. A retry with
+ * `failedSteps` discards only errors and timeouts, so it spares a child that came before all of them.
+ */
+function lastDiscardBefore({ head, steps }: Task, child: Mark | undefined): number {
+  if (!head.round || child === undefined) return steps.freshRetry;
+  const later = steps.all.filter(({ n }) => n > steps.freshRetry);
+  const error = later.find(
+    ({ kind, from, checkpoint }) => checkpoint?.threw || (kind === 'answer' && from === BUS_NAME),
+  );
+  const retry = later.findLast(
+    ({ kind, entry }) => kind === 'retry' && jsonOf<{ failedSteps?: true }>(entry).failedSteps,
+  );
+  const n = child.task.steps;
+  return error && retry && error.n < n && n < retry.n ? retry.n : steps.freshRetry;
 }

@@ -43,7 +43,7 @@ export class KeptMemory {
     this.#exchange = exchange;
   }
 
-  /** Throws unless there is room for a message that replaces no other. An open task waits for one that `isAwaited`. */
+  /** Throws unless a new message fits. If an open task waits for the message, short memory does not refuse it. */
   checkRoom(mark: KeptMark, isAwaited: boolean): void {
     const { kind, owner, name } = holderOf(mark);
     // The bus records deletions in its own name, or in none.
@@ -54,7 +54,7 @@ export class KeptMemory {
     if (count >= (settings.keptMessages ?? Number.POSITIVE_INFINITY) - this.#count)
       throw new FlowbusError(
         code,
-        `The ${count} ${plural} of this tenant or owner fill its part of the node's memory. Keep fewer or for a shorter time, or raise the setting memory.`,
+        `The ${count} ${plural} of this tenant or owner fill its part of the node's memory. Remove some, let them expire sooner, or raise the setting memory.`,
       );
     if (memory.isShort && !isAwaited) throw new FlowbusError('MEMORY_FULL');
   }
@@ -74,7 +74,7 @@ export class KeptMemory {
     this.take(home, offset, JSON.parse(readUtf8(bytes, at, endOfExtension(bytes, at))));
   }
 
-  /** Takes the offset of any message that has left its mailbox. */
+  /** Call this for each message that leaves its mailbox. */
   free(home: Home, offset: number): void {
     if (this.#count === 0) return;
     const accounts = this.#byHome.get(home);

@@ -164,7 +164,7 @@ describe('The archive of finished tasks', function () {
     assert.equal(await textOf(agent.task(to, input, { id: 'report' })), `true ${value}`);
   });
 
-  it('outlasts taskAge, and its id makes a new task with new children only once it has expired', async () => {
+  it('keeps an id taken beyond taskAge, and frees it when the task expires', async () => {
     await start({ taskAge: 1000, archiveAge: DAY });
     let runs = 0;
     await agent.work('child', () => `run ${++runs}`);

@@ -140,11 +140,6 @@ describe('Schedules', function () {
       code: 'PAYLOAD_TOO_LARGE',
     });
     await assert.rejects(agent.schedule('bad', { capability: 'tock' }, 'x', YEARLY), { code: 'NO_MAILBOX' });
-    const nameless = await join(broker.url, { token: await tokenFor(undefined), agentId: undefined });
-    await assert.rejects(nameless.schedule('bad', TICK, 'x', YEARLY), {
-      code: 'BAD_OPTION',
-      message: /fixed agentId/,
-    });
     assert.deepEqual(await agent.schedules(), []);
   });
 

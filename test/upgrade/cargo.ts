@@ -62,7 +62,7 @@ export class Cargo {
     assertSame((await task.input()).payload, LARGE, 'the input');
     assertSame((await task.result()).payload, reversed(LARGE), 'the result');
 
-    assert.equal((await agent.resolve(this.#tasks, 'paid', 'second')).duplicate, true);
+    assert.equal((await agent.resolve(this.#tasks, 'paid', 'first')).duplicate, true);
     assert.equal((await (await agent.task(this.#tasks, '')).result()).text(), 'first');
 
     const [schedule] = await agent.schedules();

@@ -1,5 +1,4 @@
 /** Encrypts and decrypts payloads with an agent's `encryptionKey`. docs/implementers/protocol.md has the format. */
-
 import { FlowbusError } from '../../errors.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
 import { RESOLVED } from '../../wire/checkpoint-names.js';

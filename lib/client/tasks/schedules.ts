@@ -1,3 +1,4 @@
+/** Declares and changes the schedules of an agent. See docs/guides/schedules.md. */
 import { Fields } from '../../wire/fields.js';
 import {
   type ChangeScheduleCall,

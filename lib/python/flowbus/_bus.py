@@ -244,7 +244,8 @@ def connect(
         url: One URL or several. Default: FLOWBUS_URL, or ws://127.0.0.1:8081.
         agent_id: The agent's name. Default: FLOWBUS_AGENT_ID, the name that the token gets, or a random name.
         owner: The name under which this agent's tasks and schedules are stored. All instances with one owner
-            share them, and each keeps an `agent_id` of its own. Default: the `agent_id`.
+            share them, and each keeps an `agent_id` of its own. Default: the `agent_id`. Without one, ids
+            belong to the token's subject, or else to all agents without a name.
         agent_type: The kind of agent, for the directory.
         capabilities: What the agent can do. `Bus.work` adds to them.
         metadata: Up to 4 KiB of JSON for the directory.

@@ -174,7 +174,7 @@ class Scope:
             return {}
         if not is_chosen:
             return {"digest": None}
-        return {"inStep": True} if self.durable and self.durable.steps else {}
+        return {"inStep": self.durable.steps[-1].step} if self.durable and self.durable.steps else {}
 
     def known_ids(self) -> Container[str]:
         """The children that the earlier runs of a durable task have submitted."""

@@ -26,8 +26,8 @@ async def call_with(
 ) -> Event:
     """Like `line.call`, for an operation with a payload. It uploads what does not fit into the operation."""
     # An empty last value stays plain, so that the broker clears the topic.
-    if not op.get("retain") or content.payload:
-        if line.keys.encrypts and needs_digest(op):
+    if line.keys.encrypts and (not op.get("retain") or content.payload):
+        if needs_digest(op):
             op = op | {"digest": zlib.crc32(line.keys.digestibles(content.payload)[0])}
         content = line.keys.encrypt(content, _context(op.get("as", line.agent_id), op))
     payload = content.payload

@@ -11,7 +11,7 @@ from typing import Any
 
 from ._actions import QUESTION
 from ._attempt import Attempt
-from ._content import Content
+from ._content import Content, encode
 from ._durable import Durable
 from ._encryption import Unencrypted
 from ._errors import FlowbusError
@@ -27,9 +27,9 @@ class Questions:
         # A new question takes the place of one that an earlier run has left open.
         self._has_asked = False
         # The questions that are open or wait for their turn.
-        self._unanswered = 0
-        # Each withdraws a link that names no question, and whose question has had no answer.
-        self._unclear_links: list[Callable[[], Awaitable[None]]] = []
+        self._unanswered: list[bytes] = []
+        # The links that may still answer: the question that each names, and how to withdraw it.
+        self._links: list[tuple[bytes | None, Callable[[], Awaitable[None]]]] = []
 
     async def ask(self, question: Content, timeout: float) -> Any:
         durable = self._attempt.durable
@@ -38,14 +38,14 @@ class Questions:
             n, answer = stored.step.n, stored.answer
             self._note_in_scopes(n)
         else:
-            self._unanswered += 1
+            self._unanswered.append(question.payload)
             try:
                 await self._refuse_unclear_links()
                 async with self._turn:
                     n, answer = await self._pose(question, stored, timeout)
             finally:
-                self._unanswered -= 1
-        self._unclear_links.clear()
+                self._unanswered.remove(question.payload)
+        self._links = [link for link in self._links if link[0] not in (None, question.payload)]
         content = None if answer["from"] == BUS else await self._attempt.content_of(answer)
         if content is not None and not content.encrypted and not isinstance(question, Unencrypted):
             check_plain(
@@ -57,19 +57,23 @@ class Questions:
             raise FlowbusError("TIMEOUT", "Nobody has answered the question within its timeout.")
         return content.data
 
-    async def add_link(self, withdraw: Callable[[], Awaitable[None]]) -> None:
-        """The handler has made a link that answers the open question, or else the next."""
-        self._unclear_links.append(withdraw)
+    async def add_link(self, question: object, withdraw: Callable[[], Awaitable[None]]) -> None:
+        """The handler has made a link that answers `question`, or else the open one or the next."""
+        self._links.append((None if question is None else encode(question).payload, withdraw))
         await self._refuse_unclear_links()
 
     async def _refuse_unclear_links(self) -> None:
-        """The broker gets the questions one at a time, so it cannot see that two branches ask."""
-        if self._unanswered < 2 or not self._unclear_links:
+        """The broker gets the questions one at a time, so it cannot see that a link fits two of them."""
+        unclear = [
+            link for link in self._links if sum(link[0] in (None, one) for one in self._unanswered) > 1
+        ]
+        if not unclear:
             return
-        links, self._unclear_links = self._unclear_links, []
-        await asyncio.gather(*(withdraw() for withdraw in links))
-        problem = "The handler has two questions at once, so a link could answer the wrong question."
-        raise FlowbusError("BAD_OPTION", f"{problem} Give each link its question, as in share(question=…).")
+        self._links = [link for link in self._links if link not in unclear]
+        await asyncio.gather(*(withdraw() for _, withdraw in unclear))
+        problem = "A link fits two questions that the handler asks at once, so it could answer the wrong one."
+        remedy = "Give each link its question, as in share(question=…), and let the questions differ."
+        raise FlowbusError("BAD_OPTION", f"{problem} {remedy}")
 
     def _note_in_scopes(self, n: int) -> None:
         for scope in self._attempt.durable.around if self._attempt.durable else ():

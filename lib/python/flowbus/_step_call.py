@@ -16,7 +16,7 @@ from ._errors import FlowbusError
 from ._step_run import StepRun
 from ._threads import line_loop, wait
 
-_HAS_BLOCKED = "Its function has blocked the event loop. To end it in time, pass asyncio.to_thread before it."
+_HAS_BLOCKED = "Its function blocked the event loop. Use task.step(name, asyncio.to_thread, function)."
 
 
 async def run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:

@@ -76,6 +76,8 @@ class Task(Content[Data]):
         self.address: str | None = record.get("address")
         """It names the task in the whole cluster. A plain job has none."""
         self.sender: str = record.get("asker") or job["from"]
+        self.owner: str = record.get("owner") or self.sender
+        """The owner of its id and its conversation. It stays when an asker without a name restarts."""
         self.attempt: int = record.get("attempts") or job["attempt"]
         self.conversation: str | None = record.get("conversation")
         self.labels: dict[str, str] = record.get("labels", {})
@@ -194,13 +196,13 @@ class Task(Content[Data]):
         """
         attempt, durable = self._scope, self._scope.durable
         task = _sharing.target(attempt.record)
-        # Nobody gets a link that a replay makes again on its way.
+        # A replay makes its link again but sends it to nobody, so that link is not checked.
         if is_sent := not (durable and durable.is_silent):
             step = durable.steps[-1].step if durable and durable.steps else None
             task |= check.given(run=attempt.parent and attempt.parent["run"], step=step)
         link = await attempt.change(_sharing.share(attempt.calls, task, answer, question, ttl, origin))
-        if is_sent and answer and question is None:
-            await self._questions.add_link(lambda: self.unshare(link))
+        if is_sent and (answer or question is not None):
+            await self._questions.add_link(question, lambda: self.unshare(link))
         return link
 
     @on_line
@@ -459,6 +461,7 @@ class BlockingTask(Blocking[Task[Data]]):
     id: str
     address: str | None
     sender: str
+    owner: str
     attempt: int
     conversation: str | None
     labels: dict[str, str]

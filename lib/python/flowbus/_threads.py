@@ -24,6 +24,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 from ._checks import refuse
 from ._errors import FlowbusError, Suspended
 from ._secrets import mask_traceback
+from ._unawaited import Calls, handler_calls
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -38,11 +39,7 @@ _IDLE_THREAD_LIFE = 10.0
 _TURNS = 10
 _caller: contextvars.ContextVar[Loop | None] = contextvars.ContextVar("flowbus_caller", default=None)
 _is_user_thread = contextvars.ContextVar("flowbus_is_user_thread", default=False)
-# The calls that the running handler has made, and that nothing has awaited yet.
-_unawaited = contextvars.ContextVar["dict[object, Any] | None"]("flowbus_unawaited", default=None)
 _HANDLER_THREAD = "flowbus-handler"
-# A call that a handler has passed to another task or loop begins within these seconds.
-_HANDOVER = 0.2
 
 
 class _Threads:
@@ -164,10 +161,11 @@ def on_line(method: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, Coroutin
 
     @functools.wraps(method)
     def call(*args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]:
-        if (unawaited := _unawaited.get()) is None:
+        if (calls := handler_calls.get()) is None:
             return hop(None, *args, **kwargs)
         key = object()
-        work = unawaited[key] = hop(lambda: unawaited.pop(key), *args, **kwargs)
+        work = hop(lambda: calls.unstarted.pop(key), *args, **kwargs)
+        calls.watch(key, work, sys._getframe(1))
         return work
 
     if sys.version_info >= (3, 12):
@@ -265,18 +263,15 @@ class Handler:
         be stopped, and still takes up its place. A second cancel ends that wait.
         ABORTED says that others have cancelled the function, or that its loop has closed.
         """
-        unawaited: dict[object, Any] = {}
-        token = _unawaited.set(unawaited)
+        token = handler_calls.set(calls := Calls())
         try:
             result = await (self._on_loop if self.is_async else self._in_thread)(self.function, args)
             if inspect.isawaitable(work := result):  # A lambda may return a coroutine.
                 result = await self._on_loop(lambda: work, ())
         finally:
-            _unawaited.reset(token)
-        if _first_dropped(unawaited):
-            await (self._on_loop(asyncio.sleep, (_HANDOVER,)) if self.is_async else asyncio.sleep(_HANDOVER))
-        if name := _first_dropped(unawaited):
-            problem = f"The handler has called {name}() without await, so that call was never made."
+            handler_calls.reset(token)
+        if calls.dropped is not None:
+            problem = f"The call at {calls.dropped} is never awaited, so it was not made."
             remedy = "In a plain def, pass it to asyncio.run(), or connect with flowbus.sync.connect()."
             raise FlowbusError("BAD_OPTION", problem if self.is_async else f"{problem} {remedy}")
         return result
@@ -335,12 +330,6 @@ class Handler:
             raise _aborted()
         loop.call_soon_threadsafe(start)
         return await _outcome(ended, cancel)
-
-
-def _first_dropped(calls: dict[object, Any]) -> str | None:
-    """The name of a call that has neither begun, nor been cancelled."""
-    states = ((each.__name__, inspect.getcoroutinestate(each)) for each in calls.copy().values())
-    return next((name for name, state in states if state == inspect.CORO_CREATED), None)
 
 
 def _aborted() -> FlowbusError:

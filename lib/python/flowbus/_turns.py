@@ -130,7 +130,7 @@ async def latest(
     scope: Scope, filters: Event, limit: int | None, is_meant: Callable[[Event], bool] = lambda _: True
 ) -> tuple[Turns[Event], Event]:
     """The latest `limit` records of a list, oldest first, and its first page."""
-    if limit is None:  # Who has chosen no limit must learn that there is one.
+    if limit is None:  # If the default limit leaves some out, `gaps` says so.
         more, first = await latest(scope, filters, DEFAULT_LIMIT + 1, is_meant)
         is_cut = len(more) > DEFAULT_LIMIT
         return Turns(more[-DEFAULT_LIMIT:], (*more.gaps, "limit") if is_cut else more.gaps), first

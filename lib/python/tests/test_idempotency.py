@@ -72,7 +72,7 @@ async def test_links_need_their_questions_where_two_are_asked_at_once(url, name)
 
             return await asyncio.gather(approve("40?"), approve("9000?"))
 
-        with pytest.raises(FlowbusError, match="wrong question"):
+        with pytest.raises(FlowbusError, match="the wrong one"):
             await data_of(bus.task(capability(name), "unnamed"))
         named = bus.task(capability(name), "named", on_question=lambda question: question.data)
         assert await data_of(named) == ["40?", "9000?"]
@@ -88,22 +88,32 @@ async def test_a_late_answer_is_refused_without_a_worker(url, name):
         assert await code_of(task.answer("yes")) == "NO_QUESTION"
 
 
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 async def test_a_call_without_await_fails_its_task(url, name):
     async with flowbus.connect(url) as bus:
 
         @bus.work(name)
         def plain(task):
-            call = bus.publish(name, "mail")
             if task.data == "runs":
-                return asyncio.run(call)
-            dropped.append(call)
-            return None
+                asyncio.run(bus.publish(name, "mail"))
+            else:
+                bus.publish(name, "mail")
 
-        dropped = []
+        @bus.work(f"{name}-race")
+        async def race(task):
+            async def later(call):
+                await asyncio.sleep(60)
+                await call
+
+            loser = asyncio.create_task(later(task.progress("never")))
+            await asyncio.sleep(0)
+            loser.cancel()
+            await asyncio.wait([loser])
+
         await data_of(bus.task(capability(name), "runs"))
-        with pytest.raises(FlowbusError, match=r"publish\(\) without await"):
+        await data_of(bus.task(capability(f"{name}-race")))
+        with pytest.raises(FlowbusError, match=r"test_idempotency\.py:\d+ is never awaited"):
             await data_of(bus.task(capability(name), "drops"))
-        dropped[0].close()
 
 
 class Price(pydantic.BaseModel):

@@ -3,7 +3,6 @@
  * their compact encoding and the names of their options all follow from these tables. rules.ts has the rules that span
  * fields. Browsers load this file, so it must not import from Node.
  */
-
 import { MAX_DIGEST } from '../content.js';
 import {
   Extension,
@@ -181,8 +180,8 @@ const ASK = {
   onCancel: trueOrAbsent,
   /** For a subtask or a clean-up with a chosen id. shards/tasks/child-ids.ts has the rules. */
   digest: DIGEST,
-  /** The parent calls inside a step, so the payload may come from work that no checkpoint holds. */
-  inStep: trueOrAbsent,
+  /** The name of the step in which the parent calls. The payload may then come from work that no checkpoint holds. */
+  inStep: name(),
   /** For a schedule's run: when the schedule was declared. A limit that was submitted later stays. */
   declaredAt: internal(count()),
 };

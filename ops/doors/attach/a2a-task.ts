@@ -86,7 +86,7 @@ export class RemoteTask {
     this.#task = task;
     this.#artifacts = new Artifacts(worker.agent.maxMessage);
     const tenant = task.tenant === null ? [] : [task.tenant];
-    this.#conversation = task.conversation === null ? '' : idOf(task.from, task.conversation, ...tenant);
+    this.#conversation = task.conversation === null ? '' : idOf(task.owner, task.conversation, ...tenant);
     this.#contextId = contexts.get(this.#conversation) ?? this.#conversation;
     task.signal.addEventListener('abort', () => {
       setTimeout(() => this.#stop.abort(), this.#taskId === '' ? CANCEL_TIMEOUT : 0).unref();

@@ -89,7 +89,7 @@ export class CodingAgent implements Attached {
       );
     if (task.conversation === null) return attempt(null);
     // An agentId has no space, and no name has a line break.
-    const conversation = `${task.from} ${task.conversation}${task.tenant === null ? '' : `\n${task.tenant}`}`;
+    const conversation = `${task.owner} ${task.conversation}${task.tenant === null ? '' : `\n${task.tenant}`}`;
     const turns = this.#busy.getOrInsertComputed(conversation, () => new Semaphore(1));
     try {
       return await turns.run(() => attempt(conversation));

@@ -6,6 +6,7 @@ import { isWorthRepeating, sleep } from '../../../lib/repeating.js';
 import type { JsonContent } from '../../../lib/wire/json.js';
 import { memberText } from '../../../lib/wire/json-text.js';
 import {
+  isAskerOf,
   MAX_READ_WAIT,
   MAX_TASK_PAGE,
   type Step,
@@ -113,7 +114,7 @@ export class Caller {
     type Outcome = { task: TaskRecord; result: HttpStep | null; question: HttpStep | null };
     const text = await this.#client.askText('GET', pathOf(address), queryOf({ wait }));
     const { task, result, question } = JSON.parse(text) as Outcome;
-    if (task.asker !== this.who.name || task.parent !== null) throw new FlowbusError('UNKNOWN_TASK');
+    if (!isAskerOf(this.who, task)) throw new FlowbusError('UNKNOWN_TASK');
     const step = result ?? question;
     const json = text.length > MAX_SCANNED ? null : memberText(text, result ? 'result' : 'question');
     return { task, step: step && { ...step, json } };

@@ -192,6 +192,8 @@ export class ShareLinkRoutes {
 
 /** Drops the message, which may name tasks, agents or nodes, unless it concerns only the request. */
 function withoutDetails(error: FlowbusError): FlowbusError {
+  if (error.code === 'NO_QUESTION')
+    return new FlowbusError(error.code, "The link's question is not open now.");
   return error.code === 'FORBIDDEN' || error.code === 'BAD_OPTION' ? error : new FlowbusError(error.code);
 }
 

@@ -1,5 +1,6 @@
 /** The handlers of `DELETE /v1/tasks`. See docs/openapi.yaml. */
 import { FlowbusError } from '../../../lib/errors.js';
+import type { SchedulesCall } from '../../../lib/wire/schedule.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import {
   type DeletionPage,
@@ -13,6 +14,7 @@ import { hasEnded } from '../../tasks/life.js';
 import { cursorOf, reachesHistory } from '../../tasks/lists.js';
 import { eraseBudgets } from '../budget-calls.js';
 import type { ConnectionContext } from '../context.js';
+import { listSchedules } from '../schedule-calls.js';
 import { TreeDeletion } from '../tree-deletion.js';
 import type { RouteCall } from './answer.js';
 import type { HttpApi } from './api.js';
@@ -22,6 +24,8 @@ import { deletionCallOf, readCallOf } from './task-query.js';
 
 /** After this time (ms) a request begins no further page, and answers with a cursor. */
 const WORK_TIME = 1000;
+/** The answer names at most this many of the schedules that an erased tenant still has. */
+const NAMED_SCHEDULES = 10;
 /** The parameters of a deletion that covers all tasks of a tenant, and of one that covers all in one mailbox. */
 const WHOLE_TENANT = ['tenant', 'history', 'cursor', 'dryRun', 'endedBy'];
 const TENANT_IN_MAILBOX = [...WHOLE_TENANT, 'capability', 'agent'];
@@ -75,6 +79,7 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
     // Only the first page has counts.
     const open = page.counts.waiting + page.counts.working + page.counts.asking;
     if (!call.query.has('state')) kept += open + page.tasks.length - tasks.length;
+    // A page that was cut short begins again at its first task.
     cursor = deletion.isCutShort ? cursorOf({ ...tasks[0], createdAt: tasks[0].createdAt + 1 }) : page.cursor;
   } while (cursor !== null && performance.now() < end && !call.res.destroyed);
   const total = { deleted: deletion.deleted, kept, cursor };
@@ -82,7 +87,13 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
   const budgets = others.includes('budgets') ? await eraseBudgets(context, list.filter.tenant!) : undefined;
   const values = others.includes('values') ? await deleteValues(call, context, list) : undefined;
   for (const name of values?.missing ?? []) missing.add(name);
-  return { ...total, budgets, values: values?.count, missing: [...missing] };
+  const schedules =
+    values && (await caller.repeat(listSchedules, schedulesOf(list))).schedules.map(({ name }) => name);
+  return { ...total, budgets, values: values?.count, schedules, missing: [...missing] };
+}
+
+function schedulesOf({ filter: { tenant, to } }: ListCall): SchedulesCall {
+  return { call: 'schedules', tenant, to, cursor: null, limit: NAMED_SCHEDULES };
 }
 
 /** A list with this filter shows only recent tasks. Taking older ones would be a surprise, and so would leaving them. */
@@ -99,7 +110,7 @@ async function checkNoneOlder(
     if (older !== undefined)
       throw new FlowbusError(
         'BAD_OPTION',
-        `Tasks that a list with these filters no longer shows match too, such as ${older.id}. Add "history" to delete those as well, or "since" to keep them.`,
+        `Tasks that ended more than taskAge ago also match, such as ${older.id}. Add "history" to delete them too, or "since" to keep them.`,
       );
     cursor = page.cursor as string | null;
   } while (cursor !== null);

@@ -8,6 +8,8 @@ import { checkNames, flagOf } from './query.js';
 
 export interface Whoami {
   readonly name: string;
+  /** See `ownerFor`. */
+  readonly owner?: string | undefined;
   /** The node that answered. */
   readonly node: string;
   /** The node has a mesh port, so `GET /v1/cluster` works. */
@@ -44,6 +46,7 @@ export async function whoami(call: RouteCall, api: HttpApi): Promise<Whoami> {
   };
   return {
     name: rights.identity.name,
+    owner: rights.identity.owner,
     node: context.node,
     clustered: context.cluster.exists,
     needsToken: context.authorise !== null,

@@ -1,5 +1,4 @@
 /** The commands of a task's asker, and of admins. life.ts says in which state a task takes each. */
-
 import { ERRORS, FlowbusError } from '../../../lib/errors.js';
 import type { AskCall, StepCall } from '../../../lib/wire/calls/tasks.js';
 import { isSameDigest, nameTaken } from '../../../lib/wire/content.js';
@@ -48,7 +47,7 @@ export const submit: Command<AskCall> = (index, query, reply, parts) => {
   const [address, former] = addressesOfAsk(caller, call);
   const known =
     index.findById(address, parent?.createdAt) ??
-    (former === undefined ? former : index.findById(former, undefined));
+    (former === undefined ? undefined : index.findById(former, undefined));
   if (known !== undefined) {
     checkTenant('task', call.id, known.record, call);
     submitAgain(index, known, query, reply, parts);
@@ -245,7 +244,7 @@ function checkSameStep(task: Task, call: StepCall): void {
   const isSameKind = first?.kind === call.kind || (call.kind === 'wake' && first?.from === BUS_NAME);
   if (first === undefined || (isSameKind && isSameDigest(first.digest, digestOfStep(call)))) return;
   throw nameTaken(
-    `The id ${call.token} stands for event ${first.task.steps} (${first.kind}) of the task ${task.record.id}, which differs.`,
+    `The id ${call.token} already stands for another event of the task ${task.record.id}: number ${first.task.steps} (${first.kind}).`,
   );
 }
 
@@ -264,7 +263,7 @@ function endOfQuestion({ record: { question, suspended }, steps }: Task): number
   return (suspended?.for.join() === 'answer' && suspended.until) || Number.POSITIVE_INFINITY;
 }
 
-/** The address of a task that counts for more than this one. A stopped task that holds its key is still ahead of it. */
+/** The address of the task that replaces this one, or null. A stopped task that holds its key is not replaced. */
 function laterOf(index: TaskIndex, task: Task): string | null {
   return task.record.replace === undefined || task.keyOfStop
     ? null

@@ -1,7 +1,7 @@
 /** What the bus has confirmed arrives, and arrives as it was. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import type { Agent, Message } from '../../../lib/client/index.js';
+import type { Agent, Message, RunningTask } from '../../../lib/client/index.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
@@ -68,7 +68,7 @@ describe('what is confirmed', () => {
     assert.deepEqual(got, ['[1]', '[2]', 'a', '', 'b']);
   });
 
-  it('has a piped answer or value without its line end, unless it has several lines', async () => {
+  it('drops the line break from a piped answer or value of one line', async () => {
     await agent.work(
       to.capability,
       (task) => Promise.all([task.ask('Sure?'), task.promise('a'), task.promise('b')]),
@@ -84,7 +84,7 @@ describe('what is confirmed', () => {
     assert.deepEqual((await task.result()).data, ['yes', 'paid', 'one\ntwo\n']);
   });
 
-  it('has a long integer as a bigint in a promise, an answer and a turn', async () => {
+  it('reads a long integer as a bigint in a promise, an answer and a turn', async () => {
     const post = (path: string) =>
       fetch(`${node.url.replace('ws', 'http')}/v1/${path}`, {
         method: 'POST',
@@ -116,6 +116,28 @@ describe('what is confirmed', () => {
     assert.deepEqual(gaps.slice(20), [[], ['limit']]);
     const [usual, chosen] = [await agent.turns(to, 'ann'), await agent.turns(to, 'ann', { limit: 20 })];
     assert.deepEqual([usual[0].input, usual.gaps, chosen.gaps], [2, ['limit'], undefined]);
+  });
+
+  it('keeps its subtasks if its deletion is refused', async () => {
+    const handle = async (task: RunningTask) => {
+      const below = { top: 'mid', mid: 'pay' }[task.id];
+      if (below) await (await task.subtask(to, '', { id: below })).result();
+      if (task.id === 'top') await task.ask('Go on?');
+    };
+    await agent.work(to.capability, handle);
+    const top = await agent.task(to, '', { id: 'top' });
+    await until('the question', async () => (await top.refresh()).state === 'asking');
+    assert.match((await flowbus(1, ['task', 'rm', 'mid'])).err, /TASK_OPEN/);
+    await flowbus(0, ['task', 'show', 'pay']);
+  });
+
+  it("fails the erasure of a tenant while the tenant's schedule is there", async () => {
+    await agent.work(to.capability, () => {});
+    const schedule = await agent.schedule('nightly', to, 'private', { every: 86_400_000, tenant: 'acme' });
+    const erase = ['task', 'rm', '--tenant=acme', '--yes'];
+    assert.match((await flowbus(1, erase)).err, /schedules, such as nightly/);
+    await schedule.remove();
+    await flowbus(0, erase);
   });
 
   it('is erased with its clean-up, or the deletion fails', async () => {

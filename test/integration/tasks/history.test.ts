@@ -404,7 +404,7 @@ describe('the history of tasks', () => {
       assert.equal((await cli('root', 'rm --id-prefix open --yes')).out, '2 tasks deleted\n');
     });
 
-    it('takes older tasks only with the history, and frees their ids only then', async () => {
+    it('deletes an older task only with --history, which frees its id', async () => {
       const early = await joinWith(hasty, 'early');
       await early.work('echo', (task) => task.text());
       const again = () => finish(early, 'echo', 'today', { id: 'reused' });

@@ -62,7 +62,7 @@ describe('idempotency', () => {
       assert.deepEqual(await asker.schedules({ to: echo }), []);
     });
 
-    it('keeps the tasks without a name to itself', async () => {
+    it('hides its tasks with generated ids from other such programs', async () => {
       await asker.task(echo, 'mine');
       assert.deepEqual((await (await join(node.url)).tasks({ to: echo })).tasks, []);
     });
@@ -104,6 +104,7 @@ describe('idempotency', () => {
 
     for (const [what, durable, retry, inputs, result] of [
       ['stays a name in a replay', true, {}, ['a'], 'a'],
+      ['stays a name in a retry of failed steps', true, { failedSteps: true }, ['a'], 'a'],
       ['makes a new subtask after a fresh retry', true, { fresh: true }, ['a', 'b'], 'b'],
       ['makes a new subtask after a plain attempt', false, {}, ['a', 'b'], 'b'],
     ] as const)
@@ -122,6 +123,32 @@ describe('idempotency', () => {
         }
         assert.deepEqual([await dataOf(task), echoed], [result, inputs]);
       });
+
+    it('makes a new subtask in the next try of a step, but not in another step', async () => {
+      const handle = async (task: RunningTask) => {
+        const tryOnce = async () => {
+          if ((await subtask(task, `try ${echoed.length}`)) === 'try 0') throw new Error('Again.');
+        };
+        await task.step('first', tryOnce, { retry: { base: 1 } });
+        return task.step('second', () => codeOf(subtask(task, 'other')));
+      };
+      await worker.work(to.capability, handle, DURABLE);
+      assert.deepEqual([await dataOf(asker.task(to, '')), echoed], ['TASK_ID_TAKEN', ['try 0', 'try 1']]);
+    });
+
+    it('makes a new subtask if its payload came from an error that a retry has discarded', async () => {
+      let runs = 0;
+      const handle = async (task: RunningTask) => {
+        const lookUp = () => (runs++ === 0 ? Promise.reject(new Error('Down.')) : 'found');
+        const value = await subtask(task, await task.step('look up', lookUp).catch(() => 'guessed'));
+        return value === 'found' ? value : task.fail(new Error('A guess.'));
+      };
+      await worker.work(to.capability, handle, DURABLE);
+      const task = await asker.task(to, '');
+      await assert.rejects(task.result());
+      await task.retry({ failedSteps: true });
+      assert.deepEqual([await dataOf(task), echoed], ['found', ['guessed', 'found']]);
+    });
 
     it('differs from the id of a clean-up', async () => {
       await worker.work(to.capability, async (task) => {
@@ -208,6 +235,19 @@ describe('idempotency', () => {
         await worker.work(to.capability, (task) => Promise.all([0, 1].map((n) => approve(task, n))), DURABLE);
         await assert.rejects(dataOf(asker.task(to, '')), /share\(\{ question \}\)/);
       });
+
+    it('refuses a link whose question two branches ask at once', async () => {
+      const approve = async (task: RunningTask, name: string) => {
+        await task.step(name, async () => void (await task.share({ question: 'Pay?' })));
+        return task.ask('Pay?');
+      };
+      await worker.work(
+        to.capability,
+        (task) => Promise.all(['ann', 'bob'].map((name) => approve(task, name))),
+        DURABLE,
+      );
+      await assert.rejects(dataOf(asker.task(to, '')), /let the questions differ/);
+    });
 
     it('refuses an answer and a value after their timeouts, although no worker is there', async () => {
       const handle = (task: RunningTask) =>

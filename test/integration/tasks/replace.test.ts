@@ -94,7 +94,7 @@ describe('replace', function () {
     assert.deepEqual(ran, ['begun', 'last']);
   });
 
-  it('replaces nothing for a repeated id, and no retried task, and refuses the retry of a replaced one', async () => {
+  it('ignores a repeated id, spares a retried task, and refuses to retry a replaced one', async () => {
     const [replaced, retried] = [await submit('replaced'), await submit('retried')];
     await submit('replaced');
     await assert.rejects(replaced.retry(), { code: 'TASK_OUTDATED', message: new RegExp(retried.address) });

@@ -63,9 +63,7 @@ ClaimTask = Annotated[flowbus.TaskHandle[Outcome], Depends(find_claim)]
 async def submit(id: str, claim: Claim, request: Request) -> Status:
     """Submits a claim. A repeated request finds the same task, as long as the archive keeps it."""
     bus: flowbus.Bus = request.state.bus
-    task = await bus.find_task(settle, id) or await bus.task(settle, claim, id=id, wait_for_worker=True)
-    if Claim.model_validate((await task.input()).data) != claim:
-        raise HTTPException(409, "Another claim has this id.")
+    task = await bus.task(settle, claim, id=id, wait_for_worker=True)
     return Status(state=task.state)
 
 

@@ -117,7 +117,7 @@ def test_a_claim_that_is_sent_again_much_later_is_not_settled_again(web: TestCli
     web.put("/claims/c1", json=claim)
     wait_until(web, "done")
     with flowbus.sync.connect(owner="refund-desk") as bus:
-        while bus.tasks(id="c1"):  # After task_age, the id alone would start a new task.
+        while bus.tasks(id="c1"):  # After task_age, lists no longer show the task.
             time.sleep(0.1)
     assert web.put("/claims/c1", json=claim).json()["state"] == "done"
     assert web.put("/claims/c1", json=claim | {"orders": [1]}).status_code == 409

@@ -344,31 +344,20 @@ describe('mailboxes of two shards', () => {
     assert.equal(shards[0].mailboxes.letters.size, 2500);
   });
 
-  it('close after a group has had no consumer for maxAge, and leave dead letters', async () => {
+  it('stay for a group that has had no consumer for maxAge, and make dead letters of its jobs', async () => {
     const publisher = open(1, 'p');
     const consumer = open(1, 'c');
     const { mailbox } = await groupOn(0, 1, consumer.session, { maxAge: 50 });
-    assured(1, publisher.session, 'work.x', 'later', 0, { delay: 3_600_000 });
-    for (let i = 0; i < 2500; i++) assured(1, publisher.session, 'work.x', `early ${i}`);
     shards[1].consuming.leave(consumer.session, mailbox);
-    run();
-    const { refused, stored } = publisher.subscriber;
-    // The first of the next messages is on its way when the mailbox closes.
-    const { closesAt } = shards[0].table.find(mailbox)!.home!;
-    await runUntil(() => Date.now() > closesAt + 1);
-    await runUntil(() => {
-      assured(1, publisher.session, 'work.x', `${stored.length}`);
-      for (const shard of shards) shard.mailboxes.check();
-      return refused.length > 0;
-    });
-    assert.match(refused[0], /NO_MAILBOX$/);
-    await runUntil(() => {
-      shards[0].mailboxes.check();
-      return shards[0].exchange.counters[C.mailboxes] === 0;
-    });
-    assert.equal(shards[0].mailboxes.letters.size, stored.length);
+    for (const count of [1, 2]) {
+      assured(1, publisher.session, 'work.x', `job ${count}`);
+      await runUntil(() => {
+        shards[0].mailboxes.check();
+        return shards[0].mailboxes.letters.size === count;
+      });
+    }
     await restart();
-    assert.deepEqual(noticesOf(shards[0]), []);
+    assert.equal(noticesOf(shards[0]).length, 1);
   });
 
   it('reuse free numbers after the highest one, but none that is in use', async () => {
