@@ -520,8 +520,12 @@ paths:
         - $ref: '#/components/parameters/agent'
         - name: tenant
           in: query
-          description: Only this tenant's tasks get the value. Without it, the tasks of all tenants do.
+          description: Only this tenant's tasks get the value. Without it, only the tasks without a tenant do.
           schema: { type: string }
+        - name: allTenants
+          in: query
+          description: All tasks get the value, whatever their tenant.
+          schema: { type: boolean, default: false }
         - name: ttl
           in: query
           description: How long the value stays for tasks that wait later.

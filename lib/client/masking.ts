@@ -1,9 +1,53 @@
-/** Masks the secrets in the text of an error, before it is stored or shown. lib/python/flowbus/_secrets.py has the same pattern. */
+/**
+ * Masks the secrets in the text of an error, before it is stored or shown. lib/python/flowbus/_secrets.py does the same,
+ * and test/support/masking.json has the cases of both.
+ */
 
-/** The password and the keys in a URL, the key in a header, and a quoted field. Each has a group for the text before it. */
-const SECRET_TEXT =
-  /(:\/\/[^\s/:@]*:)[^\s/@]+(?=@)|([?&][\w-]*(?:key|token|secret|password|sig|signature)=)[^\s&"']+|(\bBearer (?=[a-z]*[\d_.-]+\w)|\bauthorization: ?Basic |\bapi-key: ?)[\w.~+/=-]+|((?:api.?key|authorization|password|secret|_token)["']?(?:: ?|=)["'])[^"']+/gi;
+/** Each has a group for the text before the secret. */
+const SECRET_TEXT = new RegExp(
+  [
+    // The password in a URL, which may have an unescaped @ or /. A port is none.
+    /(:\/\/[^\s/:@]{0,256}:)(?!\d+[/?#])[^\s"']{1,256}(?=@)/,
+    /([?&][\w-]{0,64}(?:key|token|secret|password|sig|signature)=|\bpassword=)[^\s&"']+/,
+    /(\bBearer (?=[a-z]*[\d_.-]+\w)|\bauthorization: ?(?:(?:Basic|Token) |(?:\w+ )?(?=[a-z]*[\d_-]\w{4}))|\bapi-key: ?)[\w.~+/=-]+/,
+    /((?:api.?key|authorization|password|secret|_token)["']?(?:: ?|=)["'])[^"']+/,
+  ]
+    .map(({ source }) => source)
+    .join('|'),
+  'gi',
+);
+const SECRET_VARIABLE = /(?:KEY|TOKEN|SECRET|PASSWORD|PASSPHRASE|_PASS|_PWD)$/i;
+const SECRET_HEADER = /^(?:proxy-)?authorization$|(?<!idempotency)-key$|-token$/i;
+const URL_PASSWORD = /^\w[\w+.-]*:\/\/[^\s/:@]*:(\S+)@/;
+/** A shorter value would also match harmless words. */
+const MIN_SECRET = 8;
+const MAX_REMEMBERED = 256;
+
+/** The credentials that this process has sent last. */
+const remembered = new Set<string>();
+
+/** `headers` are those of a request. */
+export function rememberCredentials(headers: Iterable<readonly [string, string]>): void {
+  for (const [name, value] of headers) {
+    if (!SECRET_HEADER.test(name)) continue;
+    remembered.add(value.replace(/^\w+ /, ''));
+    if (remembered.size > MAX_REMEMBERED) remembered.delete(remembered.values().next().value!);
+  }
+}
+
+/** Longest first, so that no secret is cut by one that it contains. */
+function knownSecrets(): string[] {
+  const ofVariables = Object.entries(globalThis.process?.env ?? {}).map(([name, value = '']) =>
+    SECRET_VARIABLE.test(name) && !value.startsWith('/') ? value : (URL_PASSWORD.exec(value)?.[1] ?? ''),
+  );
+  // A pasted key may be followed by a comment, and an error may quote it without that.
+  return [...ofVariables, ...remembered]
+    .flatMap((value) => value.split('\n').map((line) => line.trim()))
+    .filter((line) => line.length >= MIN_SECRET && !line.startsWith('#'))
+    .sort((a, b) => b.length - a.length);
+}
 
 export function masked(text: string): string {
-  return text.replace(SECRET_TEXT, '$1$2$3$4***');
+  const rest = knownSecrets().reduce((left, secret) => left.replaceAll(secret, '***'), text);
+  return rest.replace(SECRET_TEXT, '$1$2$3$4***');
 }

@@ -250,6 +250,8 @@ function readSecret(
  * @throws FlowbusError BAD_CONFIG when the text is not a valid secret
  */
 export function parseSecret(name: SecretName, text: string, spelled: string): string {
+  if (/^\s*(?:(?:export )?[A-Z][A-Z_]*\s*[=:]\s*[^=\s]|["'].*["']\s*$)/s.test(text))
+    throw bad(`${spelled}: has quotes or a name before the secret; keep only the secret itself in the file`);
   const key = KEYS_BY_NAME.get(name) as ConfigKey;
   return parseValue({ key, value: text.replace(/\r?\n$/, ''), spelled }) as string;
 }

@@ -142,7 +142,7 @@ function listOf(value: unknown, place: string, kind: ListKind): string[] | undef
     throw new GrantError(`${place} must be a list of at most ${MAX_PATTERNS} patterns, not ${shown(value)}`);
   for (const pattern of list as string[]) {
     const sample = pattern.replace(/^!/, '').replaceAll(OWN_NAME, 'a');
-    const problem = sample.includes('${')
+    const problem = /\$(?:\{|agentId)/i.test(sample)
       ? `only ${OWN_NAME} is replaced`
       : (kind.pattern(sample) ?? (isDenial(pattern) ? kind.denial(sample) : null));
     if (problem !== null)

@@ -1,5 +1,6 @@
 /** Sets of topics and of names, each given by a list of patterns. A pattern with `!` denies, and wins. */
-import { isAddress, isReserved, matches, patternsOverlap } from '../topics/topic.js';
+import { AGENT_PREFIX, isAddress, isReserved, matches, patternsOverlap } from '../topics/topic.js';
+import { suffixIn, suffixOf } from './names.js';
 
 /** In a pattern, this text stands for the name of the agent. */
 export const OWN_NAME = `\${agentId}`;
@@ -58,15 +59,45 @@ abstract class PatternSet {
   }
 }
 
-/** Agents, groups or capabilities. */
+/** Groups, capabilities or quotas. */
 export class NameSet extends PatternSet {
   protected fits(pattern: string, name: string): boolean {
     return fitsName(pattern, name);
   }
 }
 
+/** The subjects that patterns without a wildcard name, each by the end of its derived names. */
+function subjectsIn(patterns: readonly string[]): Set<string> {
+  return new Set(patterns.filter((pattern) => !pattern.includes('*')).map(subjectOf));
+}
+
+function subjectOf(name: string): string {
+  return suffixIn(name) ?? suffixOf(name);
+}
+
+/** Denying one name of a subject denies its other names too. Otherwise the agent would only have to take another. */
+export class AgentSet extends NameSet {
+  #subjects: Set<string> | undefined;
+
+  override denies(name: string): boolean {
+    this.#subjects ??= subjectsIn(this.denied);
+    return super.denies(name) || (this.#subjects.size > 0 && this.#subjects.has(subjectOf(name)));
+  }
+}
+
 /** Topics. In the address of an agent or a capability, `*` works as in a name: `_agent.worker-*`. */
 export class TopicSet extends PatternSet {
+  #subjects: Set<string> | undefined;
+
+  /** For the address of an agent, see `AgentSet`. */
+  override denies(topic: string): boolean {
+    if (super.denies(topic)) return true;
+    if (!topic.startsWith(AGENT_PREFIX)) return false;
+    const nameIn = (address: string): string => address.slice(AGENT_PREFIX.length);
+    this.#subjects ??= subjectsIn(this.denied.filter((one) => one.startsWith(AGENT_PREFIX)).map(nameIn));
+    return this.#subjects.size > 0 && this.#subjects.has(subjectOf(nameIn(topic)));
+  }
+
   protected fits(pattern: string, topic: string): boolean {
     return isAddress(pattern) ? fitsName(pattern, topic) : matches(pattern, topic);
   }

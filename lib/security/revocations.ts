@@ -5,7 +5,7 @@
 import { agentIdProblem, HTTP_SENDER } from '../topics/topic.js';
 import { PROVIDER_TOLERANCE, toleranceOf } from './clocks.js';
 import type { Identity } from './identity.js';
-import { derivedNameOf } from './names.js';
+import { derivedNameOf, suffixIn, suffixOf } from './names.js';
 
 /** `before` is in whole seconds since the Unix epoch, like a token's `iat`. */
 export type Revocation = readonly [name: string, before: number];
@@ -74,6 +74,8 @@ export function parseRevocations(text: string): Revocation[] | null {
 /** Iterates in the order in which the names were first revoked. */
 export class RevocationTable implements Iterable<Revocation> {
   readonly #before = new Map<string, number>();
+  /** By the end that the derived names of a subject share: the one with the latest revocation. */
+  readonly #bySuffix = new Map<string, string>();
 
   get size(): number {
     return this.#before.size;
@@ -100,6 +102,9 @@ export class RevocationTable implements Iterable<Revocation> {
       const [name, before] = revocation;
       if (!this.lacks(revocation) || (this.size >= MAX_REVOCATIONS && !this.#before.has(name))) continue;
       this.#before.set(name, before);
+      const suffix = suffixIn(name);
+      if (suffix !== null && before >= this.before(this.#bySuffix.get(suffix) ?? name))
+        this.#bySuffix.set(suffix, name);
       changes.push(revocation);
     }
     return changes;
@@ -112,7 +117,10 @@ export class RevocationTable implements Iterable<Revocation> {
     if (ofName !== null || subject === undefined) return ofName;
     // Older releases named such a token `http`. An upgrade must not undo the revocation of that name.
     const wasHttp = !needsGrant && !isStorable(subject);
-    const ofSubject = this.#refusal(storedNameOf(subject), identity);
+    // The holder of a token could otherwise come back under another name.
+    const other = this.#bySuffix.size > 0 ? this.#bySuffix.get(suffixOf(subject)) : undefined;
+    const ofSubject =
+      this.#refusal(storedNameOf(subject), identity) ?? this.#refusal(other ?? name, identity);
     return ofSubject ?? (wasHttp ? this.#refusal(HTTP_SENDER, identity) : null);
   }
 

@@ -5,7 +5,7 @@
 import { AGENT_PREFIX, agentAddress, CAPABILITY_PREFIX } from '../topics/topic.js';
 import type { Grant } from './grant.js';
 import type { Identity } from './identity.js';
-import { NameSet, TopicSet } from './pattern-sets.js';
+import { AgentSet, NameSet, TopicSet } from './pattern-sets.js';
 import { type Entry, entriesIn, type RightsFile } from './rights-file.js';
 
 /** Part of the directory. */
@@ -54,7 +54,7 @@ export class RightsSource {
     this.capabilities = new NameSet(this.list('capabilities'), agentId);
     this.quotas = new NameSet(this.list('quotas'), agentId);
     this.resolve = new NameSet(this.list('resolve'), agentId);
-    this.sendToAgents = new NameSet(this.list('send.agents'), agentId);
+    this.sendToAgents = new AgentSet(this.list('send.agents'), agentId);
     this.sendToCapabilities = new NameSet(this.list('send.capabilities'), agentId);
   }
 

@@ -108,7 +108,8 @@ export function showMissing(missing: Iterable<string>): string {
   return names.join(', ');
 }
 
-const CONTROL = /[\p{Cc}\u2028\u2029]/gu;
+/** With the characters that reorder the text around them. */
+const CONTROL = /[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu;
 const NAMED: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
 
 /** Escapes control characters as `\n` or `\u001b`, so that the text stays on one line and moves no cursor. */

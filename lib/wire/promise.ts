@@ -16,6 +16,7 @@ export function promiseNameFrom(f: Fields): string {
 /** `ResolveOptions` explains each to users. */
 export const RESOLVE_OPTIONS = {
   tenant: text((f, name) => nameFrom(f, name, MAX_TENANT)),
+  allTenants: flag,
   ttl: required(count(1, MAX_SLEEP), DEFAULT_TTL),
   waitForWorker: flag,
 };
@@ -37,7 +38,9 @@ export interface ResolveCall extends Values<typeof RESOLVE> {
 }
 
 export function resolveCallFrom(f: Fields, body?: Body): ResolveCall {
-  return readResolve(f, { call: 'resolve', body: body ?? f.refuse('data', 'given') }) as ResolveCall;
+  const call = readResolve(f, { call: 'resolve', body: body ?? f.refuse('data', 'given') }) as ResolveCall;
+  if (call.allTenants && call.tenant !== undefined) f.refuse('allTenants', 'absent with a tenant');
+  return call;
 }
 
 /** The outcome of `resolve`. */

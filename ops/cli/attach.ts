@@ -1,10 +1,11 @@
 /** `flowbus attach` makes a coding agent or an A2A agent a worker. Its code is in `doors/attach/`. */
+
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
 import { agentIdProblem } from '../../lib/topics/topic.js';
 import type { AttachOptions } from '../doors/attach/worker.js';
 import { EXIT_HELP, type Exit } from './exit.js';
-import { parseCapability, parseCount, parseWait } from './options.js';
+import { allowPlainOption, parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { TOOL_KINDS } from './tool-kinds.js';
 
@@ -74,6 +75,7 @@ export function addAttach(program: Command, output: Output, done: (exit: Exit) =
     )
     .option('--timeout <duration>', 'how long a task may take, up to 24h (default: 1h)', parseWait)
     .option('--description <text>', 'what the agent does, for the directory')
+    .addOption(allowPlainOption())
     .addOption(
       new Option('--a2a <url>', 'the URL of an A2A agent or of its card, in place of a program')
         .argParser(parseUrl)

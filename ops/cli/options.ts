@@ -255,6 +255,10 @@ export function compressOption(what: string): Option {
   return new Option('--compress', `compress ${what} with deflate; the receiver gets it decompressed`);
 }
 
+export function allowPlainOption(): Option {
+  return new Option('--allow-plain', 'with --encryption-key-file, also run tasks that are not encrypted');
+}
+
 /** Adds the options that every outgoing message has. */
 export function addMessageOptions(command: Command): Command {
   return command

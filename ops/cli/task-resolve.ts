@@ -43,7 +43,7 @@ export async function resolvePromise(
   const payload = await encrypted(await encryptionOf(options), client, plain, context);
   // The request may go to a second broker of --url. The id makes that a repeat.
   const given = { ...options, capability, id: randomUUID() };
-  const query = queryOf(given, ['capability', 'agent', 'tenant', 'ttl', 'waitForWorker', 'id']);
+  const query = queryOf(given, ['capability', 'agent', 'tenant', 'allTenants', 'ttl', 'waitForWorker', 'id']);
   const answer = await client.ask<Resolution>(
     'POST',
     `/v1/promises/${encodeURIComponent(name)}`,

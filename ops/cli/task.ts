@@ -293,7 +293,8 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
       .argument('[name]', 'the name of the promise'),
   )
     .option('--agent <id>', 'the tasks of this agent get it, instead of a capability')
-    .option('--tenant <name>', "only this tenant's tasks get it")
+    .option('--tenant <name>', "only this tenant's tasks get it; without it, only tasks without a tenant do")
+    .option('--all-tenants', 'all tasks get it, whatever their tenant')
     .option('--ttl <duration>', 'how long the value stays, at most a year (default: 7d)', parseValueTtl)
     .option('--wait-for-worker', 'store it, even if no worker has served the target yet');
   add<PayloadOptions>(

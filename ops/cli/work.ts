@@ -12,7 +12,14 @@ import { checkCommand, type ShellCommand, shellCommand, whyBroken } from './comm
 import { type Ended, Executions, REJECTED } from './execution.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import type { EncodingChoice } from './input.js';
-import { type ClientOptions, compressOption, encodingOption, parseCapability, parseWait } from './options.js';
+import {
+  allowPlainOption,
+  type ClientOptions,
+  compressOption,
+  encodingOption,
+  parseCapability,
+  parseWait,
+} from './options.js';
 import type { Output } from './output.js';
 import { replyOf } from './reply.js';
 import { TaskWorker, withoutStack } from './task-worker.js';
@@ -28,6 +35,7 @@ interface WorkOptions extends ClientOptions {
   readonly input?: string;
   readonly encoding: EncodingChoice;
   readonly compress?: boolean;
+  readonly allowPlain?: boolean;
 }
 
 /** The exit code that postpones a task (EX_TEMPFAIL in sysexits.h). */
@@ -79,14 +87,24 @@ class ShellWorker {
 
   /** Serves tasks until the command cannot run any more. */
   serve(agent: Agent, capability: string, input: object | undefined): Promise<never> {
-    const { direct, concurrency, timeout, description, compress } = this.#options;
+    const { direct, concurrency, timeout, description, compress, allowPlain } = this.#options;
     const onTuned = (change: Tuned): void =>
       this.#worker.note(
         'tuned',
         change,
         `concurrency ${change.to}, was ${change.from}: ${WHY_TUNED[change.reason]}`,
       );
-    const service = { capability, direct, concurrency, onTuned, timeout, description, input, compress };
+    const service = {
+      capability,
+      direct,
+      concurrency,
+      onTuned,
+      timeout,
+      description,
+      input,
+      compress,
+      allowPlain,
+    };
     return this.#worker.serve(agent, service, (task) => this.#take(task, agent.maxMessage));
   }
 
@@ -217,6 +235,7 @@ export function addWork(program: Command, output: Output, done: (exit: Exit) => 
     .option('--input <file>', 'a JSON Schema of the payload, for the directory')
     .addOption(encodingOption())
     .addOption(compressOption('each result'))
+    .addOption(allowPlainOption())
     .addHelpText('after', EXAMPLES)
     .action(async (capability: string, _options: unknown, command: Command) => {
       done(await work(capability, command.optsWithGlobals<WorkOptions>(), output));

@@ -15,7 +15,7 @@ import { adminOf, pay } from './task-calls.js';
 export async function resolvePromise(
   context: ConnectionContext,
   client: ScheduleClient,
-  { to, name, body, tenant, ttl, token = randomUUID(), digest, waitForWorker }: ResolveCall,
+  { to, name, body, tenant, allTenants, ttl, token = randomUUID(), digest, waitForWorker }: ResolveCall,
 ): Promise<Resolution> {
   const { table, queries, maxPayload } = context;
   const target = splitTarget(to);
@@ -38,6 +38,7 @@ export async function resolvePromise(
     mailbox: to,
     name,
     tenant,
+    sparesTenants: tenant === undefined && !allTenants,
     owner: client.name,
     token,
     digest,

@@ -141,7 +141,7 @@ describe('encryption through a broker', () => {
   });
 
   it('covers all contents of a task, its subtask, its error and its second run', async () => {
-    await lab.work('echo', (task) => task.text());
+    await lab.work('echo', (task) => task.text(), { allowPlain: true, allowUnsigned: true });
     let hasFailed = false;
     await lab.work('assay', async (task) => {
       if (!hasFailed) {
@@ -269,9 +269,13 @@ describe('encryption through a broker', () => {
   });
 
   it('lets the command line answer a question, and read an error', async () => {
-    await lab.work('curious', async (task) => {
-      throw new Error(await task.ask<string>('why?'));
-    });
+    await lab.work(
+      'curious',
+      async (task) => {
+        throw new Error(await task.ask<string>('why?'));
+      },
+      { allowUnsigned: true },
+    );
     const run = new Command(
       ['--encryption-key-file', `${dir}/keys`, 'task', 'run', 'curious', '{}', '--id', 'asked'],
       url,
@@ -284,7 +288,7 @@ describe('encryption through a broker', () => {
   });
 
   it('tells a model behind flowbus mcp why its task has failed', async () => {
-    await lab.work('doomed', (task) => Promise.reject(new Error(task.text())));
+    await lab.work('doomed', (task) => Promise.reject(new Error(task.text())), { allowUnsigned: true });
     const env = { FLOWBUS_URL: url, FLOWBUS_ENCRYPTION_KEY_FILE: `${dir}/keys` };
     const window = await new McpWindow({ args: [FLOWBUS, 'mcp'], env }).open();
     try {

@@ -45,7 +45,7 @@ async function checkLimitThrough(urls: string[], crash: () => Promise<void>): Pr
   gate.resolve();
   await Promise.all(tasks.map((task) => task.result()));
   assert.deepEqual([begun.toSorted().join(''), most], ['abcdef', 2]);
-  await asker.resolve(TO, 'go', '');
+  await asker.resolve(TO, 'go', '', { allTenants: true });
   await Promise.all(waiting.map((task) => task.result()));
 }
 

@@ -69,7 +69,7 @@ export class Shop {
     assert.ok((await agent.budget(BUDGET.name))!.used > usedBefore);
 
     await this.#serveChat();
-    await agent.resolve(CHAT, 'typed', 'yes');
+    await agent.resolve(CHAT, 'typed', 'yes', { allTenants: true });
     assert.deepEqual((await (await this.#turn('open')).result()).json(), [['hello', 'edited'], ['deleted']]);
 
     await assert.rejects((await this.#label(1)).result(), { code: 'TASK_CANCELLED' });

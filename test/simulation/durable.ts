@@ -176,12 +176,12 @@ export async function resolvePromises(
     const name = `${move} ${at}`;
     await sleep(delay);
     for (const value of ['first', 'second']) {
-      const { duplicate } = await repeat(() => agent.resolve(to, `${task.id} ${name}`, value)).catch(
-        (error) => {
-          if (error.code === 'NAME_TAKEN' && value === 'second') return { duplicate: true };
-          throw error;
-        },
-      );
+      const { duplicate } = await repeat(() =>
+        agent.resolve(to, `${task.id} ${name}`, value, { tenant: task.tenant }),
+      ).catch((error) => {
+        if (error.code === 'NAME_TAKEN' && value === 'second') return { duplicate: true };
+        throw error;
+      });
       replays.onResolved(task.id, name, value, duplicate);
     }
   }

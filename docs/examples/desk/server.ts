@@ -53,7 +53,8 @@ async function draft(user: User, { text, revision }: { text: string; revision: n
 
 // A real server first checks the provider's signature. The webhook may come before the task waits for it.
 function webhook(_: User, { payment, status }: { payment: string; status: string }) {
-  return agent.resolve(refund, `payment/${payment}`, status);
+  // The provider knows no tenant, and its ids are unique.
+  return agent.resolve(refund, `payment/${payment}`, status, { allTenants: true });
 }
 
 const POSTS = new Map(Object.entries({ chat: send, regenerate, draft, webhook }));

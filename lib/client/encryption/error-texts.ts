@@ -12,6 +12,11 @@ const CONTEXT = 'error';
 const MESSAGE_BYTES = 600;
 const STACK_BYTES = 1400;
 
+export const PLAIN_TASK =
+  "The task is not encrypted. Submit it with the worker's encryptionKey, or let the worker pass allowPlain to work().";
+/** These quote nothing, and are meant for readers without the key. */
+const READABLE: readonly string[] = [...Object.values(REFUSALS), PLAIN_TASK];
+
 /** The broker writes these steps as JSON, around the worker's texts. */
 export const FAILURE_STEPS: readonly string[] = ['failed', 'interrupted', 'retry'];
 
@@ -22,7 +27,7 @@ interface Failure {
 
 /** Returns `text` itself if the agent sends plain payloads. */
 export function hideText(encryption: Encryption, text: string, most = MESSAGE_BYTES): string {
-  if (!encryption.encrypts || text === '' || Object.values(REFUSALS).includes(text)) return text;
+  if (!encryption.encrypts || text === '' || READABLE.includes(text)) return text;
   const room = new Uint8Array(most);
   const data = room.subarray(0, new TextEncoder().encodeInto(text, room).written);
   return PREFIX + toBase64(encryption.encrypt({ encoding: Encoding.text, data }, CONTEXT).data);

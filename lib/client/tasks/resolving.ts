@@ -12,8 +12,10 @@ import { startOf } from './starting.js';
 
 /** Options of `agent.resolve()`. */
 export interface ResolveOptions {
-  /** Only this tenant's tasks get the value. Without it, the tasks of all tenants do. */
+  /** Only this tenant's tasks get the value. Without it, only the tasks without a tenant do. */
   tenant?: string | undefined;
+  /** All tasks get the value, whatever their tenant. */
+  allTenants?: boolean | undefined;
   /** Milliseconds for which the value stays, for tasks that wait later. The default is 7 days, and the maximum a year. */
   ttl?: number | undefined;
   /** Stores the value even if no worker has served the target yet. */

@@ -19,6 +19,7 @@ from ._line import Event
 from ._model_answers import AnswerStore
 from ._model_call import ModelCall, Route
 from ._quotas import Quota, check_quota
+from ._secrets import remember_credentials
 from ._spending import Spending
 from ._threads import line_loop, on_line, wait
 
@@ -151,6 +152,7 @@ def _transport(httpx: Any) -> Any:
 
         async def handle_async_request(self, request: Any) -> Any:
             await request.aread()
+            remember_credentials(request.headers.items())
             call, status, headers = await on_line(self._clients.start)(self._route, request)
             return httpx.Response(status, headers=headers, stream=Body(call))
 

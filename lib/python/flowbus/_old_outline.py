@@ -13,7 +13,15 @@ from ._actions import digest_of
 from ._identity import field_at, is_from_model, items_of, schemas_of
 from ._line import Event
 from ._model_formats import ModelRequest
-from ._secrets import masked
+
+# What was masked before the stored digests were made, so it must not change.
+_SECRETS = re.compile(
+    r"(://[^\s/:@]*:)[^\s/@]+(?=@)"
+    r"""|([?&][\w-]*(?:key|token|secret|password|sig|signature)=)[^\s&"']+"""
+    r"|(\bBearer (?=[a-z]*[\d_.-]+\w)|\bauthorization: ?Basic |\bapi-key: ?)[\w.~+/=-]+"
+    r"""|((?:api.?key|authorization|password|secret|_token)["']?(?:: ?|=)["'])[^"']+""",
+    re.IGNORECASE,
+)
 
 _PACKAGING = ("type", "role", "cache_control", "cachePoint", "detail", "annotations", "status")
 _MONTH = "(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*"
@@ -52,7 +60,7 @@ def outline_of(request: ModelRequest, step: str) -> Event:
         "turn": turn,
         "model": request.model,
         "user_with_dates": digest_of(user),
-        "user": digest_of(_TIMES.sub("", masked(user))),
+        "user": digest_of(_TIMES.sub("", _SECRETS.sub(r"\1\2\3\4***", user))),
         "system": digest_of(_TIMES.sub("", system)),
     }
 

@@ -33,6 +33,7 @@ async def resolve(
     data: object,
     *,
     tenant: str | None = None,
+    all_tenants: bool = False,
     ttl: float | None = None,
     wait_for_worker: bool = False,
 ) -> Resolution:
@@ -42,7 +43,8 @@ async def resolve(
 
     Args:
         data: At most 60 KiB.
-        tenant: Only this tenant's tasks get the value. Without it, the tasks of all tenants do.
+        tenant: Only this tenant's tasks get the value. Without it, only the tasks without a tenant do.
+        all_tenants: All tasks get the value, whatever their tenant.
         ttl: Seconds for which the value stays. The default is 7 days, and the maximum a year.
         wait_for_worker: Stores the value even if no worker has served `to` yet.
     """
@@ -51,6 +53,7 @@ async def resolve(
         to=target_field(to),
         name=check.text("The name", name, MOST_NAME),
         tenant=None if tenant is None else check.text("tenant", tenant, 64),
+        allTenants=all_tenants is True,
         ttl=check.millis("ttl", ttl, _YEAR),
         token=secrets.token_hex(12),
         waitForWorker=bool(wait_for_worker),

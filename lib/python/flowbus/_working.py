@@ -16,6 +16,7 @@ from ._attempt import Attempt, Workplace, failed_step
 from ._consumers import MAX_PREFETCH, Begins, Consumer, Consumers, Job
 from ._content import Content, dumps
 from ._directory import Directory
+from ._encryption import Keyring
 from ._errors import FlowbusError
 from ._generics import Input, Result
 from ._line import Event
@@ -40,6 +41,7 @@ _TICKS_PER_CHECK = 6
 _DRAIN_PAUSE = 0.05
 # At the end of a program, its loop cancels the handlers before the bus closes. That takes less than this (s).
 _LEAVING = 1.0
+_PLAIN_TASK = "The task is not encrypted. Submit it with the worker's key, or pass allow_plain to work()."
 
 
 class Workers:
@@ -104,6 +106,7 @@ def work(
     timeout: float | None = ...,
     durable: bool = False,
     suspend_after: float | None = None,
+    allow_plain: bool = False,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
 ) -> Callable[[F], F]: ...
@@ -118,6 +121,7 @@ def work(
     timeout: float | None = ...,
     durable: bool = False,
     suspend_after: float | None = None,
+    allow_plain: bool = False,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
 ) -> Callable[[TypedHandler[Input, Result]], Callable[..., Any]]: ...
@@ -131,6 +135,7 @@ def work(
     timeout: float | None = 3600.0,
     durable: bool = False,
     suspend_after: float | None = None,
+    allow_plain: bool = False,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
 ) -> Callable[[Any], Any]:
@@ -148,6 +153,7 @@ def work(
             only waits. After a crash or a suspension it runs again from its first line. So put all that is
             slow, random or has effects into steps.
         suspend_after: A durable task leaves its worker when it has only waited for these seconds. Default 5.
+        allow_plain: A bus that encrypts also runs the tasks that are not encrypted. By default they fail.
         description: The directory shows what the agent does.
         input: The directory shows this JSON Schema, or that of a pydantic model. That checks nothing.
             Default: that of the declared input.
@@ -186,6 +192,8 @@ def work(
         handler = line.handler(function)
         new = _Worker(workers, name, declared, handler, size, seconds, suspend_after)
         worker = workers.by_name.setdefault(name, new)
+        if worker is new or worker.may_change_to(handler):
+            worker.needs_key = line.keys.encrypts and allow_plain is not True
         if worker is new:
             line.soon(lambda: worker.start(offer))
         elif worker.may_change_to(handler):
@@ -210,6 +218,7 @@ class _Worker:
         suspend_after: float | None,
     ) -> None:
         self.attempts: set[Attempt] = set()
+        self.needs_key = True
         self._owner, self._name, self._handler, self._line = owner, name, handler, owner.calls.line
         self._declared = declared
         slots, pieces = Slots(concurrency, self._fit), PieceWindow(owner.calls)
@@ -329,14 +338,17 @@ class _Worker:
 
     async def _handle(self, attempt: Attempt, content: Content) -> object:
         task, declared = Task(attempt, content), self._declared
+        if self.needs_key and not task.encrypted:
+            # Its asker could not read an encrypted error.
+            raise _refuse(attempt, FlowbusError("FORBIDDEN", _PLAIN_TASK), Keyring(None))
+        if self.needs_key:
+            _ = task.payload  # Anybody can send bytes that only look encrypted. They raise CANNOT_DECRYPT.
         if declared._input is not None:
             try:
                 task._checked = await attempt.checked("input", declared._input, content)
             except FlowbusError as error:
                 if error.code == "SCHEMA_MISMATCH":
-                    # The input may fit the schema of another worker, so the broker lets those try first.
-                    last = failed_step(error, self._line.keys) | {"final": True, "misfit": True}
-                    attempt.stop(error, last)
+                    _refuse(attempt, error, self._line.keys)
                 raise
         if attempt.durable is not None:
             attempt.durable.idleness.after_turn = self._handler.after_turn
@@ -390,3 +402,9 @@ class _Worker:
             for child, mailbox in list(parent.open_children.items()):
                 if mailbox == self._mailbox and len(self.attempts) < self._place.slots.wanted:
                     await parent.take_child(child)
+
+
+def _refuse(attempt: Attempt, error: FlowbusError, keys: Keyring) -> FlowbusError:
+    """Another worker may take the input, so the broker lets those try first."""
+    attempt.stop(error, failed_step(error, keys) | {"final": True, "misfit": True})
+    return error

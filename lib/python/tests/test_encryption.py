@@ -87,7 +87,7 @@ async def test_a_task_without_its_key_fails_and_runs_again_with_it(url, name):
                 await task.result()
             assert "CANNOT_DECRYPT" in task.record.error["message"]
         async with flowbus.connect(url, encryption_key=[OLD, NEW]) as worker, flowbus.connect(url) as keyless:
-            worker.work(name)(lambda task: task.data)
+            worker.work(name, allow_plain=True)(lambda task: task.data)
             await task.retry()
             assert (await task.result()).data == "secret"
             with pytest.raises(flowbus.FlowbusError, match="CANNOT_DECRYPT"):

@@ -53,3 +53,14 @@ async def test_a_task_waits_for_work_while_a_subscription_gets_the_messages_behi
         payer.work()(lambda task: "paid")
         assert (await task.result()).data == "paid"
         assert heard == ["hello"]
+
+
+async def test_a_worker_with_a_key_runs_a_plain_task_only_if_it_allows_that(url, name):
+    async with flowbus.connect(url, encryption_key=os.urandom(32)) as worker, flowbus.connect(url) as bus:
+        ran = []
+        worker.work(name)(lambda task: ran.append("strict"))
+        worker.work(f"{name}-open", allow_plain=True)(lambda task: ran.append("open"))
+        with pytest.raises(FlowbusError, match="The task is not encrypted"):
+            await (await bus.task(capability(name), wait_for_worker=True)).result()
+        await bus.task(capability(f"{name}-open"), wait_for_worker=True)
+        assert await until(lambda: ran) == ["open"]

@@ -27,8 +27,9 @@ async def test_a_task_gets_the_first_value_of_its_tenant_before_or_after(url, na
         async def work(task):
             return await asyncio.gather(task.promise("early"), task.promise(long, timeout=3600))
 
-        assert not (await bus.resolve(to, "early", {"n": 1})).duplicate
-        assert (await bus.resolve(to, "early", {"n": 1})).duplicate
+        assert not (await bus.resolve(to, "early", {"n": 1}, all_tenants=True)).duplicate
+        assert (await bus.resolve(to, "early", {"n": 1}, all_tenants=True)).duplicate
+        await bus.resolve(to, long, "for tasks without a tenant")
         task = await bus.task(to, 1, tenant="acme")
         await suspended(task, "promise")
         await bus.resolve(to, long, "foreign", tenant="zeta")

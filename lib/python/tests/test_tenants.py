@@ -57,7 +57,7 @@ async def test_a_handler_frees_its_place_for_a_promise_and_waits_to_get_it_back(
 
         if task.data == "waits":
             return await task.step("wait", wait)
-        await bus.resolve(capability(name), "paid", "value")
+        await bus.resolve(capability(name), "paid", "value", all_tenants=True)
         await until(lambda: refusals)
         log.append("resolver")
 

@@ -13,6 +13,7 @@ export interface AttachOptions extends ClientOptions {
   readonly concurrency?: number;
   readonly timeout?: number;
   readonly description?: string;
+  readonly allowPlain?: boolean;
   readonly a2a?: URL;
   readonly a2aTokenFile?: string;
   readonly a2aHeader?: string;
@@ -70,8 +71,8 @@ export function attach(
     const attached = create({ agent, output, note, giveUp: (error) => serving.giveUp(error) });
     created = attached;
     const found = await attached.start();
-    const { concurrency, timeout, description = found?.description } = options;
-    const service = { capability, direct: true, concurrency, timeout, description };
+    const { concurrency, timeout, allowPlain, description = found?.description } = options;
+    const service = { capability, direct: true, concurrency, timeout, description, allowPlain };
     return serving.serve(agent, service, (task) => take(attached, task, serving));
   };
   // The name stays the same after a restart, so that askers and sessions find the worker again.

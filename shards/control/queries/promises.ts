@@ -10,6 +10,8 @@ export const resolve = object({
   mailbox: text,
   name: text,
   tenant: orNothing(text),
+  /** See `ValueState`. */
+  sparesTenants: orNothing(flag),
   owner: text,
   token: text,
   digest: orNothing(count),

@@ -2,6 +2,7 @@
  * Brings the values of promises to the tasks that wait for them. A worker begins a wait with a checkpoint. The home ends
  * it with another, which holds a copy of the value. So a task that has its value no longer depends on the stored one.
  */
+import { FlowbusError } from '../../../lib/errors.js';
 import { insideOf } from '../../../lib/security/admin-rights.js';
 import { RESOLVED } from '../../../lib/wire/checkpoint-names.js';
 import type { Resolution } from '../../../lib/wire/promise.js';
@@ -42,10 +43,26 @@ export class Promises implements PromiseHooks, ValueListener {
   }
 
   async resolve(query: Query<'resolve'>): Promise<Resolution> {
-    const { mailbox, name, tenant, owner, token, digest, ttl, body } = query;
+    const { mailbox, name, tenant, sparesTenants, owner, token, digest, ttl, body } = query;
     const { home, now: at } = this.#host.servedIndex(mailbox);
     if (home.isUnserved && !query.waitForWorker) throw neverServed(mailbox);
-    const state = { group: groupOf(tenant), name, owner, token, digest, at, expiresAt: at + ttl };
+    const state = {
+      group: groupOf(tenant),
+      name,
+      sparesTenants,
+      owner,
+      token,
+      digest,
+      at,
+      expiresAt: at + ttl,
+    };
+    const waits = [...this.waits.for(home, state)];
+    // The value would be confirmed, and reach none of the tasks that its sender has in mind.
+    if (sparesTenants && waits.length > 0 && waits.every(({ task }) => task.record.tenant !== undefined))
+      throw new FlowbusError(
+        'BAD_OPTION',
+        `Only tasks of tenants wait for the promise ${name}. Pass the tenant that the value is for, or allTenants.`,
+      );
     const data = Buffer.from(body.data, 'base64');
     const first = await this.values.add(home, state, { encoding: body.encoding, data });
     return { duplicate: first.token !== token || first.owner !== owner, expiresAt: first.expiresAt };
@@ -135,7 +152,8 @@ export class Promises implements PromiseHooks, ValueListener {
   }
 }
 
-/** A value counts if it has not expired before the wait, and has come by its timeout. */
-function endsWait(value: ValueState, { at, until }: PromiseWait): boolean {
+/** A value counts if it is meant for the task, has not expired before the wait, and has come by its timeout. */
+function endsWait(value: ValueState, { task, at, until }: PromiseWait): boolean {
+  if (value.sparesTenants && task.record.tenant !== undefined) return false;
   return at < value.expiresAt && (until === null || value.at <= Math.max(at, until));
 }

@@ -30,6 +30,8 @@ export interface ValueState {
   /** The agent that has resolved the promise. */
   readonly owner: string;
   readonly token?: string | undefined;
+  /** Only tasks without a tenant get it. Up to 0.5.0, each value without a tenant was for all. */
+  readonly sparesTenants?: boolean | undefined;
   /** For an encrypted value. */
   readonly digest?: number | undefined;
   readonly at: number;
@@ -237,7 +239,15 @@ export class Values {
   }
 }
 
-function checkSameValue({ state, entry }: StoredValue, { digest }: ValueState, again: Body): void {
+function checkSameValue(
+  { state, entry }: StoredValue,
+  { digest, sparesTenants }: ValueState,
+  again: Body,
+): void {
+  if (state.sparesTenants && !sparesTenants)
+    throw nameTaken(
+      `The promise ${state.name} has a value that is not for all tenants, from ${state.owner}.`,
+    );
   const first = bodyOf(entry);
   const areEncrypted = [first, again].every(({ encoding, data }) => isEncrypted(encoding, data));
   if (areEncrypted ? isSameDigest(state.digest, digest) : isSameContent(first, again)) return;

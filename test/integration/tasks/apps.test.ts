@@ -120,7 +120,7 @@ describe('An application', function () {
       };
       const child = capability<string, string>(`${job.capability}-child`);
       const both = await instance('shop', keys);
-      await both.work(child, (task) => task.data);
+      await both.work(child, (task) => task.data, { allowUnsigned: true });
       await both.work(
         job,
         async (task) => `${task.verified} ${await answerOf(task.subtask(child, task.data))}`,

@@ -334,11 +334,15 @@ describe('asking for tasks', function () {
     await closeAgents();
     asker = await joinAsker({ signingKey: ofAsker.privateKey, trustedKeys });
     worker = await joinWorker({ signingKey: ofWorker.privateKey, trustedKeys });
-    await worker.work(capability, async (task) => {
-      task.write('hello');
-      await task.ask('?');
-      return task.verified;
-    });
+    await worker.work(
+      capability,
+      async (task) => {
+        task.write('hello');
+        await task.ask('?');
+        return task.verified;
+      },
+      { allowUnsigned: true },
+    );
     const task = await asker.task(to, 'x', { onQuestion: (question) => question.verified });
     const steps = await stepsOf(task);
     assert.deepEqual(

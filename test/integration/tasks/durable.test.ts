@@ -116,7 +116,7 @@ describe('A durable task', function () {
           got.push(await task.step(`v${i}`, () => (task.attempt === 1 ? value : 'again')));
         if (task.attempt === 1) throw new Error('Once more.');
       };
-      await work(handler, {}, { encryptionKey: randomBytes(32), signingKey: privateKey });
+      await work(handler, { allowPlain: true }, { encryptionKey: randomBytes(32), signingKey: privateKey });
       const task = await submit(RETRY);
       await until('its end', async () => (await task.refresh()).state === 'done');
       assert.deepEqual(got, [...values, ...values]);

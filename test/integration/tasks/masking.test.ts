@@ -46,6 +46,15 @@ describe('an error that quotes an API key', () => {
     assert.deepEqual(filesWith(KEY, dataDir), []);
   });
 
+  it('is masked if the handler has sent that key with task.fetch', async () => {
+    const headers = { 'x-api-key': 'known-from-its-request' };
+    await worker.work('vendor', async (task) => {
+      await task.fetch(`${node.url.replace('ws', 'http')}/healthz`, { headers });
+      throw new Error(`${headers['x-api-key']} is wrong`);
+    });
+    await assert.rejects((await asker.task({ capability: 'vendor' }, 'x')).result(), /: \*{3} is wrong/);
+  });
+
   it('is masked in a dead letter', async () => {
     await worker.subscribe('jobs', fail, { group: 'callers', maxAttempts: 1 });
     await asker.publish('jobs', 'x', { assured: true });

@@ -250,11 +250,12 @@ describe('A clean-up', function () {
       await task.ask('Go on?');
     };
     const first = await agent({ encryptionKey: old, signingKey: privateKey });
-    await first.work(job, handler, DURABLE);
+    const options = { ...DURABLE, allowPlain: true };
+    await first.work(job, handler, options);
     const task = await submit();
     await until('a suspension', async () => (await task.refresh()).suspended !== undefined);
     await first.close();
-    await (await agent({ encryptionKey: [next, old] })).work(job, handler, DURABLE);
+    await (await agent({ encryptionKey: [next, old] })).work(job, handler, options);
     await task.send('');
     await cancelAtQuestion(task);
     await serveUndo(await agent({ encryptionKey: [next, old], trustedKeys: { [first.agentId]: publicKey } }));

@@ -100,11 +100,19 @@ describe('A task that waits', function () {
     it("gets its tenant's value or one for all tenants, and never another tenant's", async () => {
       await work(peek);
       await agent.resolve(to, 'own', 'of acme', { tenant: 'acme' });
-      await agent.resolve(to, 'shared', 'of all');
+      await agent.resolve(to, 'shared', 'of all', { allTenants: true });
+      await agent.resolve(to, 'plain', 'of none');
       const got = (name: string) =>
         Promise.all(['acme', 'zeta', undefined].map((tenant) => resultOf(submit(name, { tenant }))));
       assert.deepEqual(await got('own'), ['of acme', 'TIMEOUT', 'TIMEOUT']);
       assert.deepEqual(await got('shared'), ['of all', 'of all', 'of all']);
+      assert.deepEqual(await got('plain'), ['TIMEOUT', 'TIMEOUT', 'of none']);
+    });
+
+    it('refuses a value without a tenant while only tasks of tenants wait', async () => {
+      await work(byInput);
+      await untilSuspended(await submit('paid', { tenant: 'acme' }));
+      await assert.rejects(agent.resolve(to, 'paid', 'yes'), { code: 'BAD_OPTION', message: /allTenants/ });
     });
 
     it('keeps its value beyond the ttl, also while no worker runs it', async () => {
@@ -114,7 +122,7 @@ describe('A task that waits', function () {
       await untilSuspended(task);
       await first.close();
       await agent.resolve(to, 'paid', 'first', { ttl: 1 });
-      await until('the expiry', async () => !(await agent.resolve(to, 'paid', 'second')).duplicate);
+      await until('the expiry', async () => (await outcomeOf(agent.resolve(to, 'paid', 'second'))) === 'ok');
       await work(handler);
       await untilSuspended(task, 'answer');
       await task.answer('no');

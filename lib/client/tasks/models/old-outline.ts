@@ -3,10 +3,13 @@
  * steps. This computes its digests of a request.
  */
 
-import { masked } from '../../masking.js';
 import { digestOf } from '../digest.js';
 import { isFromModel, itemsOf, schemaOf } from './identity.js';
 import type { Json, ModelRequest } from './request.js';
+
+/** What was masked before the stored digests were made, so it must not change. */
+const SECRETS =
+  /(:\/\/[^\s/:@]*:)[^\s/@]+(?=@)|([?&][\w-]*(?:key|token|secret|password|sig|signature)=)[^\s&"']+|(\bBearer (?=[a-z]*[\d_.-]+\w)|\bauthorization: ?Basic |\bapi-key: ?)[\w.~+/=-]+|((?:api.?key|authorization|password|secret|_token)["']?(?:: ?|=)["'])[^"']+/gi;
 
 export interface Outline {
   readonly step: string;
@@ -55,7 +58,10 @@ export function outlineOf({ json, model, format }: ModelRequest, step: string): 
   const instructions = [json.system, json.instructions, json.systemInstruction, items.filter(isSystem)];
   if (format.startsWith('embed')) instructions.push(json.dimensions);
   const system = digestOf((textOf(instructions) + fieldsOfAnswer(json)).replace(TIMES, ''));
-  const [userWithDates, undated] = [digestOf(user), digestOf(masked(user).replace(TIMES, ''))];
+  const [userWithDates, undated] = [
+    digestOf(user),
+    digestOf(user.replace(SECRETS, '$1$2$3$4***').replace(TIMES, '')),
+  ];
   return { step, format, turn, model, userWithDates, user: undated, system };
 }
 

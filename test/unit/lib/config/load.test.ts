@@ -55,6 +55,20 @@ describe('configuration', () => {
     }
   });
 
+  it("refuses a secret's file with quotes or a name, and does not show its text", () => {
+    const path = join(dir, 'quoted');
+    for (const saved of [
+      `"${SECRET}"\n`,
+      `'${SECRET}'`,
+      `SECRET=${SECRET}`,
+      `export AUTH_SECRET="${SECRET}"`,
+    ]) {
+      writeFileSync(path, saved);
+      const message = refused({ flags: { authSecretFile: path } });
+      assert.ok(message.includes('keep only the secret') && !message.includes(SECRET), message);
+    }
+  });
+
   it('keeps the spaces of a secret that would be too short without them', () => {
     const secret = `${'x'.repeat(31)} `;
     assert.deepEqual(authSecretsOf(loadConfig({ flags: { authSecret: secret } })), [secret]);

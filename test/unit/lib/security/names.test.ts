@@ -94,9 +94,9 @@ describe('a revocation', () => {
     return table.refusal(identityOf({ sub: ANN, iat, exp: 1 }, name, { ...MANY, fromProvider })) !== null;
   }
 
-  it('holds for all agents of a subject, or for one agent', () => {
+  it('holds for all agents of a subject, under any of their names', () => {
     const refused = (revoked: string) => [one, two].filter((name) => refuses(revoked, name, before - 1));
-    assert.deepEqual([ANN, one, 'one'].map(refused), [[one, two], [one], []]);
+    assert.deepEqual([ANN, one, 'one'].map(refused), [[one, two], [one, two], []]);
   });
 
   it("covers the minute by which a provider's clock may be ahead, but not for other tokens", () => {

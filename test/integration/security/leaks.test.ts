@@ -1,0 +1,81 @@
+/** What a key, a denial or a revocation is meant to keep out stays out. */
+import assert from 'node:assert/strict';
+import { generateKeyPairSync, randomBytes } from 'node:crypto';
+import { parseGrant } from '../../../lib/security/grant.js';
+import { escapeControl } from '../../../lib/telemetry/format.js';
+import type { RunningNode } from '../../../shards/processes/primary.js';
+import { JsonClient } from '../../support/json-client.js';
+import { tempDir } from '../../support/temp-dir.js';
+import { until } from '../../support/until.js';
+import { closeAgents, join } from '../broker/node.js';
+import { Command } from '../cli/run.js';
+import { ADMIN, joinWith, startSecured, tokenFor } from './secured.js';
+
+describe('a broker with manyAgents', () => {
+  let node: RunningNode;
+
+  before(async () => {
+    node = await startSecured({ shards: 2, dataDir: tempDir('leaks'), manyAgents: true });
+  });
+  afterEach(closeAgents);
+  after(() => node.stop());
+
+  const { publicKey, privateKey } = generateKeyPairSync('ed25519');
+  const encryptionKey = randomBytes(32);
+  for (const [option, ofWorker, ofAsker] of [
+    ['allowPlain', { encryptionKey }, { encryptionKey }],
+    ['allowUnsigned', { trustedKeys: { friend: publicKey } }, { signingKey: privateKey }],
+  ] as const)
+    it(`has a worker with ${Object.keys(ofWorker)} run a stranger's task only with ${option}`, async () => {
+      const ran: string[] = [];
+      const worker = (await joinWith(node, 'worker', ADMIN, ofWorker)).on('error', () => {});
+      await worker.work(`strict-${option}`, (task) => void ran.push(`strict for ${task.from}`));
+      await worker.work(`open-${option}`, (task) => void ran.push(`open for ${task.from}`), {
+        [option]: true,
+      });
+      const [friend, stranger] = [
+        await joinWith(node, 'friend', ADMIN, ofAsker),
+        await joinWith(node, 'stranger', ADMIN),
+      ];
+      const refused = await stranger.task({ capability: `strict-${option}` }, 'pay');
+      await assert.rejects(refused.result(), { code: 'TASK_FAILED', message: new RegExp(option) });
+      await (await friend.task({ capability: `strict-${option}` }, 'pay')).result();
+      await stranger.task({ capability: `open-${option}` }, 'pay');
+      await until('the second task', () => ran.length === 2);
+      assert.deepEqual(ran, ['strict for friend', 'open for stranger']);
+    });
+
+  it('denies each name of a subject with one of them', async () => {
+    const vault = await joinWith(node, 'vault', ADMIN, { agentId: 'innocent' });
+    const clerk = await joinWith(node, 'clerk', ADMIN, { agentId: 'clerk-0' });
+    for (const one of [vault, clerk]) one.on('message', () => 'open');
+    const scraper = await joinWith(node, 'scraper', { send: { agents: ['*', '!vault'] } });
+    await assert.rejects(scraper.request(vault.agentId, ''), { code: 'FORBIDDEN_TOPIC' });
+    assert.equal((await scraper.request(clerk.agentId, '')).text(), 'open');
+  });
+
+  it('revokes each name of a subject with one of them', async () => {
+    const token = await tokenFor('thief', ADMIN);
+    const { agentId } = (await join(node.url, { token, agentId: 'thief-0' })).on('disconnect', () => {});
+    const revoke = new Command(['revoke', agentId, '--token', await tokenFor('operator', ADMIN)], node.url);
+    assert.equal(await revoke.exit(), 0, revoke.err);
+    for (const name of ['thief', 'thief-1'])
+      await assert.rejects(join(node.url, { token, agentId: name }), { code: 'TOKEN_REVOKED' });
+  });
+
+  it('names a JSON client that brings only its token', async () => {
+    const client = await JsonClient.join(node.url, { token: await tokenFor('script', ADMIN) });
+    assert.match(client.all('welcome')[0].agentId as string, /^guest-.*~[0-9a-f]{16}$/);
+    await client.leave();
+  });
+});
+
+describe('text that only looks right', () => {
+  it('is refused as a pattern, if the braces of the own name are missing', () => {
+    assert.throws(() => parseGrant({ publish: ['!private.$agentId'] }, 'flowbus'), /is replaced/);
+  });
+
+  it('is escaped on a terminal, if it reorders its line', () => {
+    assert.equal(escapeControl('pay\u202e09'), 'pay\\u202e09');
+  });
+});
