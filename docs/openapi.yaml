@@ -3099,7 +3099,7 @@ components:
       properties:
         name:
           type: string
-          description: The `agentId` that the token gets by itself, or `http` if it has no `sub`.
+          description: The `agentId` that the token gets by itself, or `http` without a token.
         owner: { type: string, description: The owner of its ids and conversations. Absent if that is `name`. }
         node: { type: string, description: The node that responded. }
         clustered: { type: boolean, description: 'Whether the node has a mesh port, and so serves `listNodes`.' }
@@ -3115,7 +3115,7 @@ components:
         token:
           type: object
           description: Present with `explain=true`.
-          required: [subject, name, grant, entries, isUnlimited]
+          required: [subject, name, grant, entries]
           properties:
             subject: { type: [string, 'null'] }
             name: { type: string }
@@ -3131,9 +3131,6 @@ components:
                 properties:
                   place: { type: string, description: 'Where it stands in the file, such as `claims.groups.red`.' }
                   grant: { $ref: '#/components/schemas/Grant' }
-            isUnlimited:
-              type: boolean
-              description: Whether neither the token nor the rights file limits the client.
     Grant:
       type: object
       description: Rights such as `publish`, `subscribe` and `admin`, as `guides/security.md` describes them.

@@ -1,6 +1,6 @@
 /** Connects a shard to its clients through one HTTP server, whose requests may become WebSockets. */
 import { isOwnUserOnly } from '../lib/config/secrets.js';
-import { identityOf, termsOf, wantsGrants } from '../lib/security/identity.js';
+import { identityOf, termsOf } from '../lib/security/identity.js';
 import { namesIn } from '../lib/security/name-offer.js';
 import type { TokenClaims } from '../lib/security/token.js';
 import { avroControl } from '../lib/wire/avro.js';
@@ -59,7 +59,6 @@ export function connectionContext(
     helloTimeout: config.helloTimeout,
     heartbeatInterval: config.heartbeatInterval,
     ownUserOnly: isOwnUserOnly(config),
-    wantsGrants: wantsGrants(config),
     archiveAge: config.archiveAge,
     gate: new Gate({
       host: config.host,
@@ -104,8 +103,11 @@ function tokenCheck(
   return async (token, agentId) => {
     try {
       const claims = await verify(token);
-      const identity = identityOf(claims, agentId, termsOf(token!, config));
-      if (identity.needsGrant) await guard.admit(identity);
+      const identity = {
+        ...identityOf(claims, agentId, termsOf(token!, config)),
+        signer: tokens.signers.of(token!),
+      };
+      await guard.admit(identity);
       return tokens.accepted(identity);
     } catch (error) {
       // A client learns its name from a refusal. Its token is good, so no alert should count it.

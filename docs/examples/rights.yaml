@@ -1,7 +1,5 @@
 # Two teams share one bus. An agent gets the rights of all entries that match it.
 agents:
-  '*': {} # Without this entry, an agent that no other entry matches may do everything.
-
   'red-*':
     publish: ['red.**', 'lobby.${agentId}']
     subscribe: ['red.**', 'lobby.*']

@@ -20,8 +20,7 @@ export async function connectNamed<A extends { close(): Promise<void> }>(
   connect: (options: ConnectOptions) => Promise<A>,
 ): Promise<A> {
   const source = options?.token;
-  const isNameless = typeof source === 'string' && subjectIn(source) === undefined;
-  if (source === undefined || source === null || isNameless) return connect(options);
+  if (source === undefined || source === null) return connect(options);
   let token = typeof source === 'string' ? source : '';
   let isUnspent = false;
   const fetchToken = async (): Promise<string> => {

@@ -18,7 +18,14 @@ import { misreadingOf } from './misreadings.js';
 import { nearest } from './nearest.js';
 import { Problems } from './problems.js';
 import { removalOf } from './removed.js';
-import { isOld, needsTokens, SECRET_NAMES, type SecretName, type SecretPaths } from './secrets.js';
+import {
+  hasPublicKeys,
+  isOld,
+  needsTokens,
+  SECRET_NAMES,
+  type SecretName,
+  type SecretPaths,
+} from './secrets.js';
 import { parseYaml, YamlError } from './yaml-file.js';
 
 export interface ConfigSources {
@@ -381,7 +388,8 @@ function checkProvider(config: BrokerConfig, origins: ReadonlyMap<ConfigName, st
     if (origins.has(name)) throw bad(`${origins.get(name)}: ${problem}`);
   };
   if (tokenAudience === undefined) {
-    refuse('issuer', 'a provider signs tokens for other services too; set --token-audience');
+    for (const name of hasPublicKeys(config) ? (['issuer', 'jwksFile', 'jwksUrl'] as const) : [])
+      refuse(name, 'these keys may sign tokens for other services too; set --token-audience');
     if (config.otherAudiences.length > 0) refuse('otherAudiences', 'set --token-audience too');
   }
   if (issuer.length > 0) refuse('tokenIssuer', '--issuer checks iss already; give only one of them');

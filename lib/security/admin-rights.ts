@@ -68,10 +68,8 @@ export class AdminRights {
 
   /** Why the client may not act in this area at all, or null if it may. Its `scope` may still limit the topics. */
   refusal(area: AdminArea, action: AdminAction): string | null {
-    const { identity, sources, needsTokens } = this.#rights;
+    const { sources } = this.#rights;
     const deed = DEEDS[area][action];
-    if (sources.length === 0 && needsTokens)
-      return `${identity.name} may not ${deed}. Its token or the rights file must grant admin, as "flowbus token --admin" does.`;
     const source = sources.find((one) =>
       area === 'cluster' ? !allowsEverywhere(one, action) : adminTopics(one, action).every(isDenial),
     );

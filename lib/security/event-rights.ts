@@ -10,7 +10,6 @@ import type { Rights, RightsSource } from './rights.js';
  * pattern could express a right such as `_agent.red-*`. So each event must pass the test too.
  */
 export function eventFilter(rights: Rights): (pattern: string) => boolean {
-  if (rights.sources.length === 0) return () => !rights.needsTokens;
   const filters = rights.sources.map(filterOf);
   return (pattern) => filters.every((allows) => allows(pattern));
 }

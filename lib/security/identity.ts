@@ -12,21 +12,18 @@ const YEAR_5000 = 95_617_584_000;
 
 /** Plain data, so that it can move to another shard with its session. */
 export interface Identity {
-  /** The agentId: see `nameOf`. Over HTTP it is `http` if the token has no subject. */
+  /** The agentId: see `nameOf`. Over HTTP it is `http` without a token. */
   readonly name: string;
   /** See `ownerFor`. */
   readonly owner?: string | undefined;
-  /** The token's `sub`, if it has one. The rights file and revocations know the client by it. */
+  /** The token's `sub`. The rights file and revocations know the client by it. */
   readonly subject?: string;
   /** The claims of the token, which this or a later rights file can match. The longest token bounds them. */
   readonly claims?: Readonly<Record<string, unknown>>;
   /** The token itself looks like a provider's: see `isFromProvider`. This widens the tolerance for clocks. */
   readonly fromProvider?: boolean;
-  /**
-   * The settings say that a provider has signed the token: see `termsOf`. It gets nothing without rights of its own
-   * or an entry, and it ends when it expires. No field of a token can switch this off.
-   */
-  readonly needsGrant?: boolean;
+  /** Names the broker's secret that has signed the token, see shards/security/signers.ts. Absent for a public key. */
+  readonly signer?: string | undefined;
   /** The token's rights claim. Null without one. */
   readonly grant: Grant | null;
   /** The token's `iat` and `exp`, in seconds since the Unix epoch. Null if it has none. */
@@ -37,25 +34,12 @@ export interface Identity {
 /** How a broker reads one token. */
 export interface Terms extends Naming {
   readonly rightsClaim?: string | undefined;
-  readonly needsGrant?: boolean;
-}
-
-type Settings = Omit<Terms, 'needsGrant' | 'fromProvider'> & {
-  readonly issuer?: readonly string[] | undefined;
-};
-
-/** Whether the settings say that the public keys are those of a provider, which knows many people. */
-export function wantsGrants({ issuer, rightsClaim }: Settings): boolean {
-  return (issuer ?? rightsClaim) !== undefined;
 }
 
 /** The terms for a verified token. Only the broker's own secret verifies HS256. */
-export function termsOf(token: string, config: Settings): Terms {
-  const { agentNameClaim, manyAgents, rightsClaim } = config;
-  const isOwn = headerIn(token).alg === 'HS256';
-  const needsGrant = !isOwn && wantsGrants(config);
-  const fromProvider = !isOwn && isFromProvider(token);
-  return { agentNameClaim, manyAgents, rightsClaim, needsGrant, fromProvider };
+export function termsOf(token: string, { agentNameClaim, manyAgents, rightsClaim }: Terms): Terms {
+  const fromProvider = headerIn(token).alg !== 'HS256' && isFromProvider(token);
+  return { agentNameClaim, manyAgents, rightsClaim, fromProvider };
 }
 
 /** A client of a broker that needs no token. `agentId` is null over HTTP. */
@@ -70,28 +54,20 @@ export function withoutToken(agentId: string | null): Identity {
  */
 export function identityOf(claims: TokenClaims, agentId: string | null, terms: Terms = {}): Identity {
   const { sub, iat, exp } = claims;
-  const { fromProvider, needsGrant } = terms;
   const grant = grantOf(claims, terms.rightsClaim);
-  if ((grant !== null || needsGrant) && exp > YEAR_5000)
+  if (exp > YEAR_5000)
     throw new FlowbusError('UNAUTHORIZED', 'the exp of the token must be in seconds, not in milliseconds');
   const name = nameOf(claims, agentId, terms);
-  const owner = ownerFor(name, claims, terms);
-  const identity = {
+  return {
     name,
-    owner,
+    owner: ownerFor(name, claims, terms),
+    subject: sub,
     claims,
-    fromProvider,
-    needsGrant,
+    fromProvider: terms.fromProvider,
     grant,
     issuedAt: iat ?? null,
     expiresAt: exp,
   };
-  if (sub === undefined) return identity;
-  // Over HTTP a token with rights is a sender of its own, which needs a name.
-  if (grant !== null && name === HTTP_SENDER)
-    throw new FlowbusError('UNAUTHORIZED', 'the sub of a token with rights must be text that is not empty');
-  // Some issuers write a user's number as a number.
-  return { ...identity, subject: typeof sub === 'string' ? sub : JSON.stringify(sub) };
 }
 
 function grantOf(claims: TokenClaims, rightsClaim: string | undefined): Grant | null {

@@ -5,12 +5,12 @@
  * gets the mail or the tasks of another subject.
  */
 import { hash } from 'node:crypto';
+import type { JWTPayload } from 'jose';
 import { FlowbusError } from '../errors.js';
 import { agentIdProblem, HTTP_SENDER, MAX_AGENT_ID_BYTES } from '../topics/topic.js';
 import { claimAt } from './claim-path.js';
 import { isGeneratedName } from './generated-names.js';
 import { offerOf } from './name-offer.js';
-import type { TokenClaims } from './token.js';
 
 export interface Naming {
   /** The paths of claims. The first that the token has gives the readable text. */
@@ -64,7 +64,7 @@ function nameOfSubject(subject: string): string {
   return agentIdProblem(subject) === null && !DERIVED.test(subject) ? subject : derivedNameOf(subject);
 }
 
-function claimedName(claims: TokenClaims, { agentNameClaim }: Naming): string | undefined {
+function claimedName(claims: JWTPayload, { agentNameClaim }: Naming): string | undefined {
   const text = agentNameClaim?.map((path) => claimAt(claims, path)).find(isText);
   return text && textOfClaim(text) + suffixOf(claims.sub!);
 }
@@ -73,7 +73,7 @@ function claimedName(claims: TokenClaims, { agentNameClaim }: Naming): string | 
  * The owner of the ids, conversations, schedules and budgets that an agent names, if nobody has chosen the agent's own
  * name. Otherwise a restart, or the next pod, would not find them. It is the subject, or else the sender of HTTP requests.
  */
-export function ownerFor(name: string, claims?: TokenClaims, naming: Naming = {}): string | undefined {
+export function ownerFor(name: string, claims?: JWTPayload, naming: Naming = {}): string | undefined {
   if (!isText(claims?.sub)) return isGeneratedName(name) ? HTTP_SENDER : undefined;
   const owner = nameOfSubject(claims.sub);
   return name !== owner && (isGeneratedName(name) || name === claimedName(claims, naming))
@@ -93,21 +93,11 @@ export function ownerOfMessageIds(name: string): string {
  * The name of a token's holder. `agentId` is the name that it asks for, and null over HTTP.
  * Throws UNAUTHORIZED if the token may not take that name.
  */
-export function nameOf(claims: TokenClaims, agentId: string | null, naming: Naming): string {
+export function nameOf(claims: JWTPayload, agentId: string | null, naming: Naming): string {
   const { sub } = claims;
-  if (!isText(sub)) {
-    if (agentId === null) return HTTP_SENDER;
-    if (sub !== undefined)
-      throw new FlowbusError(
-        'UNAUTHORIZED',
-        'the sub of the token gives no name: it is empty, or is not text',
-      );
-    if (!DERIVED.test(agentId)) return agentId;
-    throw new FlowbusError(
-      'UNAUTHORIZED',
-      'the token has no sub, and a name that ends in ~ and a digest belongs to a subject. Choose another agentId',
-    );
-  }
+  // All such tokens would share their tasks, and no revocation could end one.
+  if (!isText(sub))
+    throw new FlowbusError('UNAUTHORIZED', 'the token names nobody: its sub must be text that is not empty');
   const suffix = suffixOf(sub);
   const claimed = claimedName(claims, naming);
   const usual = claimed ?? nameOfSubject(sub);

@@ -112,11 +112,11 @@ export class RevocationTable implements Iterable<Revocation> {
 
   /** Why the client's token is void, or null if it is not. */
   refusal(identity: Identity): string | null {
-    const { name, subject, needsGrant } = identity;
+    const { name, subject } = identity;
     const ofName = this.#refusal(name, identity);
     if (ofName !== null || subject === undefined) return ofName;
     // Older releases named such a token `http`. An upgrade must not undo the revocation of that name.
-    const wasHttp = !needsGrant && !isStorable(subject);
+    const wasHttp = !identity.fromProvider && !isStorable(subject);
     // The holder of a token could otherwise come back under another name.
     const other = this.#bySuffix.size > 0 ? this.#bySuffix.get(suffixOf(subject)) : undefined;
     const ofSubject =

@@ -1,5 +1,5 @@
 /** The contents of the rights file, and the entries that apply to an agent. */
-import { agentIdProblem, HTTP_SENDER } from '../topics/topic.js';
+import { agentIdProblem } from '../topics/topic.js';
 import { claimAt } from './claim-path.js';
 import { fieldsOf, type Grant, GrantError, namePatternProblem, parseGrant, unmatchedName } from './grant.js';
 import type { Identity } from './identity.js';
@@ -80,7 +80,7 @@ function unlessEmpty<T>(entries: Entries<T>): Entries<T> | undefined {
   return entries.length === 0 ? undefined : entries;
 }
 
-/** Why `key` cannot select anything, or null if it can. The clients that it was meant for might have all rights. */
+/** Why `key` cannot select anything, or null if it can. */
 function keyProblem(key: string): string | null {
   if (isDenial(key)) return 'a key cannot deny; put "!" before a right instead';
   if (key.includes('${')) return 'nothing is replaced in a key; write "*" for any text';
@@ -118,7 +118,7 @@ export function parseRightsFile(content: unknown): RightsFile {
   };
 }
 
-type Client = Pick<Identity, 'name' | 'subject' | 'claims' | 'needsGrant'>;
+type Client = Pick<Identity, 'name' | 'subject' | 'claims'>;
 
 /** Stands for a client without a subject. Only `*` matches it. */
 const NOBODY = '';
@@ -127,15 +127,9 @@ function matching<T>(entries: Entries<T> | undefined, text: string): Entries<T> 
   return entries?.filter(([pattern]) => fitsName(pattern, text)) ?? [];
 }
 
-/**
- * The text by which a section `agents` knows a client. It is never the readable part of a derived name, which the
- * client may have chosen. `isKnown` says that an entry of another section matches the client.
- */
-function keyIn(agents: Entries<unknown>, { name, subject, needsGrant }: Client, isKnown: boolean): string {
-  if (subject === undefined) return needsGrant || suffixIn(name) !== null ? NOBODY : name;
-  if (needsGrant || isKnown || (name !== HTTP_SENDER && agentIdProblem(subject) === null)) return subject;
-  // A file may rely on its entry `http` to limit each `sub` that is no agentId, and that no key singles out.
-  return matching(agents, subject).some(([key]) => !fitsName(key, HTTP_SENDER)) ? subject : HTTP_SENDER;
+/** The text by which a section `agents` knows a client. It is never the readable part of a derived name, which a client may choose. */
+function keyOf({ name, subject }: Client): string {
+  return subject ?? (suffixIn(name) === null ? name : NOBODY);
 }
 
 /** The texts in a claim. Only a text and a list have any. */
@@ -170,8 +164,7 @@ export function entriesIn(file: RightsFile, client: Client, type: string | undef
     ...placed('subjects', matching(file.subjects, client.subject ?? NOBODY)),
     ...entriesByClaim(file, client),
   ];
-  const key = keyIn(file.agents, client, byToken.length > 0);
-  const own = [...placed('agents', matching(file.agents, key)), ...byToken];
+  const own = [...placed('agents', matching(file.agents, keyOf(client))), ...byToken];
   const fixed = type ?? own.find(({ grant }) => grant.type !== undefined)?.grant.type;
   return [
     ...own,
@@ -189,8 +182,7 @@ export function ownerOf({ name, subject = name }: Client): Pick<Account, 'kind' 
 
 /** The entries of `limits` for the client's owner. */
 export function ownLimitsIn({ agents, subjects }: LimitsSection, client: Client): Entries<Limits> {
-  const bySubject = matching(subjects, client.subject ?? NOBODY);
-  return [...matching(agents, keyIn(agents, client, bySubject.length > 0)), ...bySubject];
+  return [...matching(agents, keyOf(client)), ...matching(subjects, client.subject ?? NOBODY)];
 }
 
 export function typeAccountsOf({ types }: LimitsSection, type: string | null): Account[] {

@@ -1,6 +1,8 @@
 /**
- * Decides what one client may do. Its token and the rights file may each limit it, and both must allow an
- * action. A method that ends in `Refusal` returns the reason as text, or null if the action is allowed.
+ * Decides what one client may do. With tokens, it may do only what its token or the rights file grants, and where
+ * both grant it rights, only what both grant.
+ *
+ * A method that ends in `Refusal` returns the reason as text, or null if the action is allowed.
  */
 import { AGENT_PREFIX, agentAddress, CAPABILITY_PREFIX } from '../topics/topic.js';
 import type { Grant } from './grant.js';
@@ -109,7 +111,7 @@ export function sourcesOf(viewer: Viewer | undefined): RightsSource[] {
 
 export class Rights {
   readonly identity: Identity;
-  /** Empty if nothing limits the client. */
+  /** Empty only on a node without tokens, if no entry limits the client. */
   readonly sources: readonly RightsSource[];
   /** The entries of the rights file that apply. */
   readonly entries: readonly Entry[];
@@ -117,8 +119,7 @@ export class Rights {
   readonly type: string | null;
   /** The most messages a second. Infinity without a limit. */
   readonly rate: number;
-  /** The node requires tokens. A client without a grant is then no admin. */
-  readonly needsTokens: boolean;
+  readonly #needsTokens: boolean;
   readonly #grants: readonly Grant[];
 
   constructor(identity: Identity, file: RightsFile, needsTokens = true) {
@@ -128,22 +129,21 @@ export class Rights {
     const sources: RightsSource[] = [];
     if (grant !== null && !(leavesRightsToFile(grant) && filed.length > 0))
       sources.push(new RightsSource('token', [grant], name));
-    if (filed.length > 0 || (grant === null && identity.needsGrant))
+    if (filed.length > 0 || (grant === null && needsTokens))
       sources.push(new RightsSource('file', filed, name));
     this.identity = identity;
     this.sources = sources;
-    this.needsTokens = needsTokens;
+    this.#needsTokens = needsTokens;
     this.#grants = grant === null ? filed : [grant, ...filed];
     this.type = this.#grants.find(({ type }) => type !== undefined)?.type ?? null;
     this.rate = Math.min(...this.#grants.map(({ rate }) => rate ?? Number.POSITIVE_INFINITY));
   }
 
-  /** A provider knows many people. Its token is refused unless it has rights, or an entry matches. */
+  /** A token is refused unless it has rights, or an entry matches. Its holder then learns the cause at once. */
   admissionRefusal(): string | null {
-    const { needsGrant, grant, subject } = this.identity;
-    if (!needsGrant || grant !== null || this.entries.some(admits)) return null;
-    const who = subject === undefined ? 'a token without sub' : `the subject ${JSON.stringify(subject)}`;
-    return `Nothing grants rights to ${who}. Add an entry for it under subjects or claims in the rights file, or put the rights claim into its token.`;
+    const { grant, name, subject = name } = this.identity;
+    if (!this.#needsTokens || grant !== null || this.entries.some(admits)) return null;
+    return `Nothing grants rights to the subject ${JSON.stringify(subject)}. Give it a token with rights, or an entry in the rights file.`;
   }
 
   mayReceive(topic: string): boolean {
@@ -165,6 +165,7 @@ export class Rights {
         `send to the agent ${id}`,
         source,
         `agents: ${listed(agents)}; capabilities: ${listed(able)}`,
+        'send.agents',
       );
     }
     if (topic.startsWith(CAPABILITY_PREFIX)) {
@@ -179,7 +180,7 @@ export class Rights {
     const source = this.sources.find(({ subscribe }) => !subscribe.covers(pattern));
     return source === undefined
       ? null
-      : this.#refusal(`subscribe to ${pattern}`, source, listed(source.subscribe));
+      : this.#refusal(`subscribe to ${pattern}`, source, listed(source.subscribe), 'subscribe');
   }
 
   groupRefusal(group: string): string | null {
@@ -217,11 +218,14 @@ export class Rights {
     action: string,
   ): string | null {
     const source = this.sources.find((one) => !one[right].has(text));
-    return source === undefined ? null : this.#refusal(`${action} ${text}`, source, listed(source[right]));
+    const list = right === 'sendToCapabilities' ? 'send.capabilities' : right;
+    return source === undefined
+      ? null
+      : this.#refusal(`${action} ${text}`, source, listed(source[right]), list);
   }
 
-  #refusal(action: string, { title }: RightsSource, permitted: string): string {
-    return `${this.identity.name} may not ${action}. ${title} permits ${permitted}.`;
+  #refusal(action: string, { title }: RightsSource, permitted: string, right: ListName): string {
+    return `${this.identity.name} may not ${action}. ${title} permits ${permitted}. The missing right is ${right}.`;
   }
 }
 

@@ -9,10 +9,9 @@ export interface TokenReport {
   /** The rights claim. */
   readonly grant: Grant | null;
   readonly entries: readonly Entry[];
-  readonly isUnlimited: boolean;
 }
 
-export function reportOf({ identity, entries, sources }: Rights): TokenReport {
+export function reportOf({ identity, entries }: Rights): TokenReport {
   const { subject = null, name, grant } = identity;
-  return { subject, name, grant, entries, isUnlimited: sources.length === 0 };
+  return { subject, name, grant, entries };
 }

@@ -33,7 +33,7 @@ export interface TokenClaims extends JWTPayload {
 export interface TokenOptions {
   /** How long the token is valid, in milliseconds, rounded up to seconds. Default: 24 hours. */
   readonly expiresIn?: number;
-  /** The agent's rights. Without them it may do all but an admin's actions, unless a rights file limits it. */
+  /** The agent's rights. Without them it has only those that the rights file gives it. */
   readonly grant?: Grant;
   /** The claims `aud` and `iss`, for a broker with `tokenAudience` or `tokenIssuer`. */
   readonly audience?: string;
@@ -58,13 +58,13 @@ const NO_KEYS: PublicTrust = { keys: [] };
 const encoder = new TextEncoder();
 
 /**
- * A token for `agentId`, or for any agent when it is undefined.
+ * A token whose subject is `agentId`.
  * @param key the broker's authSecret of at least 32 bytes, or a private key
  * @throws FlowbusError BAD_OPTION when expiresIn is not positive, or the key is of another kind
  */
 export async function issueToken(
   key: string | KeyObject,
-  agentId: string | undefined,
+  agentId: string,
   { expiresIn = DEFAULT_LIFE, grant, audience, issuer }: TokenOptions = {},
 ): Promise<string> {
   if (!(expiresIn > 0) || !Number.isSafeInteger(expiresIn)) {
@@ -76,11 +76,9 @@ export async function issueToken(
   const alg = typeof key === 'string' ? SECRET_ALGORITHM : algorithmOf(key);
   if (alg === null) throw new FlowbusError('BAD_OPTION', `The key must be ${KEY_KINDS}.`);
   const now = Math.floor(Date.now() / 1000);
-  const token = new SignJWT({ flowbus: grant, aud: audience, iss: issuer })
+  return new SignJWT({ flowbus: grant, sub: agentId, aud: audience, iss: issuer })
     .setProtectedHeader({ alg, typ: 'JWT' })
-    .setIssuedAt(now);
-  if (agentId !== undefined) token.setSubject(agentId);
-  return token
+    .setIssuedAt(now)
     .setExpirationTime(now + Math.ceil(expiresIn / 1000))
     .sign(typeof key === 'string' ? encoder.encode(key) : key);
 }

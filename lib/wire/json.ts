@@ -398,7 +398,7 @@ export function jsonRecord(record: ListedAgent): JsonAgentRecord {
   return { ...record, metadata: new JsonText(record.metadata) };
 }
 
-const OPS = [
+export const OPS = [
   'hello',
   'subscribe',
   'unsubscribe',

@@ -87,9 +87,9 @@ function commandName(): string {
 
 /** Each suggested command has its own agentId, because a second connection would replace the first. */
 const TRIALS = [
-  { agentId: 'listener-1', words: "sub 'demo.**'" },
-  { agentId: 'speaker-1', words: `pub demo.hello '{"hi":1}'` },
-  { agentId: 'visitor-1', words: 'agents' },
+  { agentId: 'listener-1', right: "--subscribe 'demo.**'", words: "sub 'demo.**'" },
+  { agentId: 'speaker-1', right: "--publish 'demo.**'", words: `pub demo.hello '{"hi":1}'` },
+  { agentId: 'visitor-1', right: '--admin read', words: 'agents' },
 ];
 
 /** Shown without authentication, to explain why other machines cannot connect and how to allow them. */
@@ -159,8 +159,8 @@ export function banner(
     '',
     `Try in another terminal${given}:`,
   ];
-  for (const { agentId, words } of TRIALS) {
-    const token = flags === undefined ? '' : `FLOWBUS_TOKEN=$(${command} token ${agentId}${flags}) `;
+  for (const { agentId, right, words } of TRIALS) {
+    const token = flags === undefined ? '' : `FLOWBUS_TOKEN=$(${command} token ${agentId} ${right}${flags}) `;
     lines.push(output.cyan(`  ${token}${command} ${words}${url}`));
   }
   return lines;
@@ -179,12 +179,6 @@ const SECURITY_WARNINGS: readonly SettingWarning[] = [
     applies: (config) => !needsTokens(config) && config.rightsFile !== undefined,
     message:
       'this node requires no tokens, so a client can take any name and get its rights from the rights file: set --auth-secret-file or --jwks-file',
-  },
-  {
-    setting: 'tokenAudience',
-    applies: ({ jwksUrl, tokenAudience }) => jwksUrl !== undefined && tokenAudience === undefined,
-    message:
-      'this node accepts every token without an audience that the keys of --jwks-url have signed: set --token-audience',
   },
 ];
 

@@ -65,11 +65,10 @@ function showClaim(name: string, value: unknown): string {
   return typeof value === 'string' ? value : JSON.stringify(value);
 }
 
-function rowsOf({ subject, name, grant, entries, isUnlimited }: TokenReport): string[][] {
+function rowsOf({ subject, name, grant, entries }: TokenReport): string[][] {
   return [
-    ['subject', subject ?? 'none, so the client chooses its name'],
+    ['subject', subject ?? 'none, because the broker needs no token'],
     ['name', name],
-    ...(isUnlimited ? [['rights', "all but an admin's, because no claim and no entry limits it"]] : []),
     ...(grant === null ? [] : [['rights claim', JSON.stringify(grant)]]),
     ...entries.map((entry) => [`entry ${entry.place}`, JSON.stringify(entry.grant)]),
     ...(grant !== null && entries.length > 0

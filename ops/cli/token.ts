@@ -6,9 +6,10 @@ import type { Grant } from '../../lib/security/grant.js';
 import { algorithmOf, KEY_KINDS } from '../../lib/security/public-keys.js';
 import { agentIdProblem } from '../../lib/topics/topic.js';
 import { MAX_TOKEN } from '../../lib/wire/control.js';
-import { EXIT_HELP, Exit } from './exit.js';
+import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { type ClientOptions, parseLife, refuseClientOptions } from './options.js';
 import type { Output } from './output.js';
+import { shellWord } from './text.js';
 
 /** The flags of the claim. */
 interface GrantOptions {
@@ -32,6 +33,7 @@ interface TokenCommandOptions extends GrantOptions {
   readonly tokenAudience?: string;
   readonly tokenIssuer?: string;
   readonly config?: string;
+  readonly rightsFromFile?: boolean;
   readonly json?: boolean;
 }
 
@@ -65,20 +67,21 @@ The token is signed with the broker's secret, which must have at least 32 bytes.
 For a broker with public keys, give the private key with --signing-key-file instead.
 The token goes to standard output, alone on its line.
 
-Without rights, the token allows all that the broker's rights file allows, and is no admin unless that file says so.
-With any right, it allows only what it names. A token with only --type, --rate or both gets the rights that the file has for
+The token allows only what it names. With --rights-from-file it names nothing, and gets what the broker's rights file
+grants its agent. A token with only --type, --rate or both gets the rights that the file has for
 its agent or type, and else none. Repeat a flag for several patterns. "!pattern" denies, and \${agentId}
 stands for the name of the agent. Put such patterns in single quotes.
 
 Examples:
   (umask 077; openssl rand -hex 32 > secret)
   flowbus start --auth-secret-file secret
-  flowbus token worker-7 --auth-secret-file secret --expires 30d
+  flowbus token worker-7 --capability review --auth-secret-file secret --expires 30d
+  flowbus token web --send-capability review --auth-secret-file secret
   flowbus token worker-7 --publish 'agent.worker-7.**' --subscribe 'jobs.**' --rate 500/s
   flowbus token red-ops --admin 'red.**' --admin '_agent.red-*' --subscribe 'red.**'
   flowbus token prometheus --admin read
-  flowbus token worker-7 --signing-key-file signing.pem --subscribe 'jobs.*' --group workers
-  FLOWBUS_TOKEN=$(flowbus token me --auth-secret-file secret) flowbus sub 'demo.**'
+  flowbus token worker-7 --signing-key-file signing.pem --token-audience bus --subscribe 'jobs.*' --group workers
+  FLOWBUS_TOKEN=$(flowbus token me --subscribe 'demo.**' --auth-secret-file secret) flowbus sub 'demo.**'
 ${EXIT_HELP}`;
 
 /** The flags of `flowbus token` that `explain` takes too. */
@@ -88,7 +91,6 @@ const EXPLAIN_HELP = `
 The broker of --url decides. The token needs no admin right, and no agent is disturbed.
 With --config or --auth-secret-file, those settings decide without a broker, and revocations are unknown.
 --agent-id checks the name that an agent wants to use. --json prints one JSON object.
-With a secret and without a file or -, the command makes a token for an agent called explain.
 The exit code is 0 if the token is accepted, and 1 if it is refused.
 
 Examples:
@@ -198,6 +200,13 @@ async function token(agentId: string, options: TokenCommandOptions, output: Outp
   const problem = agentIdProblem(agentId);
   if (problem !== null) throw new FlowbusError('BAD_OPTION', `agent ${JSON.stringify(agentId)}: ${problem}`);
   const grant = await grantOf(options);
+  if (grant === undefined && !options.rightsFromFile)
+    throw new CommandError(
+      Exit.usage,
+      'BAD_OPTION',
+      'a token without rights allows nothing',
+      `for a worker, run "flowbus token ${shellWord(agentId)} --capability NAME", and for an asker, "flowbus token ${shellWord(agentId)} --send-capability NAME"; if the rights file grants its rights, add --rights-from-file`,
+    );
   const text = await sign(agentId, grant, options);
   if (text.length > MAX_TOKEN)
     throw new FlowbusError(
@@ -207,16 +216,6 @@ async function token(agentId: string, options: TokenCommandOptions, output: Outp
   const expires = new Date(Date.now() + options.expires).toISOString();
   output.line(options.json ? JSON.stringify({ agentId, token: text, expires, rights: grant }) : text);
   return Exit.ok;
-}
-
-/** Whether the command line can make a token. Releases without `token explain` made one for an agent of that name. */
-async function canMake(options: TokenCommandOptions, program: Command): Promise<boolean> {
-  const clientFlags = program.options
-    .map((option) => option.attributeName())
-    .filter((name) => name !== 'json');
-  if (clientFlags.some((name) => program.getOptionValueSource(name) === 'cli')) return false;
-  const { authSecretsOf } = await import('../../lib/config/index.js');
-  return authSecretsOf(await settingsOf(options)).length > 0;
 }
 
 export function addToken(program: Command, output: Output, done: (exit: Exit) => void): void {
@@ -257,6 +256,7 @@ export function addToken(program: Command, output: Output, done: (exit: Exit) =>
         .argParser(collect),
     )
     .option('--rate <rate>', 'the most messages a second, such as 500/s')
+    .option('--rights-from-file', "name no rights, because the broker's rights file grants them")
     .option('--json', 'one JSON object, for scripts')
     .addHelpText('after', EXAMPLES)
     .action(make);
@@ -281,10 +281,6 @@ export function addToken(program: Command, output: Output, done: (exit: Exit) =>
       if (isMaking)
         throw new FlowbusError('BAD_OPTION', 'flowbus token explain takes no flags of a new token');
       const options = command.optsWithGlobals<TokenCommandOptions & ClientOptions>();
-      if (file === undefined && (await canMake(options, program))) {
-        output.notice('flowbus: this makes a token for the agent explain; to explain one, add its file or -');
-        return make('explain');
-      }
       const { brokerAsJudge, explainToken } = await import('./token-explain.js');
       const isHere = (options.config ?? options.authSecretFile) !== undefined;
       const judge = isHere

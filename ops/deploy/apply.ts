@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { shellWord } from '../cli/text.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
+import { refuseLockouts } from './lockouts.js';
 import { clusterIdOf, describePlan, type HostPlan, planFor } from './plan.js';
 import { Release } from './release.js';
 import { restartSafely } from './rolling.js';
@@ -20,6 +21,8 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
     else await folder.renewCertificate(host);
   const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports, clusterId));
   for (const plan of plans) say(`${plan.host.name}: ${describePlan(plan)}`);
+  const upgraded = plans.find(({ action, needsRelease }) => action === 'restart' && needsRelease);
+  if (upgraded) await refuseLockouts(deployment, (await deployment.nodes([upgraded.host]))[0]);
   if (isDryRun) return say('This was a dry run, so nothing has changed');
   if (plans.some(({ needsRelease }) => needsRelease)) say(`packing ${release.name} with npm`);
 
@@ -35,8 +38,9 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   );
   const nodes = await deployment.nodes();
   await deployment.awaitComplete(nodes);
-  await restartInTurn(deployment, nodes, plans);
+  // The operator's token of the last release may not work on an upgraded node.
   await folder.writeEnvironment();
+  await restartInTurn(deployment, nodes, plans);
   // A restarted node has left its mailboxes to their copies, and a new node has none. A new cluster has nothing to move.
   const needsRebalance =
     plans.some(({ action }) => action !== 'none') && facts.some(({ hasData }) => hasData);

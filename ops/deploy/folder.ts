@@ -158,10 +158,10 @@ export class Folder {
     else rmSync(path, { force: true });
   }
 
-  /** A token without a subject, so that several commands can use it at once. */
+  /** Its subject is no agentId. So each command gets a name of its own, and several can use the token at once. */
   token(expiresIn: number): Promise<string> {
     const secret = this.read('secrets/auth-secret').trimEnd();
-    return issueToken(secret, undefined, { expiresIn, grant: OPERATOR });
+    return issueToken(secret, 'operator@flowbus.deploy', { expiresIn, grant: OPERATOR });
   }
 
   /** Also renews the operator's token. */
@@ -172,7 +172,7 @@ export class Folder {
     const forAgents = `export FLOWBUS_URL=${urls}\nexport FLOWBUS_CA_FILE=${at('ca.pem')}\n`;
     writeFileSync(
       join(this.path, 'agents.env'),
-      `# On another machine, adjust the path of ca.pem.\n# An agent also needs a token, from "flowbus token NAME --expires 90d".\n# The command line and Python read these variables. In TypeScript, pass their values to connect().\n${forAgents}`,
+      `# On another machine, adjust the path of ca.pem.\n# An agent also needs a token, from "flowbus token NAME --capability WORK --expires 90d".\n# The command line and Python read these variables. In TypeScript, pass their values to connect().\n${forAgents}`,
     );
     writeFileSync(
       join(this.path, 'env'),

@@ -34,7 +34,7 @@ export interface HostPlan {
 }
 
 /** The settings that name a file of the folder, such as `rightsFile`. The nodes get a copy. */
-function fileSettingsOf({ file }: Folder): [string, string][] {
+export function fileSettingsOf({ file }: Folder): [string, string][] {
   return Object.entries(file.settings).flatMap(([name, path]) =>
     name.endsWith('File') ? [[name, String(path)]] : [],
   );

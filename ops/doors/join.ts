@@ -69,7 +69,7 @@ function tokenInUse(agentId: string, token: string): CommandError {
     `The token belongs to ${agentId}, which is connected already`,
     ownNameIn(token) === undefined
       ? 'End that agent, or start the broker with --many-agents.'
-      : `Make another with "flowbus token ${word} --auth-secret-file <the broker's secret>", and put it into FLOWBUS_TOKEN.`,
+      : `Make another with "flowbus token ${word} <its rights> --auth-secret-file <the broker's secret>", and put it into FLOWBUS_TOKEN.`,
   );
 }
 

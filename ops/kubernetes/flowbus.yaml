@@ -1,9 +1,11 @@
-# A cluster of three nodes, each a pod with a volume. Agents connect to ws://flowbus:8081.
+# A cluster of three nodes, each a pod with a volume. Agents connect to wss://flowbus:8081.
 # ops/kubernetes/generate writes this file from the default values of the Helm chart in chart/.
 #
 #   kubectl create secret generic flowbus --from-file=auth=<(openssl rand -base64 48) --from-file=mesh=<(openssl rand -base64 48)
+#   kubectl create secret generic flowbus-tls --from-file=tls.crt=fullchain.pem --from-file=tls.key=key.pem --from-file=ca.crt=ca.pem
 #   kubectl apply -f flowbus.yaml
 #
+# The certificate must list flowbus, flowbus-0.flowbus-nodes, and so on for each pod.
 # Build the image from ops/docker/Dockerfile, and push it to a registry that the cluster can reach.
 # prometheus.yaml adds the scraping of metrics. workers.yaml and more-nodes.yaml add autoscalers.
 # Voluntary disruptions, such as draining a machine, may take down only one node at a time.
@@ -118,23 +120,28 @@ spec:
             # Announce the DNS name, because a restarted pod gets a new address.
             - { name: FLOWBUS_MESH_ANNOUNCE, value: $(FLOWBUS_NODE).flowbus-nodes:9081 }
             # Where agents in this namespace reach this very node.
-            - { name: FLOWBUS_ANNOUNCE, value: 'ws://$(FLOWBUS_NODE).flowbus-nodes:8081' }
+            - { name: FLOWBUS_ANNOUNCE, value: 'wss://$(FLOWBUS_NODE).flowbus-nodes:8081' }
+            - { name: FLOWBUS_TLS_CERT_FILE, value: /etc/flowbus/tls/tls.crt }
+            - { name: FLOWBUS_TLS_KEY_FILE, value: /etc/flowbus/tls/tls.key }
+            # For the commands that run in this pod.
+            - { name: FLOWBUS_URL, value: 'wss://$(FLOWBUS_NODE).flowbus-nodes:8081' }
+            - { name: FLOWBUS_CA_FILE, value: /etc/flowbus/tls/ca.crt }
             - { name: FLOWBUS_SHARDS, value: "2" }
           ports:
             - { name: agents, containerPort: 8081 }
             - { name: mesh, containerPort: 9081 }
           startupProbe:
-            httpGet: { path: /healthz, port: agents, scheme: HTTP }
+            httpGet: { path: /healthz, port: agents, scheme: HTTPS }
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
-            httpGet: { path: /healthz, port: agents, scheme: HTTP }
+            httpGet: { path: /healthz, port: agents, scheme: HTTPS }
             periodSeconds: 10
             timeoutSeconds: 5
             # A node that hangs must not delay its own restart by a wait for copies.
             terminationGracePeriodSeconds: 30
           readinessProbe:
-            httpGet: { path: /readyz, port: agents, scheme: HTTP }
+            httpGet: { path: /readyz, port: agents, scheme: HTTPS }
             periodSeconds: 3
             timeoutSeconds: 3
           lifecycle:
@@ -168,6 +175,7 @@ spec:
             - { name: secrets, mountPath: /etc/flowbus/secrets, readOnly: true }
             - { name: shared-memory, mountPath: /dev/shm }
             - { name: tmp, mountPath: /tmp }
+            - { name: tls, mountPath: /etc/flowbus/tls, readOnly: true }
       volumes:
         - name: secrets
           secret: { secretName: flowbus, defaultMode: 0440 }
@@ -176,6 +184,8 @@ spec:
           emptyDir: { medium: Memory, sizeLimit: 512Mi }
         - name: tmp
           emptyDir: {}
+        - name: tls
+          secret: { secretName: flowbus-tls, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -14,9 +14,13 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: flowbus }
   podMetricsEndpoints:
-    # With the chart's `tlsSecret`, add `scheme: https` and a `tlsConfig` with `ca` and `serverName`.
+    # With the chart's `serviceMesh`, remove `scheme` and `tlsConfig`.
     - port: agents
       path: /metrics
+      scheme: https
+      tlsConfig:
+        ca: { secret: { name: flowbus-tls, key: ca.crt } }
+        serverName: flowbus
       authorization:
         type: Bearer
         credentials: { name: flowbus-prometheus, key: token }

@@ -47,10 +47,9 @@ spec:
           command: [sh, -c, 'FLOWBUS_TOKEN=$(cat /run/flowbus/token) exec "$@"', sh]
           args: [flowbus, work, upper, --exec, tr a-z A-Z]
           env:
-            - { name: FLOWBUS_URL, value: 'ws://flowbus:8081' }
+            - { name: FLOWBUS_URL, value: 'wss://flowbus:8081' }
+            - { name: FLOWBUS_CA_FILE, value: /etc/flowbus/tls/ca.crt }
             - { name: FLOWBUS_WAIT, value: 1min }
-            # Lets "flowbus cluster rebalance" move the worker to the address that a node announces.
-            - { name: FLOWBUS_LEARN_ADDRESSES, value: '*.flowbus-nodes' }
           resources:
             requests: { cpu: 100m, memory: 128Mi }
             limits: { memory: 512Mi }
@@ -60,6 +59,7 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: token, mountPath: /run/flowbus, readOnly: true }
+            - { name: authority, mountPath: /etc/flowbus/tls, readOnly: true }
             - { name: tmp, mountPath: /tmp }
       volumes:
         - name: secrets
@@ -67,6 +67,10 @@ spec:
             secretName: flowbus
             defaultMode: 0440
             items: [{ key: auth, path: auth }]
+        - name: authority
+          secret:
+            secretName: flowbus-tls
+            items: [{ key: ca.crt, path: ca.crt }]
         - name: token
           emptyDir: { medium: Memory, sizeLimit: 1Mi }
         - name: tmp

@@ -20,8 +20,8 @@ export async function askForIdentity(
   if (record === null || record.state === 'offline') return undefined;
   const answer = await askForSession(queries, record);
   if (answer === undefined) return undefined;
-  const { grant, subject, claims, needsGrant } = answer;
-  return claims === undefined ? { grant } : { grant, subject, claims, needsGrant };
+  const { grant, subject, claims } = answer;
+  return claims === undefined ? { grant } : { grant, subject, claims };
 }
 
 /** Resolves with undefined if the record's shard reports no session. */
@@ -40,6 +40,6 @@ export function grantAnswer(sessions: Sessions, agentId: string): Answer {
     return failed(new FlowbusError('UNKNOWN_AGENT'));
   const { startedAt } = session.agent;
   const age = startedAt === undefined ? undefined : Math.ceil(monotonic() - startedAt);
-  const { grant, subject, claims, needsGrant } = session.identity;
-  return { op: 'grant', grant, subject, claims, needsGrant, age };
+  const { grant, subject, claims } = session.identity;
+  return { op: 'grant', grant, subject, claims, age };
 }

@@ -1,6 +1,5 @@
 /** Takes requests to the mailbox of the named budgets, and checks the rights of clients that read one. */
 import { FlowbusError } from '../../lib/errors.js';
-import { HTTP_SENDER } from '../../lib/topics/topic.js';
 import type { BudgetAnswer, BudgetCall } from '../../lib/wire/budget.js';
 import { expectAnswer } from '../admin/answers.js';
 import { BUDGETS_MAILBOX, type BudgetOutcome, type BudgetRequest } from '../control/queries/budgets.js';
@@ -12,11 +11,6 @@ import type { TaskClient } from './task-calls.js';
 /** The first limit creates the mailbox. */
 export async function askBudgets(context: ConnectionContext, request: BudgetRequest): Promise<BudgetOutcome> {
   const { table, cluster, queries } = context;
-  if (request.action === 'limit' && request.owner === HTTP_SENDER && context.authorise !== null)
-    throw new FlowbusError(
-      'FORBIDDEN',
-      'All tokens that name no agent would share this budget. Submit the task with a token that names one.',
-    );
   const known = table.named(BUDGETS_MAILBOX);
   // A second mailbox would count from zero.
   if (

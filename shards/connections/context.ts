@@ -45,8 +45,6 @@ export interface ConnectionContext {
   readonly archiveAge: number;
   /** The node refuses the other users of its machine. */
   readonly ownUserOnly: boolean;
-  /** See `wantsGrants` in identity.ts. */
-  readonly wantsGrants: boolean;
   readonly gate: Gate;
   readonly guard: Guard;
   readonly limiter: Limiter;

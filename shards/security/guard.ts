@@ -61,7 +61,7 @@ export class Guard {
     return new Rights(identity, this.#file, this.#needsTokens);
   }
 
-  /** Rejects with UNAUTHORIZED if the client needs a grant, and has none. */
+  /** Rejects with UNAUTHORIZED if nothing grants the client rights. */
   async admit(identity: Identity): Promise<void> {
     await this.awaitedFile;
     const refusal = this.rightsOf(identity).admissionRefusal();
@@ -137,9 +137,8 @@ export class Guard {
   }
 }
 
-/** If tokens are required, even a client that no grant limits must not hear events. */
-function isUnlimited({ sources, needsTokens }: Rights): boolean {
-  return sources.length === 0 && !needsTokens;
+function isUnlimited({ sources }: Rights): boolean {
+  return sources.length === 0;
 }
 
 /**

@@ -11,6 +11,7 @@ import {
 } from '../../lib/security/revocations.js';
 import type { NodeLog } from '../../lib/telemetry/log.js';
 import { textOfFile } from '../../lib/wire/text.js';
+import { isRetirement } from './signers.js';
 
 const FILE = 'revocations.json';
 
@@ -54,9 +55,9 @@ export class RevocationStore {
    */
   async add(revocations: readonly Revocation[]): Promise<boolean> {
     const changes = this.table.merge(revocations);
-    if (changes.length > 0) {
-      this.#hasUnsaved = true;
-      const names = changes.map(([name]) => name);
+    const names = changes.filter((change) => !isRetirement(change)).map(([name]) => name);
+    this.#hasUnsaved ||= changes.length > 0;
+    if (names.length > 0) {
       const whose = names.length === 1 ? names[0] : `${names.length} agents`;
       this.#log.info({ agentIds: names.slice(0, 10) }, `the tokens of ${whose} are revoked`);
     }

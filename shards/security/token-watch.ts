@@ -1,12 +1,13 @@
 /**
- * Ends the connections of a shard whose tokens have expired or were revoked, and refuses such tokens. It warns a
- * client before its token expires.
+ * Ends the connections of a shard whose tokens have expired, were revoked or have lost their secret, and refuses
+ * such tokens. It warns a client before its token expires.
  *
  * An expiry is a time of day, so each check reads the system clock. Timers would not follow a clock that jumps,
  * and cannot wait for years. A check visits the sessions only when one of them is due.
  */
 
 import type { BrokerConfig } from '../../lib/config/index.js';
+import type { Secrets } from '../../lib/config/secrets.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { listenRefusal } from '../../lib/security/event-rights.js';
 import type { Identity } from '../../lib/security/identity.js';
@@ -18,6 +19,7 @@ import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import { Session } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
+import { Signers } from './signers.js';
 
 /** The warning comes this long before the expiry (ms). */
 const WARNING = 60_000;
@@ -32,10 +34,13 @@ interface Expiry {
   isWarned: boolean;
 }
 
-type ExpirySettings = Pick<BrokerConfig, 'expiryGrace'>;
+type ExpirySettings = Pick<BrokerConfig, 'expiryGrace'> & Secrets;
+
+const SECRET_GONE = 'The secret that has signed the token was removed.';
 
 export class TokenWatch {
   readonly revocations = new RevocationTable();
+  signers: Signers;
   /** Hands a new revocation to the primary, see `RevocationStore.add`. */
   store: (revocation: Revocation) => Promise<boolean> = () =>
     Promise.reject(new FlowbusError('CANNOT_REVOKE'));
@@ -51,6 +56,7 @@ export class TokenWatch {
     this.#exchange = exchange;
     this.#sessions = sessions;
     this.#settings = settings;
+    this.signers = new Signers(settings);
   }
 
   /** Returns the identity of a verified token, unless it has ended. Throws TOKEN_REVOKED or UNAUTHORIZED. */
@@ -99,10 +105,26 @@ export class TokenWatch {
     this.#exchange.chores.start('revoking tokens', this.#endRevoked());
   }
 
+  setSecrets(secrets: Secrets): void {
+    this.signers = new Signers(secrets);
+    this.#exchange.tick('changing secrets');
+    this.#exchange.chores.start('changing secrets', this.#endRevoked());
+  }
+
+  /** Why a schedule or a link may no longer act with this token, or null. */
+  storedRefusal(identity: Identity): string | null {
+    const { signer } = identity;
+    const isGone = this.signers.hasLost(signer) && this.revocations.before(signer) === 0;
+    return isGone
+      ? `${SECRET_GONE} Declare this again with a new token.`
+      : this.revocations.refusal(identity);
+  }
+
   /** The refusal for a client whose token is revoked, or null. */
   revocationOf(identity: Identity | null): string | null {
     // Every token has an expiry. So a client without one is on a node that needs no tokens.
-    return identity === null || identity.expiresAt === null ? null : this.revocations.refusal(identity);
+    if (identity === null || identity.expiresAt === null) return null;
+    return this.signers.hasLost(identity.signer) ? SECRET_GONE : this.revocations.refusal(identity);
   }
 
   /** Called periodically. */
@@ -131,7 +153,9 @@ export class TokenWatch {
 
   #endIfRevoked(session: Session): boolean {
     const refusal = this.revocationOf(session.identity);
-    if (refusal !== null) this.#sessions.end(session, 'TOKEN_REVOKED', refusal);
+    // After a change of the secret, a client may have a new token at hand, as after an expiry.
+    const code = refusal === SECRET_GONE ? 'TOKEN_EXPIRED' : 'TOKEN_REVOKED';
+    if (refusal !== null) this.#sessions.end(session, code, refusal);
     return refusal !== null;
   }
 

@@ -458,14 +458,33 @@ describe('flowbus, the command', function () {
       writeFileSync(secret, `${'s'.repeat(40)}\n`);
       const args = ['--port=0', '--shards=1', '--log-level=trace', '--auth-secret-file', secret];
       const [run, line] = await startBroker(args);
-      const made = await reads('', 'token', 'me', '--auth-secret-file', secret);
+      const made = await reads(
+        '',
+        'token',
+        'me',
+        '--publish=a',
+        '--subscribe=a',
+        '--auth-secret-file',
+        secret,
+      );
       const token = made.out.trim();
       assert.match(token, /^[\w-]+\.[\w-]+\.[\w-]+$/);
       const env = { FLOWBUS_URL: line.url, FLOWBUS_TOKEN: token };
       const good = flowbus(['agents'], env);
       assert.equal(await good.exit(), 0, good.err);
       const [json] = await Promise.all([
-        reads('', 'token', 'me', '--auth-secret-file', secret, '--expires', '1h', '--json'),
+        reads(
+          '',
+          'token',
+          'me',
+          '--publish=a',
+          '--subscribe=a',
+          '--auth-secret-file',
+          secret,
+          '--expires',
+          '1h',
+          '--json',
+        ),
         fails(['pub', 'a', 'x', '--agent-id', 'other'], 3, /another agent.*\(UNAUTHORIZED\)/, env),
         fails(['agents', '--agent-id', 'me'], 3, /\(UNAUTHORIZED\)/, { FLOWBUS_URL: line.url }),
       ]);

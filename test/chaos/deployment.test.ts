@@ -78,7 +78,7 @@ describe('a deployed broker', () => {
     const run = new Run([...START, '--history', 'orders.>'], env);
     await started(run);
     await run.until('warning', () => run.err.includes("Write 'orders.**' instead"));
-    assert.equal(await new Run(['token', 'ann'], { ...env, FLOWBUS_MESH_PORT: '9081' }).exit(), 0);
+    assert.equal(await new Run(['token', 'ann', '--admin'], { ...env, FLOWBUS_MESH_PORT: '9081' }).exit(), 0);
     assert.equal(await new Run([...START, '--mesh-port', '0'], env).exit(), 2);
   });
 

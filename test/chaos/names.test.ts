@@ -106,7 +106,7 @@ describe('the names of subjects', () => {
     const agentId = `renews${suffixOf(ANN)}`;
     const hello = { agentId, token: await provider.sign({ sub: ANN }) };
     const client = await JsonClient.join(`${many.url}/?agentId=${agentId}`, hello);
-    for (const token of [await provider.sign({ sub: 'bob@example.com' }), await tokenFor(undefined)])
+    for (const token of [await provider.sign({ sub: 'bob@example.com' }), await tokenFor('bob')])
       assert.equal((await client.ask({ op: 'renew', token })).code, 'RENEWAL_REFUSED');
     await client.ask({ op: 'renew', token: await provider.sign({ sub: ANN, jti: '2' }) }, 'ack');
     await client.leave();

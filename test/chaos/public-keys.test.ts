@@ -27,7 +27,7 @@ function signed(
   { privateKey }: { privateKey: KeyObject },
   claims: object = {},
 ): Promise<string> {
-  return new SignJWT({ sub: 'worker-7', ...claims })
+  return new SignJWT({ sub: 'worker-7', aud: 'bus', flowbus: {}, ...claims })
     .setProtectedHeader({ alg: 'EdDSA', kid })
     .setExpirationTime('1h')
     .sign(privateKey);
@@ -71,12 +71,19 @@ describe('public keys', () => {
       ec: generateKeyPairSync('ec', { namedCurve: 'P-256' }),
       rsa: generateKeyPairSync('rsa', { modulusLength: 2048 }),
     };
-    node = await startBroker({ jwksFile: new ChangingFile(keySet(pairs)).path });
+    node = await startBroker({ jwksFile: new ChangingFile(keySet(pairs)).path, tokenAudience: 'bus' });
     const made = async ({ privateKey }: { privateKey: KeyObject }): Promise<string> => {
       // PowerShell saves a file like this.
       const pem = String(privateKey.export({ type: 'pkcs8', format: 'pem' })).replaceAll('\n', '\r\n');
       const { path } = new ChangingFile(Buffer.from(`\ufeff${pem}`, 'utf16le'));
-      const command = new Run(['token', 'worker-7', '--signing-key-file', path, '--publish', 'a']);
+      const command = new Run([
+        'token',
+        'worker-7',
+        '--signing-key-file',
+        path,
+        '--publish=a',
+        '--token-audience=bus',
+      ]);
       assert.equal(await command.exit(), 0, command.err);
       return command.out.trim();
     };
@@ -100,6 +107,7 @@ describe('public keys', () => {
     try {
       node = await startBroker({
         jwksUrl: `http://127.0.0.1:${(provider.address() as AddressInfo).port}/keys`,
+        tokenAudience: 'bus',
       });
       published = keySet({ first });
       assert.equal(await statusWith(signed('first', first)), 200);

@@ -60,7 +60,7 @@ describe('the readiness of a node', () => {
     for (const [name, text] of Object.entries(files)) write(name, text);
     provider.status = 503;
     const flags = [
-      '--port=0 --shards=4 --rights-file=rights --jwks-file=keys --auth-secret-file=secrets',
+      '--port=0 --shards=4 --rights-file=rights --jwks-file=keys --token-audience=bus --auth-secret-file=secrets',
       '--old-auth-secret-file=missing --tls-cert-file=certificate --tls-key-file=certificate',
       `--issuer=https://file.test --issuer=${provider.url} --token-audience=${AUDIENCE}`,
     ];

@@ -26,7 +26,7 @@ describe('schedules over HTTP and the command line', () => {
   after(() => node.kill());
 
   const clientOf =
-    (name: string | undefined, grant: Grant = SUBMITS) =>
+    (name: string, grant: Grant = SUBMITS) =>
     async (line: string, payload?: string) => {
       const { status, body } = await call(
         node,
@@ -99,22 +99,12 @@ describe('schedules over HTTP and the command line', () => {
     assert.equal((await owner('GET /twin')).schedule.to, 'agent:a');
   });
 
-  const nameless = clientOf(undefined);
   for (const [index, [who, setter, client, read, change]] of (
     [
       ['a stranger', owner, clientOf('stranger'), 404, 404],
       ['an admin of the target', owner, clientOf('admin', { admin: ['_capability.report'] }), 200, 200],
       ['an admin of another target', owner, clientOf('admin', { admin: ['_capability.other'] }), 404, 404],
       ['a read-only admin', owner, clientOf('admin', { ...SUBMITS, admin: 'read' }), 200, 403],
-      ["a nameless token, on an agent's schedule", owner, nameless, 404, 404],
-      ['a nameless token, on its own schedule', nameless, nameless, 200, 200],
-      [
-        'a nameless token for another target',
-        nameless,
-        clientOf(undefined, { send: { capabilities: ['other'] } }),
-        404,
-        404,
-      ],
     ] as const
   ).entries())
     it(`answers reads with ${read} and changes with ${change} for ${who}`, async () => {

@@ -65,7 +65,9 @@ describe('A link to a task', function () {
     await worker.work(
       'private',
       async (task) => {
-        link = await task.step('hidden', () => task.share());
+        await task.step('hidden', async () => {
+          link = await task.share();
+        });
         await task.write('visible');
         await task.addUsage({ model: 'hidden', input: 1 });
         const child = await task.subtask(ECHO, 'hidden', { id: 'hidden' });

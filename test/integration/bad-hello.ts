@@ -108,7 +108,8 @@ describe('bad hellos', function () {
     let strict: RunningNode;
     let witness: Agent;
     const texts: string[] = [];
-    const token = (agentId: string): Promise<string> => issueToken(SECRET, agentId);
+    const token = (agentId: string): Promise<string> =>
+      issueToken(SECRET, agentId, { grant: { publish: ['**'], subscribe: ['**'] } });
 
     before(async () => {
       strict = await startBroker({ verifyChecksums: true, authSecret: SECRET });

@@ -224,6 +224,15 @@ describe('the Helm chart', function () {
       assert.deepEqual([imagePullSecrets, tolerations], [[{ name: 'registry' }], [{ operator: 'Exists' }]]);
     });
 
+    it('has TLS, unless a service mesh provides it', async () => {
+      const scheme = async () =>
+        (await statefulSet()).template.spec!.containers[0].readinessProbe!.httpGet!.scheme;
+      deploy('flowbus');
+      assert.equal(await scheme(), 'HTTPS');
+      deploy('flowbus', 'serviceMesh=true');
+      assert.equal(await scheme(), 'HTTP');
+    });
+
     it('lets env replace the announced address and the zone', async () => {
       deploy('flowbus', 'env.FLOWBUS_ANNOUNCE=wss://$(FLOWBUS_NODE).example.com', 'env.FLOWBUS_ZONE=');
       const { env } = (await statefulSet()).template.spec!.containers[0];

@@ -56,6 +56,7 @@ describe('flowbus deploy', function () {
     await load!.ended;
     load = undefined;
   }
+  const WEB_TOKEN = "flowbus token web --send-capability 'ledger-*' > web.token";
   const LEDGER = `node ${ROOT}dist/test/package/deploy-ledger.js`;
   /** How many tasks of the ledger were confirmed before the backup began, and how many in all. */
   const ledger = { before: 0, all: 0 };
@@ -157,7 +158,7 @@ describe('flowbus deploy', function () {
   });
 
   it('backs up the cluster under load, and no task fails', async () => {
-    await operate('flowbus token web > web.token');
+    await operate(WEB_TOKEN);
     const asker = start(`. flowbus-cluster/env; exec ${LEDGER} submit`);
     await until('some tasks', () => asker.lines.length > 20, { limit: 120_000 });
     await operate('flowbus cluster rebalance');
@@ -266,7 +267,7 @@ exec /usr/bin/ssh "$@" < <(read -r first; sleep 3; echo "$first"; cat)
         .trim()
         .split('\n');
     const [before, incarnations] = [files(), await nodes('incarnation')];
-    await operate('flowbus token old > old.token');
+    await operate('flowbus token old --capability none > old.token');
     await desk('cp -a flowbus-cluster stale');
     // The first attempt reaches all hosts but one.
     machines.shell('bus-2', 'mkdir /etc/flowbus/old-auth-secret.new');
@@ -353,7 +354,7 @@ exec /usr/bin/ssh "$@" < <(read -r first; sleep 3; echo "$first"; cat)
     edit('anew/cluster.yaml', 'settings:', 'settings:\n  shards: 1');
     assert.match(await desk('flowbus deploy restore monday --dir anew', 1), /no host for bus-2.*node: bus-2/);
     edit('anew/cluster.yaml', 'bus-4: {}', 'bus-4: { node: bus-2 }');
-    await desk('flowbus deploy restore monday --dir anew; . anew/env; flowbus token web > web.token');
+    await desk(`flowbus deploy restore monday --dir anew; . anew/env; ${WEB_TOKEN}`);
     await checkLedger('anew');
   });
 });

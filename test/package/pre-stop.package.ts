@@ -72,14 +72,14 @@ class Pods {
         .replace(/flowbus-(\d)\.flowbus-nodes:8081/g, (_, i) => `127.0.0.1:${this.#ports[i].agents}`)
         .replace(/flowbus-(\d)\.flowbus-nodes:9081/g, (_, i) => `127.0.0.1:${this.#ports[i].mesh}`);
     const env = {
+      // In a pod, the default URL leads to the pod's own node.
+      FLOWBUS_URL: `ws://127.0.0.1:${agents}`,
       ...Object.fromEntries(container.env!.map(({ name, value = '' }) => [name, local(value)])),
       PATH: `${join(this.#dir, 'bin')}${delimiter}${process.env.PATH}`,
       FLOWBUS_NODE: `flowbus-${pod}`,
       FLOWBUS_DATA_DIR: `data-${pod}`,
       FLOWBUS_PORT: String(agents),
       FLOWBUS_MESH_PORT: String(mesh),
-      // In a pod, the default URL leads to the pod's own node.
-      FLOWBUS_URL: `ws://127.0.0.1:${agents}`,
     };
     const run = new Run(command.map(local), env, this.#dir, 'env');
     this.#runs.push(run);
@@ -174,8 +174,8 @@ describe("the chart's preStop hook", function () {
     }
   });
 
-  it('works with tlsSecret', async () => {
-    const pods = new Pods('tlsSecret=certificate');
+  it('works behind a service mesh', async () => {
+    const pods = new Pods('serviceMesh=true');
     try {
       await pods.startAll();
       await assertPasses(pods.preStop(0));

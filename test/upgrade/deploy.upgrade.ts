@@ -54,7 +54,7 @@ describe('a cluster that the last release has deployed', function () {
       .map((row) => JSON.parse(row).version);
   }
 
-  it('is upgraded by apply under load, and its agents keep their SDK and their tokens', async () => {
+  it('is upgraded under load once a rights file covers its agents, which keep their SDK and their tokens', async () => {
     await desk(old, 'flowbus deploy init bus-1 bus-2 bus-3');
     await desk(
       old,
@@ -75,6 +75,14 @@ describe('a cluster that the last release has deployed', function () {
     };
     await moreTasks();
 
+    const refused = start(current, 'flowbus deploy apply');
+    assert.equal(await refused.ended, 1);
+    assert.match(refused.err, /would lock out asker, worker.*rights file/s);
+    const rights = 'agents: { worker: { capabilities: ["*"] }, asker: { send: { capabilities: ["*"] } } }';
+    await desk(
+      current,
+      `cd flowbus-cluster; echo '${rights}' > rights.yaml; echo '  rightsFile: rights.yaml' >> cluster.yaml`,
+    );
     await desk(current, 'flowbus deploy apply --timeout 5min');
 
     assert.deepEqual(await versions(), Array(3).fill(version));

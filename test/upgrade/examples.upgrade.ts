@@ -128,7 +128,13 @@ describe(`the changelog's steps from ${LAST_VERSION}`, function () {
       await submit('tides', 'wind');
       await stop(oldBroker);
       project.install(ROOT);
-      await start(START);
+      // The changelog's step for tokens without rights.
+      const agents = {
+        worker: { capabilities: ['briefing', 'section'], send: { capabilities: ['section'] } },
+        asker: { send: { capabilities: ['briefing'] } },
+      };
+      writeFileSync(join(project.dir, 'rights.yaml'), JSON.stringify({ agents }));
+      await start(`${START} --rights-file rights.yaml`);
       // The running worker still has the old SDK.
       await approve('tides');
 

@@ -26,6 +26,8 @@ interface Scope {
   /** See `ShareCall`. */
   readonly run?: string | undefined;
   readonly step?: string | undefined;
+  /** Gets the secret of each new link. */
+  readonly linkSecrets?: Set<string> | undefined;
 }
 
 export class Sharing {
@@ -43,7 +45,7 @@ export class Sharing {
 
   async share(
     task: TaskRecord,
-    { parent, signal, run, step }: Scope,
+    { parent, signal, run, step, linkSecrets }: Scope,
     options: ShareOptions,
   ): Promise<string> {
     checkCallOptions(options, ['answer', 'question', 'ttl', 'origin']);
@@ -55,6 +57,7 @@ export class Sharing {
     const digest = question === undefined ? undefined : digestOfContent(encodeBody(question));
     const call = shareCallFrom(fieldsOf(task, { ...options, secret, parent, digest, run, step }));
     const { path } = await this.#line.service(call, { signal, patience: this.#patience });
+    linkSecrets?.add(secret);
     return (origin ?? plain(this.#brokerUrl()).replace(/^ws/, 'http')).replace(/\/$/, '') + path;
   }
 

@@ -30,6 +30,13 @@ def encode_value(name: str, value: object) -> Content:
         raise as_unstorable(refusal) from None
 
 
+def refuse_links(name: str, value: Content, secrets: set[bytes]) -> None:
+    if any(secret in value.payload for secret in secrets):
+        problem = f"The result of the step {name} cannot be stored: it has a link, whose secret admins could"
+        remedy = "Make and send the link in one step, and return something else."
+        raise as_unstorable(FlowbusError("BAD_OPTION", f"{problem} then read. {remedy}"))
+
+
 def as_unstorable(refusal: FlowbusError) -> FlowbusError:
     """Marks the refusal of a step's result. Another try would repeat its effects, and be refused too."""
     vars(refusal)["unstorable"] = True

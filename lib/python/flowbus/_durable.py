@@ -50,6 +50,8 @@ class Durable:
         self.bookkeeping = Bookkeeping(self)
         self.children = Children(self)
         self.has_read_clock = False
+        self.link_secrets: set[bytes] = set()
+        """Those of the links that this run has made. The journal and its backups must not get them."""
         self.last_note_used = 0
         """The last note that a replayed step had taken."""
         self.names: set[str] = set()

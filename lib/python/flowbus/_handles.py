@@ -464,9 +464,7 @@ class TaskHandle(Generic[Data]):
         that one, and shows no other. `origin` is where people reach the broker.
         """
         task = _sharing.target(self._record, self._scope.parent)
-        return await self._scope.change(
-            _sharing.share(self._scope.calls, task, answer, question, ttl, origin)
-        )
+        return await self._scope.change(_sharing.share(self._scope, task, answer, question, ttl, origin))
 
     @on_line
     async def unshare(self, link: str | None = None) -> None:

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import re
 import secrets
+from typing import TYPE_CHECKING
 
 from . import _checks as check
 from ._content import encode
 from ._errors import FlowbusError
 from ._line import Event
 from ._task_calls import PATIENCE, TaskCalls
+
+if TYPE_CHECKING:
+    from ._handles import Scope
 
 _MAX_TTL = 30 * 86_400
 
@@ -22,8 +26,9 @@ def target(record: Event, parent: Event | None = None) -> Event:
 
 
 async def share(
-    calls: TaskCalls, task: Event, answer: bool, question: object, ttl: float | None, origin: str | None
+    scope: Scope, task: Event, answer: bool, question: object, ttl: float | None, origin: str | None
 ) -> str:
+    calls = scope.calls
     if not isinstance(answer, bool):
         check.refuse("answer", "True or False", answer)
     if origin is not None and not re.fullmatch(
@@ -35,8 +40,11 @@ async def share(
         raise FlowbusError("FORBIDDEN", f"{problem} Serve it from a program that has the key.")
     millis = check.millis("ttl", ttl, _MAX_TTL)
     content = None if question is None else encode(question)
-    op = check.given(op="share", secret=secrets.token_hex(16), answer=answer or None, ttl=millis, **task)
+    secret = secrets.token_hex(16)
+    op = check.given(op="share", secret=secret, answer=answer or None, ttl=millis, **task)
     made = await calls.call(op, content, patience=PATIENCE)
+    if scope.durable:
+        scope.durable.link_secrets.add(secret.encode())
     return f"{(origin or calls.line.http_url).rstrip('/')}{made['path']}"
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._actions import action_of_step, is_tool_in, name_of_step
 from ._checkpoint_names import NOW
-from ._checkpoints import as_unstorable, decode_value, encode_error, is_unstorable
+from ._checkpoints import as_unstorable, decode_value, encode_error, is_unstorable, refuse_links
 from ._content import Content
 from ._errors import FlowbusError
 from ._idleness import Wait
@@ -168,6 +168,7 @@ class StepRun:
         self._end_try()
         if self.scope.refusal is not None:
             raise self.scope.refusal.copy()
+        refuse_links(self.name, value, durable.link_secrets)
         self._result = value
         try:
             n = await self._store(fields, value)

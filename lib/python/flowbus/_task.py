@@ -200,7 +200,7 @@ class Task(Content[Data]):
         if is_sent := not (durable and durable.is_silent):
             step = durable.steps[-1].step if durable and durable.steps else None
             task |= check.given(run=attempt.parent and attempt.parent["run"], step=step)
-        link = await attempt.change(_sharing.share(attempt.calls, task, answer, question, ttl, origin))
+        link = await attempt.change(_sharing.share(attempt, task, answer, question, ttl, origin))
         if is_sent and (answer or question is not None):
             await self._questions.add_link(question, lambda: self.unshare(link))
         return link

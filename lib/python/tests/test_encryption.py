@@ -97,7 +97,8 @@ async def test_a_task_without_its_key_fails_and_runs_again_with_it(url, name):
 async def test_an_agent_with_a_derived_name_encrypts_under_that_name(start_broker, tmp_path):
     (tmp_path / "secret").write_text("s" * 32)
     secret = ["--auth-secret-file", tmp_path / "secret"]
-    token = subprocess.check_output(["node", CHECKOUT / "ops/flowbus.js", "token", "ocr", *secret], text=True)
+    command = ["node", CHECKOUT / "ops/flowbus.js", "token", "ocr", "--send-agent", "*", *secret]
+    token = subprocess.check_output(command, text=True)
     url = start_broker(*secret, "--many-agents").url
     async with flowbus.connect(url, agent_id="one", token=token.strip(), encryption_key=OLD) as bus:
         assert bus.agent_id.startswith("one~")

@@ -59,7 +59,8 @@ async def test_the_snippet_for_tokens_and_tls_connects(tmp_path, monkeypatch, st
     request += " -addext subjectAltName=IP:127.0.0.1 -keyout key.pem -out ca.pem"
     subprocess.run(["openssl", *request.split()], check=True, capture_output=True)
     secret = ["--auth-secret-file", "secret"]
-    token = subprocess.check_output(["node", CHECKOUT / "ops/flowbus.js", "token", "ocr-1", *secret])
+    command = ["node", CHECKOUT / "ops/flowbus.js", "token", "ocr-1", "--capability", "ocr", *secret]
+    token = subprocess.check_output(command)
     (tmp_path / "token.txt").write_bytes(token)
     broker = start_broker(*secret, "--tls-cert-file", "ca.pem", "--tls-key-file", "key.pem")
 

@@ -40,6 +40,24 @@ async def test_a_link_of_a_handler_answers_and_the_asker_withdraws_links(url, na
         assert (await task.share(origin="https://bus.example/")).startswith("https://bus.example/v1/links/")
 
 
+@pytest.mark.parametrize("whose", ["own", "subtask"])
+async def test_a_step_cannot_store_a_link(url, name, whose):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            part = capability(f"{name}-part")
+            shared = task if whose == "own" else await task.subtask(part, 1, wait_for_worker=True)
+
+            async def mail():
+                return {"sent": f"Open {await shared.share()}"}
+
+            await task.step("mail", mail, retry=True)
+
+        with pytest.raises(FlowbusError, match="step mail cannot be stored: it has a link"):
+            await (await bus.task(capability(name), 1)).result()
+
+
 async def test_an_encrypted_task_refuses_links(url, name):
     async with flowbus.connect(url, encryption_key=OLD) as bus:
         task = await bus.task(capability(name), 1, wait_for_worker=True)

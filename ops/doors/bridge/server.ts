@@ -9,7 +9,7 @@ import { type AddressInfo, isIPv6, type Socket } from 'node:net';
 import { isLoopback } from '../../../lib/config/loopback.js';
 import { describe, FlowbusError } from '../../../lib/errors.js';
 import { OTHER_USER, userOf } from '../../../lib/security/local-user.js';
-import { capabilityProblem, HTTP_SENDER } from '../../../lib/topics/topic.js';
+import { capabilityProblem } from '../../../lib/topics/topic.js';
 import { answerEmpty, answerJson, type HttpCall } from '../../../shards/connections/http/answer.js';
 import { Gate } from '../../../shards/connections/http/gate.js';
 import { MAX_HEADER_BYTES } from '../../../shards/connections/http/header-limit.js';
@@ -187,12 +187,6 @@ class Bridge {
     // The broker sees only the bridge's user.
     if (who.ownUserOnly && this.#users.getOrInsertComputed(req.socket, userOf) !== 'own')
       throw new FlowbusError('FORBIDDEN', OTHER_USER);
-    // All such tokens would see each other's tasks.
-    if (who.needsToken && who.name === HTTP_SENDER)
-      throw new FlowbusError(
-        'FORBIDDEN',
-        'The sub of the token is missing, or is not text. Make a token with "flowbus token <agentId>".',
-      );
     return new Caller(client, who, signal);
   }
 }

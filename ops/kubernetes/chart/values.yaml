@@ -10,9 +10,12 @@ nodes: 3
 # The Secret with the keys `auth` and `mesh`. The default is the name of the release.
 secret: ''
 
-# A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. It turns on TLS for agents.
+# The Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. The default is `<release>-tls`.
 # For the release `flowbus`, the certificate must list `flowbus`, `flowbus-0.flowbus-nodes`, and so on for each pod.
 tlsSecret: ''
+
+# Set this if a service mesh encrypts the agents' traffic. The nodes then use TLS only with a `tlsSecret`.
+serviceMesh: false
 
 # Pods prefer different zones. With true, a pod stays pending rather than make the zones uneven, and it needs a
 # machine with a zone.

@@ -14,7 +14,7 @@ export async function can({ query }: HttpCall, { context }: HttpApi): Promise<Ex
   // Without tokens, no client has a subject.
   const known =
     authorise === null ? { subject: undefined } : await askForIdentity(queries, directory, presumed.name);
-  const identity = { ...presumed, ...(known ?? { needsGrant: context.wantsGrants }) };
+  const identity = { ...presumed, ...known };
   const { name, subject = name } = identity;
   const before = Math.max(tokens.revocations.before(name), tokens.revocations.before(storedNameOf(subject)));
   return {

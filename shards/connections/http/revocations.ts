@@ -10,6 +10,7 @@ import {
   revokedNameProblem,
   storedNameOf,
 } from '../../../lib/security/revocations.js';
+import { isRetirement } from '../../security/signers.js';
 import { quoted } from '../commands.js';
 import type { ConnectionContext } from '../context.js';
 import type { HttpCall } from './answer.js';
@@ -62,7 +63,7 @@ export async function listRevocations({ query }: HttpCall, { context }: HttpApi)
   if (!/^\d{1,9}$/.test(cursor)) throw new FlowbusError('BAD_OPTION', 'The cursor is not from this list.');
   const end = Number(cursor) + limitOf(query);
   return context.share.run(() => {
-    const all = [...context.tokens.revocations];
+    const all = [...context.tokens.revocations].filter((one) => !isRetirement(one));
     return {
       revocations: all.slice(Number(cursor), end).map(summaryOf),
       cursor: end < all.length ? String(end) : null,

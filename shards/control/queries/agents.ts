@@ -156,7 +156,6 @@ export const grantAnswer = object({
   grant: orNull(grant),
   subject: orNothing(long),
   claims: orNothing(trusted<Identity['claims']>(object({}))),
-  needsGrant: orNothing(flag),
   age: orNothing(count),
 });
 /** `replyPrefix` says how the reply addresses of the filter's agent begin. It is null without such a session. */

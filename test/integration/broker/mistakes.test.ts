@@ -82,7 +82,7 @@ describe('common mistakes', () => {
       const metrics = await fetch(`${secured.url.replace('ws', 'http')}/metrics`, { headers });
       assert.match(await metrics.text(), /^flowbus_tokens_refused_total\S* 0$/m);
       await assert.rejects(join(secured.url, { token, agentId: 'ann@example.com' }), /'ann@example-com'/);
-      const named = `${await issueToken(authSecret, 'ann@example-com')}\r\n`;
+      const named = `${await issueToken(authSecret, 'ann@example-com', { grant: {} })}\r\n`;
       await (await join(secured.url, { token: named, agentId: 'ann@example-com' })).close();
     } finally {
       await secured.stop();

@@ -143,7 +143,7 @@ describe('quotas on a node with four shards', () => {
     const { out } = await run('quota', 'ls', '--token', await tokenFor('admin', ADMIN));
     assert.match(out, /^json .* 1 of 500 +1,200 of 20,000 +1 of 1 +1 .*s +-$/m);
     assert.match(out, /^json +script +high +1,200 .*agent:w/m);
-    const { lines } = await run('quota', 'ls', '--json', '--token', await tokenFor('half-admin'));
+    const { lines } = await run('quota', 'ls', '--json', '--token', await tokenFor('half-admin', null));
     const [waiter] = JSON.parse(lines[0]).waiters;
     assert.deepEqual([waiter.agentId, waiter.task], ['script', null]);
     await ask('settle', 'a');

@@ -57,13 +57,14 @@ describe('a broker with four shards', function () {
         nearMisses: [],
         missing: [],
       };
-      assert.deepEqual(await clerk.route('orders.new'), expected);
+      assert.deepEqual(await clerk.route('orders.new'), { ...expected, limited: true });
       assert.deepEqual((await call(node, root, 'GET /v1/route/orders.new')).body, expected);
       const json = await jsonWith(node, 'script');
       assert.deepEqual(await json.ask({ op: 'route', topic: 'orders.new' }), {
         op: 'route',
         ref: 1,
         ...expected,
+        limited: true,
       });
       await json.leave();
       const { exit, lines } = await flowbus('route', 'orders.new');

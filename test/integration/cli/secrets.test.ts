@@ -15,7 +15,7 @@ describe('a secret that is replaced while the broker runs', () => {
 
   after(() => endAll(runs));
 
-  it('takes effect on every shard, and connected agents stay (long)', async () => {
+  it('takes effect on every shard, and agents stay while their secret is the old one (long)', async () => {
     const [former, next] = ['f'.repeat(40), 'n'.repeat(40)];
     const [secret, old] = [join(dir, 'secret'), join(dir, 'secret.old')];
     writeFileSync(secret, former);
@@ -36,12 +36,18 @@ describe('a secret that is replaced while the broker runs', () => {
     /** How many shards let an agent in whose token is signed with `key`. */
     const open = async (key: string) => {
       const tries = names.map(async (name) => {
-        const agent = await connect(url, { agentId: `${name}`, token: await issueToken(key, undefined) });
+        const agent = await connect(url, {
+          agentId: `${name}`,
+          token: await issueToken(key, `${name}`, { grant: {} }),
+        });
         await agent.close();
       });
       return (await Promise.allSettled(tries)).filter(({ status }) => status === 'fulfilled').length;
     };
-    const agent = await connect(url, { agentId: 'stays', token: await issueToken(former, 'stays') });
+    const agent = await connect(url, {
+      agentId: 'stays',
+      token: await issueToken(former, 'stays', { grant: {} }),
+    });
     const losses: unknown[] = [];
     agent.on('disconnect', (event) => losses.push(event));
 
@@ -49,10 +55,11 @@ describe('a secret that is replaced while the broker runs', () => {
     writeFileSync(secret, next);
     await until('each shard takes the new secret', async () => (await open(next)) === SHARDS);
     assert.equal(await open(former), SHARDS);
+    assert.deepEqual([agent.connected, losses], [true, []]);
     copyFileSync(secret, old);
     await until('no shard takes the former one', async () => (await open(former)) === 0);
     assert.equal(await open(next), SHARDS);
-    assert.deepEqual([agent.connected, losses], [true, []]);
+    await until('the end of the connection', () => losses.length === 1);
     await agent.close();
   });
 });

@@ -49,7 +49,7 @@ describe('the pages of flowbus task', () => {
     const { lines, err } = await run('ls --all --json', 1);
     const names = lines.map((line) => JSON.parse(line)).map(({ address, exact }) => `${address} ${exact}`);
     assert.deepEqual([names, JSON.parse(err).missing], [['a 1.a', '2.a 2.a'], ['node-b']]);
-    assert.equal((await run('rm --all --json', 1)).out, '{"event":"deleted","deleted":5,"kept":1}\n');
+    assert.equal((await run('rm --all --json --yes', 1)).out, '{"event":"deleted","deleted":5,"kept":1}\n');
     assert.equal(requests[1], '/v1/tasks?all=true&cursor=next');
   });
 

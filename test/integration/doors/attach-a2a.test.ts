@@ -48,9 +48,9 @@ describe('flowbus attach --a2a', () => {
     tokenFile = `${tempDir('a2a-token')}/token`;
     writeFileSync(tokenFile, 'first\n');
     [node, remote, token] = await Promise.all([
-      startSecured({ shards: 1, dataDir: tempDir('attach-a2a') }),
+      startSecured({ manyAgents: true, shards: 1, dataDir: tempDir('attach-a2a') }),
       A2aAgents.open(),
-      tokenFor(undefined),
+      tokenFor('anybody@example.com'),
     ]);
     const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: token, XDG_STATE_HOME: tempDir('a2a-state') };
     for (const { name, version, streams } of KINDS) {
@@ -158,7 +158,7 @@ describe('flowbus attach --a2a', () => {
 
   it('gives each asker, tenant and conversation a context of its own', async () => {
     remote.script = (turn) => turn.reply(turn.contextId);
-    const other = await join(node.url, { token });
+    const other = await join(node.url, { token: await tokenFor('other') });
     const contexts = await Promise.all(
       [
         ask('new-streams', '', { conversation: 'a' }),

@@ -430,7 +430,6 @@ describe('flowbus bridge (long)', () => {
         const { status, headers } = await post(path, token, go);
         assert.deepEqual([status, headers.get('www-authenticate')?.split(' ')[0]], [401, 'Bearer']);
       }
-      assert.match(await (await post(path, await tokenFor(undefined), go)).text(), /sub of the token/);
     }
     assert.equal((await post(`/a2a/${capability}/`, await tokenFor('mute', {}), go)).status, 403);
     const run = new Command(['bridge', '--token', root], node.url);

@@ -10,20 +10,18 @@ import { JsonClient } from '../../support/json-client.js';
 import { freePort } from '../../support/ports.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';
-import { metric, nameOn } from '../broker/node.js';
+import { metric, nameOn, startBroker } from '../broker/node.js';
 import { TcpProxy } from '../broker/proxy.js';
 import { startSecured, tokenFor } from '../security/secured.js';
 
 describe('the name of a door', () => {
   let node: RunningNode;
-  /** It names no agent, so a door chooses its name as it does without tokens. */
-  let token: string;
   const agents: Agent[] = [];
   const proxies: TcpProxy[] = [];
 
   async function door(name: string, options: ClientOptions = {}): Promise<Agent> {
     const reconnect = { minDelay: 5, maxDelay: 20 };
-    const agent = await join({ url: [node.url], token, ...options }, name, { reconnect });
+    const agent = await join({ url: [node.url], ...options }, name, { reconnect });
     agents.push(agent);
     return agent;
   }
@@ -38,8 +36,7 @@ describe('the name of a door', () => {
     attempt.then(() => 'no failure', explanation);
 
   before(async () => {
-    node = await startSecured();
-    token = await tokenFor(undefined);
+    node = await startBroker({ shards: 4 });
   });
   afterEach(async () => {
     await Promise.all(agents.splice(0).map((agent) => agent.close()));
@@ -80,7 +77,7 @@ describe('the name of a door', () => {
       urls.push(proxy.url);
     }
     for (let round = 0; round < 5; round++) {
-      const options = { agentId: `spread-${round}`, token, replace: false };
+      const options = { agentId: `spread-${round}`, replace: false };
       const outcomes = await Promise.all(urls.map((url) => connect(url, options).catch(({ code }) => code)));
       const winners = outcomes.filter((outcome) => outcome !== 'AGENT_ID_TAKEN');
       agents.push(...winners.filter((winner) => typeof winner !== 'string'));
@@ -93,7 +90,7 @@ describe('the name of a door', () => {
 
   it('comes back after a restart, with or without a goodbye', async () => {
     await (await door('again')).close();
-    const killed = await JsonClient.join(node.url, { agentId: 'again', token, replace: false });
+    const killed = await JsonClient.join(node.url, { agentId: 'again', replace: false });
     killed.end();
     const watcher = await door('watcher');
     await until('the loss', async () => (await watcher.agents({ id: 'again' }))[0]?.state !== 'online');
@@ -121,15 +118,21 @@ describe('the name of a door', () => {
   });
 
   it("is the token's, and a second window is told how to get its own", async () => {
-    const own = { token: await tokenFor('ana') };
-    assert.equal((await door('shop', own)).agentId, 'ana');
-    assert.match(await failure(door('shop', own)), /AGENT_ID_TAKEN.*"flowbus token ana-2 --auth-secret-file/);
+    const secured = await startSecured({ shards: 1 });
+    try {
+      const own = { url: [secured.url], token: await tokenFor('ana') };
+      assert.equal((await door('shop', own)).agentId, 'ana');
+      assert.match(await failure(door('shop', own)), /AGENT_ID_TAKEN.*"flowbus token ana-2 <its rights>/);
+    } finally {
+      await agents.pop()?.close();
+      await secured.stop();
+    }
   });
 
   it('is refused to a JSON client that must not replace it', async () => {
     await door('held');
     const client = await JsonClient.open(node.url);
-    client.send({ op: 'hello', agentId: 'held', token, replace: false });
+    client.send({ op: 'hello', agentId: 'held', replace: false });
     await client.ended();
     assert.deepEqual(client.errors, [['AGENT_ID_TAKEN', true]]);
   });

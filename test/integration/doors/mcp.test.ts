@@ -10,7 +10,7 @@ import { payloadOf } from '../../../ops/doors/tools.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
-import { closeAgents } from '../broker/node.js';
+import { closeAgents, join as joinBus, startBroker } from '../broker/node.js';
 import { joinWith, startSecured, tokenFor } from '../security/secured.js';
 import { FLOWBUS, labelled, McpWindow } from './mcp-window.js';
 
@@ -38,22 +38,20 @@ describe('flowbus mcp (long)', () => {
   }
 
   before(async () => {
-    node = await startSecured({ dataDir: tempDir('mcp') });
+    node = await startBroker({ shards: 4, dataDir: tempDir('mcp') });
     const cwd = join(tempDir('project'), 'shop');
     mkdirSync(cwd);
-    // This token names no agent, so the windows choose their names as they do without tokens.
-    const token = await tokenFor(undefined);
-    first = new McpWindow({ args: [FLOWBUS, 'mcp', '--url', node.url, '--token', token], cwd }, true);
+    first = new McpWindow({ args: [FLOWBUS, 'mcp', '--url', node.url], cwd }, true);
     windows.push(first);
     const [printed] = await Promise.all([
-      config('claude', '--capability', 'review', '--description', 'Reviews a change.', '--token', token),
+      config('claude', '--capability', 'review', '--description', 'Reviews a change.'),
       first.open().then(() => first.call('list_agents')),
     ]);
     second = new McpWindow({ ...JSON.parse(printed).mcpServers.flowbus, cwd });
     windows.push(second);
     await second.open();
     await second.call('list_agents');
-    peer = await joinWith(node, 'peer');
+    peer = await joinBus(node.url, { agentId: 'peer' });
     await peer.work('echo', (task) => (task.text() === 'bytes' ? new Uint8Array(5000) : task.text()));
   });
   after(async () => {
@@ -90,12 +88,18 @@ describe('flowbus mcp (long)', () => {
   });
 
   it('tells a second window with the same token how to get its own', async () => {
+    const secured = await startSecured({ shards: 1 });
     const window = new McpWindow({
-      args: [FLOWBUS, 'mcp', '--url', node.url, '--token', await tokenFor('peer')],
+      args: [FLOWBUS, 'mcp', '--url', secured.url, '--token', await tokenFor('peer')],
     });
-    windows.push(window);
-    assert.match(await (await window.open()).fail('list_agents'), /flowbus token peer-2/);
-    assert.ok(peer.connected);
+    try {
+      await using holder = await joinWith(secured, 'peer');
+      assert.match(await (await window.open()).fail('list_agents'), /flowbus token peer-2/);
+      assert.ok(holder.connected);
+    } finally {
+      await window.client.close();
+      await secured.stop();
+    }
   });
 
   it('carries a task, a question and a result between windows, although each wait is cut off once', async () => {
@@ -144,7 +148,7 @@ describe('flowbus mcp (long)', () => {
   });
 
   it('leaves the tasks of a capability to other workers, and wakes the model for one that nobody takes', async () => {
-    const worker = await joinWith(node, 'reviewer');
+    const worker = await joinBus(node.url, { agentId: 'reviewer' });
     await worker.work('review', () => 'fine', { concurrency: 4 });
     const tasks = await Promise.all(
       Array.from({ length: 4 }, (_, n) => peer.task({ capability: 'review' }, n)),

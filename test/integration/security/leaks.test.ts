@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
 import { parseGrant } from '../../../lib/security/grant.js';
+import { issueToken } from '../../../lib/security/token.js';
 import { escapeControl } from '../../../lib/telemetry/format.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
@@ -9,7 +10,7 @@ import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join } from '../broker/node.js';
 import { Command } from '../cli/run.js';
-import { ADMIN, joinWith, startSecured, tokenFor } from './secured.js';
+import { ADMIN, call, joinWith, startSecured, tokenFor } from './secured.js';
 
 describe('a broker with manyAgents', () => {
   let node: RunningNode;
@@ -45,6 +46,25 @@ describe('a broker with manyAgents', () => {
       assert.deepEqual(ran, ['strict for friend', 'open for stranger']);
     });
 
+  for (const whose of ['own', 'subtask'])
+    it(`refuses to store a step's result that has a link: ${whose}`, async () => {
+      const agent = (await joinWith(node, 'mailer')).on('error', () => {});
+      let mails = 0;
+      await agent.work(
+        `mail-${whose}`,
+        async (task) => {
+          const shared =
+            whose === 'own' ? task : await task.subtask({ capability: 'part' }, 1, { waitForWorker: true });
+          const mail = async () => ({ n: ++mails, sent: `Open ${await shared.share()}` });
+          await task.step('mail', mail, { retry: true });
+        },
+        { durable: true },
+      );
+      const task = await agent.task({ capability: `mail-${whose}` }, 1);
+      await assert.rejects(task.result(), { message: /step mail cannot be stored: it has a link/ });
+      assert.equal(mails, 1);
+    });
+
   it('denies each name of a subject with one of them', async () => {
     const vault = await joinWith(node, 'vault', ADMIN, { agentId: 'innocent' });
     const clerk = await joinWith(node, 'clerk', ADMIN, { agentId: 'clerk-0' });
@@ -67,6 +87,59 @@ describe('a broker with manyAgents', () => {
     const client = await JsonClient.join(node.url, { token: await tokenFor('script', ADMIN) });
     assert.match(client.all('welcome')[0].agentId as string, /^guest-.*~[0-9a-f]{16}$/);
     await client.leave();
+  });
+});
+
+describe('a secret that is removed', () => {
+  const [first, second, third] = ['1', '2', '3'].map((digit) => digit.repeat(32));
+  const to = { capability: 'mail' };
+  let node: RunningNode;
+
+  afterEach(async () => {
+    await closeAgents();
+    await node.stop();
+  });
+
+  it('ends its connections, and its schedules and links unless it has served as the old secret', async () => {
+    const dataDir = tempDir('secrets');
+    node = await startSecured({ shards: 1, dataDir, authSecret: first });
+    const tokenOf = (secret: string, name: string) => issueToken(secret, name, { grant: ADMIN });
+    const open = async (secret: string, name: string) => {
+      const agent = await join(node.url, { token: await tokenOf(secret, name), reconnect: false });
+      await agent
+        .on('disconnect', () => {})
+        .schedule(name, to, '', { every: 86_400_000, overlap: true, waitForWorker: true });
+      const link = new URL(await (await agent.task(to, '', { waitForWorker: true })).share()).pathname;
+      return { agent, name, link };
+    };
+    const worksFor = async ({ name, link }: { name: string; link: string }) => {
+      const token = await tokenOf(third, 'operator');
+      const run = await call(node, token, `POST /v1/schedules/${name}/run?capability=mail&owner=${name}`);
+      return [run.status < 300, (await call(node, token, `GET ${link}/events?poll=true`)).status === 200];
+    };
+    const honest = await open(first, 'honest');
+    node.replaceSecrets({ authSecret: second, oldAuthSecret: first });
+    const isKnown = async () =>
+      (await call(node, await tokenOf(second, 'thief'), 'GET /v1/whoami')).status === 200;
+    await until('the second secret', isKnown);
+    const thief = await open(second, 'thief');
+    assert.ok(honest.agent.connected);
+
+    node.replaceSecrets({ authSecret: third, oldAuthSecret: undefined });
+    await until('the end of both connections', () => !honest.agent.connected && !thief.agent.connected);
+    await node.stop();
+    node = await startSecured({ shards: 2, dataDir, authSecret: third });
+    assert.deepEqual(
+      [await worksFor(honest), await worksFor(thief)],
+      [
+        [true, true],
+        [false, false],
+      ],
+    );
+    assert.deepEqual(
+      (await call(node, await tokenOf(third, 'operator'), 'GET /v1/revocations')).body.revocations,
+      [],
+    );
   });
 });
 

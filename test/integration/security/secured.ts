@@ -26,14 +26,8 @@ export function startSecured(
   return startBroker({ shards: 4, ...secured, ...config }, options);
 }
 
-/** Without `grant` the token has no claim. */
-export function tokenFor(agentId: string | undefined, grant?: Grant, expiresIn?: number): Promise<string> {
-  return issueToken(SECRET, agentId, { grant, expiresIn });
-}
-
-/** All that a token without rights may do, and admin actions too. */
-export const ADMIN: Grant = {
-  admin: true,
+/** All rights but `admin`. */
+export const USUAL: Grant = {
   publish: ['**'],
   subscribe: ['**', '_agent.*', '_capability.*'],
   groups: ['*'],
@@ -43,11 +37,18 @@ export const ADMIN: Grant = {
   resolve: ['*'],
 };
 
+export const ADMIN: Grant = { admin: true, ...USUAL };
+
+/** With null as its `grant`, the token has no claim, and so needs an entry in the rights file. */
+export function tokenFor(agentId: string, grant: Grant | null = USUAL, expiresIn?: number): Promise<string> {
+  return issueToken(SECRET, agentId, { grant: grant ?? undefined, expiresIn });
+}
+
 /** An agent of the SDK that `closeAgents` ends. */
 export async function joinWith(
   bus: Bus,
   agentId: string,
-  grant?: Grant,
+  grant?: Grant | null,
   options: ConnectOptions = {},
 ): Promise<Agent> {
   return join(bus.url, { agentId, token: await tokenFor(agentId, grant), ...options });
@@ -56,7 +57,7 @@ export async function joinWith(
 export async function jsonWith(
   bus: Bus,
   agentId: string,
-  grant?: Grant,
+  grant?: Grant | null,
   hello: object = {},
 ): Promise<JsonClient> {
   const token = await tokenFor(agentId, grant);

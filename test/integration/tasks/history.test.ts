@@ -83,7 +83,7 @@ describe('the history of tasks', () => {
     return task;
   }
 
-  const curlOf = async (name: string, grant?: Grant, bus = node) =>
+  const curlOf = async (name: string, grant?: Grant | null, bus = node) =>
     new Curl(bus, await tokenFor(name, grant));
 
   async function cli(name: string, line: string, exit = 0, bus = node): Promise<Command> {
@@ -380,7 +380,7 @@ describe('the history of tasks', () => {
     });
 
     it('spares what an admin may only read', async () => {
-      const reader = await curlOf('reader-red', undefined, hasty);
+      const reader = await curlOf('reader-red', null, hasty);
       assert.equal((await reader.call('DELETE /old')).code, 'FORBIDDEN');
       assert.equal(JSON.parse((await reader.call('DELETE ?all=true')).text).deleted, 0);
       assert.equal(idsOf((await reader.call('GET ?history=true')).tasks), 'old reused');

@@ -23,7 +23,7 @@ describe('tasks over HTTP', () => {
   let capability: string;
   let worker: JsonClient;
 
-  const as = async (name: string | undefined, grant?: Grant) => new Curl(node, await tokenFor(name, grant));
+  const as = async (name: string, grant?: Grant) => new Curl(node, await tokenFor(name, grant));
   const ask = (query = '', by = curl, body = 'work') =>
     by.call(`POST ?capability=${capability}&${query}`, body);
   const ids = async (by: Curl, query = ''): Promise<string[]> =>
@@ -269,20 +269,6 @@ describe('tasks over HTTP', () => {
       assert.ok((await other.call(`POST /${seen.task.address}/cancel`)).status >= 400);
     assert.equal((await curl.call('GET /secret')).task.state, 'working');
     assert.equal((await inside.call('POST /secret/cancel')).task.state, 'cancelled');
-  });
-
-  it('keeps a limited token without a sub to the targets that it may ask', async () => {
-    const { address } = (await ask('id=shared', await as(undefined))).task;
-    for (const nameless of [
-      await as(undefined, { send: { capabilities: ['other'] } }),
-      await as(undefined, { admin: 'read' }),
-    ])
-      assert.equal((await nameless.call(`POST /${address}/cancel`)).code, 'UNKNOWN_TASK');
-    const stranger = await as(undefined, {});
-    assert.equal((await stranger.call(`GET /${address}`)).code, 'UNKNOWN_TASK');
-    assert.deepEqual(await ids(stranger), []);
-    const colleague = await as(undefined, { send: { capabilities: [capability] } });
-    assert.equal((await colleague.call('POST /shared/cancel')).task.state, 'cancelled');
   });
 
   it('counts streams and waits as connections, and ends both with their token', async () => {

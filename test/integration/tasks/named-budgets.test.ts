@@ -174,13 +174,13 @@ describe('A named budget', () => {
     assert.match(await flowbus(`budget show ${name} --owner desk`), /desk +acme +1,000,000 +1,000 +0/);
     for (const promise of ['a', 'b'])
       await desk.resolve({ capability: name }, promise, '', { tenant: 'acme' });
-    assert.equal(await flowbus('task rm --tenant acme --state done'), '0 tasks deleted\n');
+    assert.equal(await flowbus('task rm --tenant acme --state done --yes'), '0 tasks deleted\n');
     assert.match(
       await flowbus('task rm --tenant acme --dry-run'),
       /would also delete the tenant's named budgets and values of promises/,
     );
     assert.equal(
-      await flowbus('task rm --tenant acme'),
+      await flowbus('task rm --tenant acme --yes'),
       '0 tasks, 1 named budget and 2 values of promises deleted\n',
     );
     assert.equal(await desk.budget(name), null);

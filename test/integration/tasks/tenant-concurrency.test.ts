@@ -151,7 +151,7 @@ describe('tenantConcurrency', function () {
   it('frees the place of a task that waits for a promise inside a step', async () => {
     const handler = async (task: RunningTask): Promise<unknown> => {
       if (task.id === 'waits') return task.step('wait', () => task.promise('paid'));
-      await worker.resolve(to, 'paid', 'value');
+      await worker.resolve(to, 'paid', 'value', { allTenants: true });
       await hold(task);
     };
     await worker.work(to.capability, handler, { concurrency: 5, durable: true, ...STAYS });

@@ -243,11 +243,10 @@ describe('the deployment files', () => {
       const configs = await Promise.all(pods.map(ofPod));
       assertCluster(configs, ({ node }) => `${node}.${spec.serviceName}`);
       for (const config of configs) assert.ok(config.join.includes(config.meshAnnounce[0]));
-      const [{ value: url }, , { value: hosts }] = named('Deployment', 'upper').spec.template.spec
-        .containers[0].env;
+      const [{ value: url }] = named('Deployment', 'upper').spec.template.spec.containers[0].env;
       for (const { announce, node, port } of configs) {
         assert.equal(new URL(announce!).host, `${node}.${spec.serviceName}:${port}`);
-        assert.ok(new LearnedAddresses([url], 'upper-1', [hosts]).accept(announce!, url), 'workers take it');
+        assert.ok(new LearnedAddresses([url], 'upper-1', []).accept(announce!, url), 'workers take it');
       }
       const [config] = configs;
       const ports: Record<string, number> = Object.fromEntries(

@@ -11,7 +11,7 @@ async function* chunks(...parts: (string | Uint8Array)[]): AsyncGenerator<Uint8A
 
 async function linesOf(...parts: (string | Uint8Array)[]): Promise<string[]> {
   const lines: string[] = [];
-  for await (const line of readLines(chunks(...parts), 'auto', MOST))
+  for await (const line of readLines(chunks(...parts), 'text', MOST))
     lines.push(Buffer.from(line).toString());
   return lines;
 }
@@ -28,6 +28,14 @@ describe('cli input', () => {
 
   it('drops empty lines at the end', async () => {
     assert.deepEqual(await linesOf('a\r\n\r\nb\r\n\r\n', '\n'), ['a', '', 'b']);
+  });
+
+  it('leaves out blank lines, unless an encoding is chosen', async () => {
+    const lines = await Array.fromAsync(readLines(chunks('\uFEFF\r\na\n \t\n\nb\n')));
+    assert.deepEqual(
+      lines.map((line) => Buffer.from(line).toString()),
+      ['a', 'b'],
+    );
   });
 
   it('makes plain text of lines with a byte order mark, and bytes of binary lines', async () => {

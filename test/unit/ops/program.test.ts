@@ -106,7 +106,7 @@ describe('cli program', () => {
       [['token', 'me', '--token', 't'], /--token has no meaning for flowbus token/],
       [['token', 'me', '--expires', '999ms'], /It must be a duration from 1s to 365d, such as 12h or 30d/],
       [['token', 'me', '--expires', '366d'], /It must be a duration from 1s to 365d/],
-      [['token', 'me'], /no secret to sign with.*\(BAD_CONFIG\)/],
+      [['token', 'me', '--admin'], /no secret to sign with.*\(BAD_CONFIG\)/],
     ];
     for (const [args, expected] of wrong) {
       const { exit, out, err } = await run(...args);
@@ -125,7 +125,7 @@ describe('cli program', () => {
         ['30d', 30 * 86_400],
         ['365d', 365 * 86_400],
       ] as const) {
-        const { exit, out, err } = await run('token', 'me', '--expires', life, '--json');
+        const { exit, out, err } = await run('token', 'me', '--admin', '--expires', life, '--json');
         assert.equal(exit, 0, err);
         const { token } = JSON.parse(out) as { token: string };
         const { iat, exp } = JSON.parse(Buffer.from(token.split('.')[1], 'base64url').toString());
@@ -371,14 +371,17 @@ describe('cli program', () => {
     const filed = banner(there, secured, "/etc/my bus's/secret", output, 'npx flowbus');
     assert.equal(
       filed.at(-1),
-      "  FLOWBUS_TOKEN=$(npx flowbus token visitor-1 --auth-secret-file '/etc/my bus'\"'\"'s/secret') " +
+      "  FLOWBUS_TOKEN=$(npx flowbus token visitor-1 --admin read --auth-secret-file '/etc/my bus'\"'\"'s/secret') " +
         'npx flowbus agents --url ws://127.0.0.1:9',
     );
     const agents = filed.flatMap((line) => / token (\S+)/.exec(line)?.[1] ?? []);
     assert.equal(new Set(agents).size, 3, filed.join('\n'));
     const elsewhere = banner(node, secured, undefined, output, 'flowbus');
     assert.equal(elsewhere[7], 'Try in another terminal, with the secret in FLOWBUS_AUTH_SECRET:');
-    assert.match(elsewhere[9], /^ {2}FLOWBUS_TOKEN=\$\(flowbus token speaker-1\) flowbus pub /);
+    assert.match(
+      elsewhere[9],
+      /^ {2}FLOWBUS_TOKEN=\$\(flowbus token speaker-1 --publish 'demo\.\*\*'\) flowbus pub /,
+    );
   });
 
   it('takes the version from the package', async () => {

@@ -62,13 +62,19 @@ describe('the commands for rights', () => {
       assert.deepEqual(await claimOf('w-7 --admin'), { admin: true });
       assert.deepEqual(await claimOf('w-7 --admin read'), { admin: 'read' });
       assert.deepEqual(await claimOf('w-7 --admin false'), { admin: false });
-      assert.equal(await claimOf('w-7'), undefined);
+      assert.equal(await claimOf('w-7 --rights-from-file'), undefined);
+    });
+
+    it('refuses a token without rights, and shows the commands for a worker and an asker', async () => {
+      const { exit, out, err } = await token('w-7');
+      assert.deepEqual([exit, out], [2, '']);
+      assert.match(err, /"flowbus token w-7 --capability NAME".*"flowbus token w-7 --send-capability NAME"/);
     });
 
     it("reads a broker's file that needs the flags of its start", async () => {
       const config = join(tempDir('config'), 'bus.yaml');
       writeFileSync(config, 'replicas: 2\ntokenAudience: bus\n');
-      const { out, err } = await run('token w --config', config, '--auth-secret-file', secretFile);
+      const { out, err } = await run('token w --admin --config', config, '--auth-secret-file', secretFile);
       assert.equal(err, '');
       assert.equal(decodeJwt(out.trim()).aud, 'bus');
     });
@@ -90,7 +96,7 @@ describe('the commands for rights', () => {
         ],
       ] as const) {
         writeFileSync(path, contents);
-        const { exit, out, err } = await run('token w --signing-key-file', path);
+        const { exit, out, err } = await run('token w --admin --signing-key-file', path);
         assert.deepEqual([exit, out], [2, '']);
         assert.ok(
           err.startsWith(`flowbus: the signing key in ${path} cannot be used: ${expected} (BAD_CONFIG)`),
@@ -154,18 +160,16 @@ describe('the commands for rights', () => {
       const given = (await token('worker-7 --publish orders.old')).out;
       assert.equal(
         (await can('worker-7 publish orders.new', '--agent-token', given)).out,
-        `no: worker-7 may not publish on orders.new. Its token permits orders.old.
+        `no: worker-7 may not publish on orders.new. Its token permits orders.old. The missing right is publish.
   token        refuses (it has no rule for this)
   rights file  allows (publish: orders.**)\n`,
       );
     });
 
-    it('says that the token is unknown, and applies the rules that hold for everybody', async () => {
+    it('says that the token is unknown, and that the file grants nothing', async () => {
       const { exit, out } = await can('guest publish news');
-      assert.equal(exit, 0);
-      assert.match(out, /^yes: .*\n {2}token +unknown, .*\n {2}rights file +no entry .*\n.*--agent-token\n$/);
-      for (const question of ['admin', 'publish system.agent.x', 'subscribe _agent.x'])
-        assert.equal((await can(`guest ${question}`)).exit, 1, question);
+      assert.equal(exit, 1);
+      assert.match(out, /^no: .*\n {2}token +unknown, .*\n {2}rights file +refuses .*\n.*--agent-token\n$/);
     });
 
     it('refuses a wrong question or token, and does not print the token', async () => {
@@ -194,10 +198,5 @@ describe('the commands for rights', () => {
     assert.deepEqual(warned({}), []);
     assert.deepEqual(warned({ authSecret: SECRET, rightsFile }), []);
     assert.deepEqual(warned({ rightsFile }), ['rightsFile']);
-    const provider = { jwksUrl: 'https://id.example/keys' };
-    assert.deepEqual(warned(provider), ['tokenAudience']);
-    assert.deepEqual(warned({ ...provider, tokenAudience: 'bus' }), []);
-    const issuer = { issuer: ['https://id.example'], tokenAudience: 'bus' };
-    assert.deepEqual(warned(issuer), []);
   });
 });

@@ -12,7 +12,7 @@ import type { Host } from './host.js';
 import { NEW } from './order.js';
 import { DRAIN_CHECK, type Run } from './run.js';
 import { Scope } from './scopes.js';
-import { asUnstorable, decodeValue, encodeError, encodeValue, isUnstorable } from './values.js';
+import { asUnstorable, decodeValue, encodeError, encodeValue, isUnstorable, refuseLinks } from './values.js';
 
 const RETRY = { maxAttempts: 5, base: 1000, cap: 30_000 };
 
@@ -41,6 +41,8 @@ export class Steps {
   lastNoteUsed = 0;
   /** Whether the handler has called `now`. */
   hasReadClock = false;
+  /** Those of the links that this run has made. The journal and its backups must not get them. */
+  readonly linkSecrets = new Set<string>();
   readonly #attempt: Host;
   readonly #run: Run;
   readonly #names = new Set<string>();
@@ -160,6 +162,7 @@ export class Steps {
         if (scope.isRefused) throw scopes.refusal;
         hasReturned = true;
         const value = encodeValue(name, result);
+        if (this.linkSecrets.size > 0) refuseLinks(name, value, this.linkSecrets);
         scopes.finish(scope);
         const midText = scopes.isWriting || replay.missingText.size > 0 || undefined;
         await this.#store({ name, until: plan.until, ms: msSince(began), midText }, scope, value);

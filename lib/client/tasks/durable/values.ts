@@ -40,6 +40,13 @@ export function encodeValue(name: string, value: unknown): EncodedPayload {
   }
 }
 
+export function refuseLinks(name: string, { bytes }: EncodedPayload, secrets: ReadonlySet<string>): void {
+  const stored = decoder.decode(bytes);
+  if (!secrets.values().some((secret) => stored.includes(secret))) return;
+  const text = `The result of the step ${name} cannot be stored: it has a link, whose secret admins could then read. Make and send the link in one step, and return something else.`;
+  throw asUnstorable(new FlowbusError('BAD_OPTION', text));
+}
+
 /** Marks the refusal of a step's result. Another try would repeat the step's effects, and meet the same refusal. */
 export function asUnstorable(refusal: FlowbusError): FlowbusError {
   return Object.assign(refusal, { unstorable: true });

@@ -1,7 +1,7 @@
 {{- $name := .Release.Name }}
 {{- $labels := printf "{ app.kubernetes.io/name: %s }" $name }}
 {{- $env := .Values.env | default dict }}
-{{- $tls := .Values.tlsSecret }}
+{{- $tls := .Values.tlsSecret | default (.Values.serviceMesh | ternary "" (printf "%s-tls" $name)) }}
 {{- $scheme := empty $tls | ternary "HTTP" "HTTPS" }}
 {{- $grace := add .Values.copiesTimeoutSeconds 60 }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
@@ -130,6 +130,9 @@ spec:
             {{- if $tls }}
             - { name: FLOWBUS_TLS_CERT_FILE, value: /etc/flowbus/tls/tls.crt }
             - { name: FLOWBUS_TLS_KEY_FILE, value: /etc/flowbus/tls/tls.key }
+            # For the commands that run in this pod.
+            - { name: FLOWBUS_URL, value: 'wss://$(FLOWBUS_NODE).{{ $name }}-nodes:8081' }
+            - { name: FLOWBUS_CA_FILE, value: /etc/flowbus/tls/ca.crt }
             {{- end }}
             {{- range $key, $value := $env }}
             {{- /* Helm would print a large number as 1e+06. */}}
@@ -166,7 +169,6 @@ spec:
                   - >-
                     FLOWBUS_TOKEN=$(flowbus token pre-stop --admin read --expires {{ $grace }}s)
                     flowbus cluster wait --timeout {{ int .Values.copiesTimeoutSeconds }}s
-                    {{- if $tls }} --url "wss://$FLOWBUS_NODE.{{ $name }}-nodes:8081" --ca-file /etc/flowbus/tls/ca.crt{{ end }}
                     && sleep 5
           # The node takes its budgets from the memory limit, and holds publishers before it would be killed.
           resources:

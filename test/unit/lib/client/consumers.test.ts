@@ -490,11 +490,11 @@ describe('an agent that consumes from a mailbox', () => {
       await until('the answer on the next connection', () => broker.connections.length === 2 && hasNamedIt());
     });
 
-    it('runs a job once if its late ack crosses the redelivery after a lease', async () => {
+    it('runs a job again whose lease has ended', async () => {
       broker.last.recall(9, 1, 1);
       await answers(1);
       deliver(2);
-      assert.deepEqual([(await answers(2)).length, runs], [2, 1]);
+      assert.deepEqual([(await answers(2)).length, runs], [2, 2]);
     });
 
     it('acks no released job, and runs it again even after it has failed elsewhere', async () => {

@@ -203,12 +203,17 @@ describe('configuration', () => {
   it('refuses an empty variable that would turn a protection off', () => {
     for (const name of ['AUTH_SECRET', 'JWKS_URL', 'MESH_SECRET_FILE', 'TLS_KEY_FILE', 'RIGHTS_FILE'])
       assert.match(refused({ env: { [`FLOWBUS_${name}`]: '' } }), new RegExp(`^FLOWBUS_${name}: is empty`));
-    const env = { FLOWBUS_AUTH_SECRET: '', FLOWBUS_JWKS_FILE: 'keys.pem' };
+    const env = { FLOWBUS_AUTH_SECRET: '', FLOWBUS_JWKS_FILE: 'keys.pem', FLOWBUS_TOKEN_AUDIENCE: 'bus' };
     assert.equal(loadConfig({ env }).authSecret, undefined);
   });
 
+  it('needs an audience with public keys', () => {
+    for (const flags of [{ jwksFile: 'keys.pem' }, { jwksUrl: 'https://id.example/keys' }])
+      assert.match(refused({ flags }), /other services too; set --token-audience/);
+  });
+
   it('needs a secret for the mesh of a node with tokens, also on loopback', () => {
-    for (const tokens of [{ authSecret: 's'.repeat(32) }, { jwksFile: 'keys.pem' }]) {
+    for (const tokens of [{ authSecret: 's'.repeat(32) }, { jwksFile: 'keys.pem', tokenAudience: 'bus' }]) {
       const flags = { ...tokens, meshPort: 0 };
       assert.match(refused({ flags }), /^the mesh has no secret.*--mesh-secret-file/);
       assert.equal(loadConfig({ flags: { ...flags, meshSecret: 'm'.repeat(32) } }).meshPort, 0);

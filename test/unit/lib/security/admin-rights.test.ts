@@ -19,7 +19,6 @@ describe('AdminRights', () => {
   const managed = (admin: AdminRights): string[] => PATTERNS.filter(insideOf(admin.scope('change')));
 
   it('sets no scope for an admin without limits, so that old nodes can answer it', () => {
-    assert.equal(adminOf(null).scope('change'), undefined);
     assert.equal(adminOf({ admin: true }, { admin: true }, { admin: ['red.**'] }).scope('change'), undefined);
     assert.equal(adminOf({ admin: 'read' }).scope('read'), undefined);
   });

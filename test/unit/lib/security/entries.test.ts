@@ -10,7 +10,7 @@ import { accountsOf, parseRightsFile } from '../../../../lib/security/rights-fil
 import { digestOf } from '../../../../shards/cluster/node-setup.js';
 
 const holder = (claims: object, terms: Terms = {}, agentId: string | null = null): Identity =>
-  identityOf({ exp: 1, ...claims }, agentId, terms);
+  identityOf({ exp: 1, sub: 'a', ...claims }, agentId, terms);
 const named = (text: string, sub: string): Identity =>
   holder({ sub }, { manyAgents: true }, text + suffixOf(sub));
 
@@ -51,7 +51,6 @@ describe('entries by subject and by claim', () => {
     assert.deepEqual(places(named('boss', 'ann')), []);
     assert.deepEqual(places(presumedIdentity(named('boss', 'ann').name)), []);
     assert.deepEqual(places(holder({ sub: 'a@b.c', email: 'boss' }, { agentNameClaim: ['email'] })), []);
-    assert.deepEqual(places(holder({}, { needsGrant: true }, 'boss')), []);
     assert.deepEqual(places(named('ann', 'boss')), ['agents.boss*']);
   });
 
@@ -92,14 +91,14 @@ describe('entries by subject and by claim', () => {
   });
 });
 
-describe('a token that needs a grant', () => {
+describe('a token', () => {
   const rightsOf = (claims: object, file: object): Rights =>
-    new Rights(holder({ sub: 'ann@example.com', ...claims }, { needsGrant: true }), parseRightsFile(file));
+    new Rights(holder({ sub: 'ann@example.com', ...claims }), parseRightsFile(file));
 
-  it('gets nothing without one', () => {
+  it('gets nothing without a grant', () => {
     for (const file of [{}, { agents: { '*': {}, http: { admin: true } } }, { subjects: { '*': {} } }]) {
       const rights = rightsOf({}, file);
-      assert.match(rights.admissionRefusal()!, /the subject "ann@example.com". Add an entry/);
+      assert.match(rights.admissionRefusal()!, /the subject "ann@example.com". Give it a token with rights/);
       assert.notEqual(rights.subscribeRefusal('a'), null);
       assert.notEqual(new AdminRights(rights).refusal('cluster', 'read'), null);
     }

@@ -113,8 +113,8 @@ describe('a revocation', () => {
   it('of http still holds for a sub that older releases named so', () => {
     const table = new RevocationTable();
     table.merge([['http', before]]);
-    const isRefused = (sub: string, needsGrant = false) =>
-      table.refusal(identityOf({ sub, iat: before - 1, exp: 1 }, null, { needsGrant })) !== null;
+    const isRefused = (sub: string, fromProvider = false) =>
+      table.refusal(identityOf({ sub, iat: before - 1, exp: 1 }, null, { fromProvider })) !== null;
     assert.deepEqual([isRefused(ANN), isRefused('ann'), isRefused(ANN, true)], [true, false, false]);
   });
 });

@@ -173,18 +173,17 @@ describe('an entry of the rights file', () => {
     }
   });
 
-  it('holds for a sub that is no agentId, which otherwise counts as http', () => {
+  it('holds for a sub that is no agentId', () => {
     const file = parseRightsFile({
-      agents: { '*': { publish: 'all' }, http: { publish: 'web' }, 'guest@*': { publish: 'lobby' }, 7: {} },
+      agents: { '*': { publish: 'all' }, http: { publish: 'web' }, 'guest@*': { publish: 'lobby' } },
       limits: { agents: { 'guest@*': { messages: 5 } } },
     });
-    const holder = (sub: unknown) => identityOf({ sub: sub as string, exp: 1 }, null);
-    const allowed = (sub: unknown) => publishes(new Rights(holder(sub), file), 'all', 'web', 'lobby').join();
-    assert.deepEqual(['guest@example.com', `guest@${'x'.repeat(64)}`, 7, 'ann@example.com'].map(allowed), [
+    const holder = (sub: string) => identityOf({ sub, exp: 1 }, null);
+    const allowed = (sub: string) => publishes(new Rights(holder(sub), file), 'all', 'web', 'lobby').join();
+    assert.deepEqual(['guest@example.com', `guest@${'x'.repeat(64)}`, 'ann@example.com'].map(allowed), [
       'all,lobby',
       'all,lobby',
       'all',
-      'all,web',
     ]);
     assert.equal(accountsOf(file.limits, holder('guest@example.com'), null)[0].limits.messages, 5);
   });
@@ -200,10 +199,12 @@ describe('the rights of a client', () => {
     types: { cook: { publish: ['kitchen'], rate: 20 } },
   };
 
-  it('are unlimited if neither the token nor the file speaks', () => {
+  it('are none if neither the token nor the file speaks, unless the node needs no tokens', () => {
     const rights = rightsOf('a', null, { agents: { b: {} } });
-    assert.deepEqual([rights.sources, rights.type, rights.rate], [[], null, Number.POSITIVE_INFINITY]);
-    assert.equal(rights.subscribeRefusal('**'), null);
+    assert.match(rights.admissionRefusal()!, /Nothing grants rights/);
+    assert.notEqual(rights.subscribeRefusal('a'), null);
+    const withoutTokens = new Rights(withoutToken('a'), parseRightsFile({ agents: { b: {} } }), false);
+    assert.deepEqual([withoutTokens.admissionRefusal(), withoutTokens.subscribeRefusal('**')], [null, null]);
   });
 
   it('add up over the entries of the file, where a denial wins and the lowest rate holds', () => {
@@ -261,7 +262,7 @@ describe('the rights of a client', () => {
     const rights = rightsOf('a', { subscribe: ['task.**', '!task.secret', `inbox.${OWN_NAME}`] });
     assert.equal(
       rights.subscribeRefusal('task.*'),
-      'a may not subscribe to task.*. Its token permits task.**, inbox.a, !task.secret.',
+      'a may not subscribe to task.*. Its token permits task.**, inbox.a, !task.secret. The missing right is subscribe.',
     );
   });
 });

@@ -32,10 +32,9 @@ describe('token', () => {
     assert.ok(Math.abs(claims.exp - now() - 60) <= 2);
   });
 
-  it('may lack a subject, and lasts a day by default', async () => {
-    const token = await issueToken(SECRET, undefined);
+  it('lasts a day by default', async () => {
+    const token = await issueToken(SECRET, 'a');
     const claims = await verifyToken([SECRET], token);
-    assert.equal(claims.sub, undefined);
     assert.ok(Math.abs(claims.exp - now() - 86_400) <= 2);
   });
 

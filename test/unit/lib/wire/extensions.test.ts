@@ -10,6 +10,7 @@ import {
   MAX_TTL,
 } from '../../../../lib/wire/extensions.js';
 import { Flag } from '../../../../lib/wire/frame.js';
+import { NAMING_EXTENSION } from '../../../../lib/wire/message-naming.js';
 import {
   extensionFlags,
   extensionsSize,
@@ -313,6 +314,6 @@ describe('extensions', () => {
       name,
       Number(number),
     ]);
-    assert.deepEqual(Object.fromEntries(rows), { ...Extension });
+    assert.deepEqual(Object.fromEntries(rows), { ...Extension, naming: NAMING_EXTENSION });
   });
 });

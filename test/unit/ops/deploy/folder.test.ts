@@ -177,7 +177,7 @@ describe('The folder of flowbus deploy', () => {
   for (const setting of ['rightsFile', 'jwksFile'])
     it(`refuses a broken ${setting} before it asks any host, whatever token the shell names`, async () => {
       writeFileSync(at('broken'), 'agnets: {}');
-      edit('settings:', `settings:\n  ${setting}: broken`);
+      edit('settings:', `settings:\n  ${setting}: broken\n  tokenAudience: bus`);
       const command = new Run(['deploy', 'apply', '--dir', folder.path], {
         PATH: '/nowhere',
         FLOWBUS_TOKEN_FILE: '/moved',

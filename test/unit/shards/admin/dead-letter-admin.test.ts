@@ -319,12 +319,9 @@ describe('dead letters on two shards', () => {
     run();
     await kill(0, consumer.session, mailbox, 'no paper');
     const [{ id }] = (await answered(shards[0].deadLetterAdmin.list(EVERY, null, 10))).letters;
-    await consume(0, consumer.session, group, 'work.*', { maxAge: 1 });
     shards[0].consuming.leave(consumer.session, mailbox);
-    await runUntil(() => {
-      shards[1].mailboxes.check();
-      return noticesOf(shards[1]).length === 0;
-    });
+    await answered(shards[0].mailboxAdmin.remove(`group:${group}:work.*`, true));
+    await runUntil(() => noticesOf(shards[1]).length === 0);
     const { done, refused } = await answered(shards[0].deadLetterAdmin.replay({ id }));
     assert.deepEqual([done, refused], [0, [{ id, code: 'NO_MAILBOX' }]]);
     const heirs = [open(0, 'h0'), open(1, 'h1')];

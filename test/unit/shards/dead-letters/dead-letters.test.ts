@@ -160,6 +160,7 @@ describe('the dead letters of a shard', () => {
     const diedBy = wall.now();
     const now = mock.method(wall, 'now', () => diedBy + 29 * DAY);
     mock.method(wall, 'follow', () => null);
+    await answered(shards[0].mailboxAdmin.remove(`group:${group}:work.*`, true));
     await checkUntil(() => shards[0].table.find(mailbox) === undefined);
     assert.deepEqual(await texts(), ['a']);
     now.mock.mockImplementation(() => diedBy + 30 * DAY);

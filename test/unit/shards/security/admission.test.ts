@@ -8,11 +8,11 @@ const HOUR = 3_600_000;
 
 describe('the obstacles to admission', () => {
   it('include missing keys, unless the node has a secret or needs no tokens', () => {
-    const jwksFile = 'keys.pem';
+    const trust = { jwksFile: 'keys.pem', tokenAudience: 'bus' };
     assert.deepEqual(new Admission(makeConfig()).obstacles(0), []);
-    assert.deepEqual(new Admission(makeConfig({ jwksFile, authSecret: 'x'.repeat(32) })).obstacles(0), []);
+    assert.deepEqual(new Admission(makeConfig({ ...trust, authSecret: 'x'.repeat(32) })).obstacles(0), []);
 
-    const admission = new Admission(makeConfig({ jwksFile }));
+    const admission = new Admission(makeConfig(trust));
     assert.match(admission.obstacles(0).join(), /could not be fetched yet/);
     const { publicKey } = generateKeyPairSync('ed25519');
     const keys = parsePublicKeys(String(publicKey.export({ type: 'spki', format: 'pem' })));
