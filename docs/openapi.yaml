@@ -1600,7 +1600,7 @@ paths:
         - name: agentId
           in: path
           required: true
-          description: An `agentId`, or any `sub` without `*`. A request whose token names no agent has the name `http`.
+          description: An `agentId`, or any `sub` without `*`.
           schema: { type: string }
       responses:
         '200':

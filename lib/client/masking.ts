@@ -6,8 +6,8 @@
 /** Each has a group for the text before the secret. */
 const SECRET_TEXT = new RegExp(
   [
-    // The password in a URL, which may have an unescaped @ or /. A port is none.
-    /(:\/\/[^\s/:@]{0,256}:)(?!\d+[/?#])[^\s"']{1,256}(?=@)/,
+    // The password in a URL may have an unescaped @ or /. The lookahead skips a port.
+    /(:\/\/[^\s/:@[]{0,256}:)(?:(?!\d+[/?#])[^\s"']{1,256}|[^\s/@]{1,256})(?=@)/,
     /([?&][\w-]{0,64}(?:key|token|secret|password|sig|signature)=|\bpassword=)[^\s&"']+/,
     /(\bBearer (?=[a-z]*[\d_.-]+\w)|\bauthorization: ?(?:(?:Basic|Token) |(?:\w+ )?(?=[a-z]*[\d_-]\w{4}))|\bapi-key: ?)[\w.~+/=-]+/,
     /((?:api.?key|authorization|password|secret|_token)["']?(?:: ?|=)["'])[^"']+/,
@@ -16,14 +16,16 @@ const SECRET_TEXT = new RegExp(
     .join('|'),
   'gi',
 );
-const SECRET_VARIABLE = /(?:KEY|TOKEN|SECRET|PASSWORD|PASSPHRASE|_PASS|_PWD)$/i;
+const SECRET_VARIABLE = /(?:(?<!SORT_|PRIMARY_|PARTITION_)KEY|TOKEN|SECRET|PASSWORD|PASSPHRASE|_PASS|_PWD)$/i;
+/** Such a value says where a secret is. A key in base64 may begin with / too, but has capitals and no dot. */
+const PATH = /^\/(?:[^A-Z]*$|.*\.)/;
 const SECRET_HEADER = /^(?:proxy-)?authorization$|(?<!idempotency)-key$|-token$/i;
 const URL_PASSWORD = /^\w[\w+.-]*:\/\/[^\s/:@]*:(\S+)@/;
 /** A shorter value would also match harmless words. */
 const MIN_SECRET = 8;
 const MAX_REMEMBERED = 256;
 
-/** The credentials that this process has sent last. */
+/** The latest credentials that this process has sent. */
 const remembered = new Set<string>();
 
 /** `headers` are those of a request. */
@@ -38,7 +40,7 @@ export function rememberCredentials(headers: Iterable<readonly [string, string]>
 /** Longest first, so that no secret is cut by one that it contains. */
 function knownSecrets(): string[] {
   const ofVariables = Object.entries(globalThis.process?.env ?? {}).map(([name, value = '']) =>
-    SECRET_VARIABLE.test(name) && !value.startsWith('/') ? value : (URL_PASSWORD.exec(value)?.[1] ?? ''),
+    SECRET_VARIABLE.test(name) && !PATH.test(value) ? value : (URL_PASSWORD.exec(value)?.[1] ?? ''),
   );
   // A pasted key may be followed by a comment, and an error may quote it without that.
   return [...ofVariables, ...remembered]

@@ -251,13 +251,17 @@ function readSecret(
   if (!isOld(name) || text !== '') values.set(name, parseSecret(name, text, `${spelled} ${show(path)}`));
 }
 
+/** A line of a .env or YAML file. The `=` that pads base64 is no assignment. */
+const ASSIGNMENT = /^\s*(?:export )?[A-Z][A-Z\d_]*\s*[=:]\s*[^=\s]/;
+const QUOTED = /^\s*["'].*["']\s*$/s;
+
 /**
  * Returns the secret in the text of a file.
  * @param spelled how an error names the file
  * @throws FlowbusError BAD_CONFIG when the text is not a valid secret
  */
 export function parseSecret(name: SecretName, text: string, spelled: string): string {
-  if (/^\s*(?:(?:export )?[A-Z][A-Z_]*\s*[=:]\s*[^=\s]|["'].*["']\s*$)/s.test(text))
+  if (ASSIGNMENT.test(text) || QUOTED.test(text))
     throw bad(`${spelled}: has quotes or a name before the secret; keep only the secret itself in the file`);
   const key = KEYS_BY_NAME.get(name) as ConfigKey;
   return parseValue({ key, value: text.replace(/\r?\n$/, ''), spelled }) as string;
@@ -388,8 +392,9 @@ function checkProvider(config: BrokerConfig, origins: ReadonlyMap<ConfigName, st
     if (origins.has(name)) throw bad(`${origins.get(name)}: ${problem}`);
   };
   if (tokenAudience === undefined) {
-    for (const name of hasPublicKeys(config) ? (['issuer', 'jwksFile', 'jwksUrl'] as const) : [])
-      refuse(name, 'these keys may sign tokens for other services too; set --token-audience');
+    if (hasPublicKeys(config))
+      for (const name of ['issuer', 'jwksFile', 'jwksUrl'] as const)
+        refuse(name, 'these keys may sign tokens for other services too; set --token-audience');
     if (config.otherAudiences.length > 0) refuse('otherAudiences', 'set --token-audience too');
   }
   if (issuer.length > 0) refuse('tokenIssuer', '--issuer checks iss already; give only one of them');

@@ -1,6 +1,6 @@
 /**
- * Finds the rights among the claims of a token. A token without the claim `flowbus` has all the rights of its
- * entries in the rights file. So a token is refused if its identity provider has put the rights under another name.
+ * Finds the rights among the claims of a token. A token is refused if its provider has put them under another name,
+ * because the rights file alone might grant more than the provider meant.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { claimAt } from './claim-path.js';

@@ -35,7 +35,7 @@ export interface RevocationResult extends RevocationSummary {
   readonly missing: readonly string[];
 }
 
-/** Whether every release accepts `name` in its table. `http` is the name of an HTTP client whose token names no agent. */
+/** Whether every release accepts `name` in its table. Up to 0.5.0, `http` stood for tokens that named no agent. */
 function isStorable(name: string): boolean {
   return name === HTTP_SENDER || agentIdProblem(name) === null;
 }
@@ -112,16 +112,24 @@ export class RevocationTable implements Iterable<Revocation> {
 
   /** Why the client's token is void, or null if it is not. */
   refusal(identity: Identity): string | null {
-    const { name, subject } = identity;
-    const ofName = this.#refusal(name, identity);
-    if (ofName !== null || subject === undefined) return ofName;
-    // Older releases named such a token `http`. An upgrade must not undo the revocation of that name.
-    const wasHttp = !identity.fromProvider && !isStorable(subject);
+    const refusals = this.#namesOf(identity).map((name) => this.#refusal(name, identity));
+    return refusals.find((refusal) => refusal !== null) ?? null;
+  }
+
+  /** The time of the latest revocation that covers the client, or 0. */
+  latest(identity: Identity): number {
+    return Math.max(...this.#namesOf(identity).map((name) => this.before(name)));
+  }
+
+  #namesOf({ name, subject, fromProvider }: Identity): string[] {
+    if (subject === undefined) return [name];
+    const names = [name, storedNameOf(subject)];
     // The holder of a token could otherwise come back under another name.
     const other = this.#bySuffix.size > 0 ? this.#bySuffix.get(suffixOf(subject)) : undefined;
-    const ofSubject =
-      this.#refusal(storedNameOf(subject), identity) ?? this.#refusal(other ?? name, identity);
-    return ofSubject ?? (wasHttp ? this.#refusal(HTTP_SENDER, identity) : null);
+    if (other !== undefined) names.push(other);
+    // Older releases named such a token `http`. An upgrade must not undo the revocation of that name.
+    if (!fromProvider && !isStorable(subject)) names.push(HTTP_SENDER);
+    return names;
   }
 
   #refusal(name: string, { issuedAt, fromProvider }: Identity): string | null {

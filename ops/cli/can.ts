@@ -101,7 +101,7 @@ const WITHOUT_RIGHTS: Readonly<Record<Explanation['token'], string>> = {
   session: 'names no rights',
   given: 'names no rights',
   'not-required': 'not required by this broker',
-  unknown: 'unknown, so this answer holds only for a token without rights',
+  unknown: 'unknown, so only the rights file was checked',
 };
 
 /** One row for each source, and one for a fact that the answer could not use. */

@@ -4,7 +4,7 @@ import type { Host } from '../doors/mcp/config.js';
 import type { McpOptions } from '../doors/mcp/window.js';
 import { note } from './client.js';
 import { EXIT_HELP, Exit } from './exit.js';
-import { parseCapability, parseWait } from './options.js';
+import { allowPlainOption, parseCapability, parseWait } from './options.js';
 import type { Output } from './output.js';
 
 const EXAMPLES = `
@@ -55,6 +55,7 @@ export function addMcp(program: Command, output: Output, done: (exit: Exit) => v
       "how long a tool waits; keep it below the host's limit (default: 30s)",
       parseWait,
     )
+    .addOption(allowPlainOption())
     .addOption(
       new Option('--config <host>', "print a host's configuration, and end").choices([
         'claude',

@@ -54,7 +54,7 @@ export class Output {
 
   /** JSON allows these control characters in a string, but a terminal would obey them. */
   #escaped(line: string): string {
-    return this.isJson ? line.replace(/[\x7f-\x9f\u2028\u2029]/g, escapeControl) : line;
+    return this.isJson ? line.replace(/[\x7f-\x9f\u2028-\u202e\u2066-\u2069]/g, escapeControl) : line;
   }
 
   /** Like `line`, for a result that comes in pieces. */

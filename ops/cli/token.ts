@@ -250,7 +250,7 @@ export function addToken(program: Command, output: Output, done: (exit: Exit) =>
     .addOption(
       new Option(
         '--admin [right]',
-        'true (everything), read, or a pattern whose dead letters and mailboxes it manages',
+        'true (everything), read, or a pattern whose tasks, schedules, dead letters and mailboxes it manages',
       )
         .preset('true')
         .argParser(collect),

@@ -33,7 +33,9 @@ const RENEWAL = 180 * DAY;
 const TOKEN_LIFE = 365 * DAY;
 const DEFAULT_PORT = 8081;
 const ALL = ['**'];
-const OPERATOR = {
+/** It is no agentId. So each command gets a name of its own, and several can use the token at once. */
+export const OPERATOR_SUBJECT = 'operator@flowbus.deploy';
+export const OPERATOR = {
   admin: true,
   publish: ALL,
   subscribe: [...ALL, '_agent.*', '_capability.*'],
@@ -158,10 +160,9 @@ export class Folder {
     else rmSync(path, { force: true });
   }
 
-  /** Its subject is no agentId. So each command gets a name of its own, and several can use the token at once. */
   token(expiresIn: number): Promise<string> {
     const secret = this.read('secrets/auth-secret').trimEnd();
-    return issueToken(secret, 'operator@flowbus.deploy', { expiresIn, grant: OPERATOR });
+    return issueToken(secret, OPERATOR_SUBJECT, { expiresIn, grant: OPERATOR });
   }
 
   /** Also renews the operator's token. */

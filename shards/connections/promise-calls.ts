@@ -38,7 +38,7 @@ export async function resolvePromise(
     mailbox: to,
     name,
     tenant,
-    sparesTenants: tenant === undefined && !allTenants,
+    excludesTenants: tenant === undefined && !allTenants,
     owner: client.name,
     token,
     digest,

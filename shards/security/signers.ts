@@ -6,10 +6,12 @@
  */
 import { createHmac } from 'node:crypto';
 import { authSecretsOf, type Secrets } from '../../lib/config/secrets.js';
-import type { Revocation } from '../../lib/security/revocations.js';
+import type { Revocation, RevocationTable } from '../../lib/security/revocations.js';
 import { headerIn } from '../../lib/security/token-text.js';
 
 const PREFIX = 'retired-secret:';
+/** A retirement has no time, but the table takes only times above 0. */
+const RETIRED = 1;
 
 function macOf(secret: string, text: string): string {
   return createHmac('sha256', secret).update(text).digest('base64url');
@@ -22,11 +24,15 @@ function nameOf(secret: string): string {
 /** The entries that record the old secret, if there is one. */
 export function retirementsOf(secrets: Secrets): Revocation[] {
   const [, old] = authSecretsOf(secrets);
-  return old === undefined ? [] : [[nameOf(old), 1]];
+  return old === undefined ? [] : [[nameOf(old), RETIRED]];
 }
 
 export function isRetirement([name]: Revocation): boolean {
   return name.startsWith(PREFIX);
+}
+
+export function isRetired(signer: string, table: RevocationTable): boolean {
+  return table.before(signer) === RETIRED;
 }
 
 /** The secrets that a node accepts now. */
@@ -46,7 +52,7 @@ export class Signers {
     return '';
   }
 
-  /** A release up to 0.5.0 has stored no signer. */
+  /** False without a signer: public keys have none, and releases up to 0.5.0 stored none. */
   hasLost(signer: string | undefined): signer is string {
     return signer !== undefined && !this.#byName.has(signer);
   }

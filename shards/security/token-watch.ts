@@ -19,7 +19,7 @@ import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import { Session } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
-import { Signers } from './signers.js';
+import { isRetired, Signers } from './signers.js';
 
 /** The warning comes this long before the expiry (ms). */
 const WARNING = 60_000;
@@ -63,6 +63,7 @@ export class TokenWatch {
   accepted(identity: Identity): Identity {
     const refusal = this.revocations.refusal(identity);
     if (refusal !== null) throw new FlowbusError('TOKEN_REVOKED', refusal);
+    if (this.signers.hasLost(identity.signer)) throw new FlowbusError('UNAUTHORIZED', SECRET_GONE);
     // The verifier tolerates a few seconds of clock skew, which may be more than the grace.
     if (Date.now() >= endOf(identity) + this.#settings.expiryGrace)
       throw new FlowbusError('UNAUTHORIZED', 'the token has expired');
@@ -111,20 +112,13 @@ export class TokenWatch {
     this.#exchange.chores.start('changing secrets', this.#endRevoked());
   }
 
-  /** Why a schedule or a link may no longer act with this token, or null. */
-  storedRefusal(identity: Identity): string | null {
-    const { signer } = identity;
-    const isGone = this.signers.hasLost(signer) && this.revocations.before(signer) === 0;
-    return isGone
-      ? `${SECRET_GONE} Declare this again with a new token.`
-      : this.revocations.refusal(identity);
-  }
-
-  /** The refusal for a client whose token is revoked, or null. */
+  /** Why the token of a client, a schedule or a link is void, or null. It may be revoked, or have lost its secret. */
   revocationOf(identity: Identity | null): string | null {
     // Every token has an expiry. So a client without one is on a node that needs no tokens.
     if (identity === null || identity.expiresAt === null) return null;
-    return this.signers.hasLost(identity.signer) ? SECRET_GONE : this.revocations.refusal(identity);
+    const { signer } = identity;
+    const isGone = this.signers.hasLost(signer) && !isRetired(signer, this.revocations);
+    return isGone ? SECRET_GONE : this.revocations.refusal(identity);
   }
 
   /** Called periodically. */
@@ -136,7 +130,8 @@ export class TokenWatch {
   #watch(session: Session, warning: number): void {
     const { identity } = session;
     if (identity === null || this.#endIfRevoked(session)) return;
-    const at = endOf(identity);
+    // The tokens of a retired secret expire when it goes. So their clients can renew them, and lose no message.
+    const at = this.signers.hasLost(identity.signer) ? Date.now() : endOf(identity);
     if (at === NEVER) return;
     const warnAt = at - warning;
     this.#expiries.set(identity, { at, warnAt, closeAt: null, isWarned: false });
@@ -146,7 +141,10 @@ export class TokenWatch {
   *#endRevoked(): Steps {
     for (const session of this.#sessions.all()) {
       // A session that awaits its welcome, or is on its way to another shard, passes `watch` next.
-      if (session.liveness.lostAt !== 0 || this.#sinkOf(session) !== null) this.#endIfRevoked(session);
+      if (session.liveness.lostAt !== 0 || this.#sinkOf(session) !== null) {
+        if (this.signers.hasLost(session.identity?.signer)) this.watch(session);
+        else this.#endIfRevoked(session);
+      }
       yield;
     }
   }

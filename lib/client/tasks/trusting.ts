@@ -1,4 +1,4 @@
-/** A worker with an `encryptionKey` or with `trustedKeys` runs only the tasks that have them, unless it says otherwise. */
+/** By default, a worker that encrypts runs only encrypted tasks, and one with trusted keys only signed tasks. */
 import { FlowbusError } from '../../errors.js';
 import { badOption } from '../checks.js';
 import { PLAIN_TASK } from '../encryption/error-texts.js';
@@ -23,9 +23,9 @@ export function withTrust(keyring: Keyring, options: TrustOptions, handler: Task
   const needsSignature = keyring.trustedFor !== NO_KEYS.trustedFor && !options.allowUnsigned;
   if (!needsKey && !needsSignature) return handler;
   return (task) => {
-    const problem =
-      needsKey && !task.encrypted ? PLAIN_TASK : needsSignature && !task.verified && UNSIGNED_TASK;
-    if (problem) return task.refuseInput(new FlowbusError('FORBIDDEN', problem));
+    const refuse = (problem: string) => task.refuseInput(new FlowbusError('FORBIDDEN', problem));
+    if (needsKey && !task.encrypted) return refuse(PLAIN_TASK);
+    if (needsSignature && !task.verified) return refuse(UNSIGNED_TASK);
     // Anybody can send bytes that only look encrypted. Reading them throws CANNOT_DECRYPT.
     if (needsKey) void task.payload;
     return handler(task);

@@ -51,7 +51,7 @@ class Durable:
         self.children = Children(self)
         self.has_read_clock = False
         self.link_secrets: set[bytes] = set()
-        """Those of the links that this run has made. The journal and its backups must not get them."""
+        """The secrets of the links that this run has made. They must stay out of the journal."""
         self.last_note_used = 0
         """The last note that a replayed step had taken."""
         self.names: set[str] = set()

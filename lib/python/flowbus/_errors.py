@@ -16,7 +16,7 @@ RETRIABLE = frozenset(
 _REMEDIES = {
     "NO_MAILBOX": "Start the worker or consumer first. For a task, you can pass wait_for_worker=True.",
     "UNAUTHORIZED": "Pass a valid token to connect(), or set FLOWBUS_TOKEN.",
-    "TOKEN_EXPIRED": "To renew tokens, pass a function as token to connect().",
+    "TOKEN_EXPIRED": "Pass a function as token to connect(), and let it return a new token.",
     "AGENT_REPLACED": "Give each running bus its own agent_id.",
 }
 

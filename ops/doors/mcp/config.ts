@@ -31,6 +31,7 @@ function argumentsOf(options: McpOptions): string[] {
     'learn-addresses': learn === false ? 'off' : learn?.join(','),
   };
   const flags = Object.entries(single).flatMap(([name, value]) => (value ? [`--${name}=${value}`] : []));
+  if (options.allowPlain) flags.push('--allow-plain');
   return [PROGRAM, 'mcp', ...capability.map((name) => `--capability=${name}`), ...flags];
 }
 

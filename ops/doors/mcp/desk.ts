@@ -1,6 +1,6 @@
 /** The tasks that wait for a window's model, and those that it has taken. A task begins only when it is taken. */
 import { createHash } from 'node:crypto';
-import type { Agent, RunningTask } from '../../../lib/client/index.js';
+import type { Agent, RunningTask, WorkOptions } from '../../../lib/client/index.js';
 import type { AssuredMessage } from '../../../lib/client/mailboxes/assured-message.js';
 import { EncodedPayload } from '../../../lib/client/payload.js';
 import { MAX_TIMER, type OfferedTask } from '../../../lib/client/tasks/attempt.js';
@@ -66,7 +66,11 @@ export class Desk {
   }
 
   /** Serves a capability, or else the agent's own mailbox. */
-  async serve(agent: Agent, capability?: string, description?: string): Promise<void> {
+  async serve(
+    agent: Agent,
+    capability: string | undefined,
+    given: Pick<WorkOptions, 'description' | 'allowPlain'>,
+  ): Promise<void> {
     const handler = (task: RunningTask): Promise<unknown> =>
       this.#hold(idOf(task.address, capability, (task.job as AssuredMessage).offset), task);
     const accept = (offered: OfferedTask): Promise<boolean> =>
@@ -76,7 +80,7 @@ export class Desk {
         capability !== undefined,
       );
     // A person may stand behind the model, so only the asker's deadline limits a task.
-    const options = { accept, description, timeout: MAX_TIMER };
+    const options = { ...given, accept, timeout: MAX_TIMER };
     if (capability === undefined)
       await agent.work(handler, { ...options, concurrency: OWN_CONCURRENCY, breaker: false });
     else await agent.work(capability, handler, { ...options, concurrency: SHARED_CONCURRENCY });

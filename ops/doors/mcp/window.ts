@@ -26,6 +26,7 @@ const LEAVE_WITHIN = 1200;
 export interface McpOptions extends ClientOptions {
   readonly capability?: readonly string[];
   readonly description?: string;
+  readonly allowPlain?: boolean;
   readonly toolWait?: number;
 }
 
@@ -132,7 +133,7 @@ export class Window {
   }
 
   async #connect(): Promise<Agent> {
-    const { capability: capabilities = [], description } = this.#options;
+    const { capability: capabilities = [], description, allowPlain } = this.#options;
     const agent = await join(this.#options, folderName(), { mailbox: { breaker: false } });
     try {
       agent.on('error', (error) => error.code === 'HANDLER_FAILED' || this.#log(explanation(error)));
@@ -140,10 +141,11 @@ export class Window {
       agent.on('warning', ({ code, message }) => code === 'HANDLER_HANGS' || this.#log(message));
       agent.on('reconnect', () => this.bell.changed());
       // The work starts before the listener, which would otherwise get the tasks too.
-      const serving = this.desk.serve(agent, undefined, description);
+      const serving = this.desk.serve(agent, undefined, { description, allowPlain });
       agent.on('message', (message) => this.inbox.receive(message));
       await serving;
-      for (const capability of new Set(capabilities)) await this.desk.serve(agent, capability, description);
+      for (const capability of new Set(capabilities))
+        await this.desk.serve(agent, capability, { description, allowPlain });
       if (this.#hasLeft) throw new FlowbusError('CLOSED');
     } catch (error) {
       await agent.close();

@@ -1,6 +1,5 @@
 /** `GET /v1/can` says whether an agent may do something. It decides with the token of a connected agent. */
 import { type Explanation, explain, presumedIdentity } from '../../../lib/security/explain.js';
-import { storedNameOf } from '../../../lib/security/revocations.js';
 import { askForIdentity } from '../../admin/session-grants.js';
 import type { HttpCall } from './answer.js';
 import type { HttpApi } from './api.js';
@@ -15,8 +14,8 @@ export async function can({ query }: HttpCall, { context }: HttpApi): Promise<Ex
   const known =
     authorise === null ? { subject: undefined } : await askForIdentity(queries, directory, presumed.name);
   const identity = { ...presumed, ...known };
-  const { name, subject = name } = identity;
-  const before = Math.max(tokens.revocations.before(name), tokens.revocations.before(storedNameOf(subject)));
+  const { name } = identity;
+  const before = tokens.revocations.latest(identity);
   return {
     ...explain(guard.rightsOf(identity), question, directory),
     token: authorise === null ? 'not-required' : known === undefined ? 'unknown' : 'session',

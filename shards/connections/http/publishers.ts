@@ -37,7 +37,7 @@ export interface HttpPublishOptions extends Partial<ReplyAddress> {
 }
 
 /**
- * The senders of a shard's HTTP API. A token publishes as its agent, and a client without a subject as `http`.
+ * The senders of a shard's HTTP API. A token publishes as its agent, and a client without a token as `http`.
  * A slow subscriber can hold a whole session, so each name has its own.
  */
 export class HttpPublishers {

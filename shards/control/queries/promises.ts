@@ -11,7 +11,7 @@ export const resolve = object({
   name: text,
   tenant: orNothing(text),
   /** See `ValueState`. */
-  sparesTenants: orNothing(flag),
+  excludesTenants: orNothing(flag),
   owner: text,
   token: text,
   digest: orNothing(count),

@@ -43,13 +43,13 @@ export class Promises implements PromiseHooks, ValueListener {
   }
 
   async resolve(query: Query<'resolve'>): Promise<Resolution> {
-    const { mailbox, name, tenant, sparesTenants, owner, token, digest, ttl, body } = query;
+    const { mailbox, name, tenant, excludesTenants, owner, token, digest, ttl, body } = query;
     const { home, now: at } = this.#host.servedIndex(mailbox);
     if (home.isUnserved && !query.waitForWorker) throw neverServed(mailbox);
     const state = {
       group: groupOf(tenant),
       name,
-      sparesTenants,
+      excludesTenants,
       owner,
       token,
       digest,
@@ -58,7 +58,7 @@ export class Promises implements PromiseHooks, ValueListener {
     };
     const waits = [...this.waits.for(home, state)];
     // The value would be confirmed, and reach none of the tasks that its sender has in mind.
-    if (sparesTenants && waits.length > 0 && waits.every(({ task }) => task.record.tenant !== undefined))
+    if (excludesTenants && waits.length > 0 && waits.every(({ task }) => task.record.tenant !== undefined))
       throw new FlowbusError(
         'BAD_OPTION',
         `Only tasks of tenants wait for the promise ${name}. Pass the tenant that the value is for, or allTenants.`,
@@ -154,6 +154,6 @@ export class Promises implements PromiseHooks, ValueListener {
 
 /** A value counts if it is meant for the task, has not expired before the wait, and has come by its timeout. */
 function endsWait(value: ValueState, { task, at, until }: PromiseWait): boolean {
-  if (value.sparesTenants && task.record.tenant !== undefined) return false;
+  if (value.excludesTenants && task.record.tenant !== undefined) return false;
   return at < value.expiresAt && (until === null || value.at <= Math.max(at, until));
 }

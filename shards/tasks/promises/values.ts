@@ -31,7 +31,7 @@ export interface ValueState {
   readonly owner: string;
   readonly token?: string | undefined;
   /** Only tasks without a tenant get it. Up to 0.5.0, each value without a tenant was for all. */
-  readonly sparesTenants?: boolean | undefined;
+  readonly excludesTenants?: boolean | undefined;
   /** For an encrypted value. */
   readonly digest?: number | undefined;
   readonly at: number;
@@ -241,10 +241,10 @@ export class Values {
 
 function checkSameValue(
   { state, entry }: StoredValue,
-  { digest, sparesTenants }: ValueState,
+  { digest, excludesTenants }: ValueState,
   again: Body,
 ): void {
-  if (state.sparesTenants && !sparesTenants)
+  if (state.excludesTenants && !excludesTenants)
     throw nameTaken(
       `The promise ${state.name} has a value that is not for all tenants, from ${state.owner}.`,
     );

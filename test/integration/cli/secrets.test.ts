@@ -27,6 +27,7 @@ describe('a secret that is replaced while the broker runs', () => {
       '0',
       `--shards=${SHARDS}`,
       `--min-shards=${SHARDS}`,
+      '--expiry-grace=0s',
       ...flags,
     ]);
     runs.push(run);

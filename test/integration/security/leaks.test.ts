@@ -10,7 +10,7 @@ import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join } from '../broker/node.js';
 import { Command } from '../cli/run.js';
-import { ADMIN, call, joinWith, startSecured, tokenFor } from './secured.js';
+import { ADMIN, call, joinWith, SECRET, startSecured, tokenFor } from './secured.js';
 
 describe('a broker with manyAgents', () => {
   let node: RunningNode;
@@ -94,15 +94,47 @@ describe('a secret that is removed', () => {
   const [first, second, third] = ['1', '2', '3'].map((digit) => digit.repeat(32));
   const to = { capability: 'mail' };
   let node: RunningNode;
+  const useSecrets = (authSecret: string, oldAuthSecret?: string) =>
+    node.replaceSecrets({ authSecret, oldAuthSecret, meshSecret: SECRET, oldMeshSecret: undefined });
 
   afterEach(async () => {
     await closeAgents();
     await node.stop();
   });
 
+  it('lets an agent of the old secret renew its token on the same connection', async () => {
+    node = await startSecured({ shards: 1, authSecret: first });
+    let secret = first;
+    let tokens = 0;
+    const token = () => {
+      tokens++;
+      return issueToken(secret, 'steady', { grant: ADMIN });
+    };
+    const losses: unknown[] = [];
+    const agent = (await join(node.url, { token })).on('disconnect', (loss) => losses.push(loss));
+    const before = tokens;
+    secret = second;
+    useSecrets(second, first);
+    const probe = await issueToken(second, 'probe', { grant: ADMIN });
+    await until('the second secret', async () => (await call(node, probe, 'GET /v1/whoami')).status === 200);
+    useSecrets(second);
+    await until('the renewal', () => tokens > before);
+    await agent.agents();
+    assert.deepEqual(losses, []);
+  });
+
+  it("ends the dashboard's tap", async () => {
+    node = await startSecured({ shards: 1, authSecret: first });
+    const headers = { authorization: `Bearer ${await issueToken(first, 'thief', { grant: ADMIN })}` };
+    const tap = await fetch(`${node.url.replace('ws', 'http')}/v1/tap`, { headers });
+    assert.equal(tap.status, 200);
+    useSecrets(second);
+    await tap.text();
+  });
+
   it('ends its connections, and its schedules and links unless it has served as the old secret', async () => {
     const dataDir = tempDir('secrets');
-    node = await startSecured({ shards: 1, dataDir, authSecret: first });
+    node = await startSecured({ shards: 1, dataDir, authSecret: first, expiryGrace: 0 });
     const tokenOf = (secret: string, name: string) => issueToken(secret, name, { grant: ADMIN });
     const open = async (secret: string, name: string) => {
       const agent = await join(node.url, { token: await tokenOf(secret, name), reconnect: false });
@@ -118,14 +150,14 @@ describe('a secret that is removed', () => {
       return [run.status < 300, (await call(node, token, `GET ${link}/events?poll=true`)).status === 200];
     };
     const honest = await open(first, 'honest');
-    node.replaceSecrets({ authSecret: second, oldAuthSecret: first });
+    useSecrets(second, first);
     const isKnown = async () =>
       (await call(node, await tokenOf(second, 'thief'), 'GET /v1/whoami')).status === 200;
     await until('the second secret', isKnown);
     const thief = await open(second, 'thief');
     assert.ok(honest.agent.connected);
 
-    node.replaceSecrets({ authSecret: third, oldAuthSecret: undefined });
+    useSecrets(third);
     await until('the end of both connections', () => !honest.agent.connected && !thief.agent.connected);
     await node.stop();
     node = await startSecured({ shards: 2, dataDir, authSecret: third });

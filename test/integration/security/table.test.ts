@@ -124,7 +124,7 @@ type Row = readonly [
 ];
 
 const data = '';
-const assured = { assured: true };
+const assured = { assured: true } as const;
 const ignore = (): void => {};
 const rowsFor = (task: string): Row[] => [
   [['publish'], { op: 'publish', topic: 'x', data, ...assured }, (agent) => agent.publish('x', '', assured)],

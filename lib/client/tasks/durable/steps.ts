@@ -41,7 +41,7 @@ export class Steps {
   lastNoteUsed = 0;
   /** Whether the handler has called `now`. */
   hasReadClock = false;
-  /** Those of the links that this run has made. The journal and its backups must not get them. */
+  /** The secrets of the links that this run has made. They must stay out of the journal. */
   readonly linkSecrets = new Set<string>();
   readonly #attempt: Host;
   readonly #run: Run;

@@ -80,7 +80,8 @@ function read(holder: unknown, name: string): unknown {
 }
 
 function simple(value: unknown, most = MAX_TEXT): unknown {
-  if (typeof value === 'string') return masked(value.slice(0, most));
+  // A secret that the cut would halve must be masked first.
+  if (typeof value === 'string') return masked(value.slice(0, most + MAX_TEXT)).slice(0, most);
   return typeof value === 'number' || typeof value === 'boolean' ? value : undefined;
 }
 
