@@ -215,7 +215,7 @@ for (const isCluster of [false, true])
     it("releases tasks only in a team's own mailboxes", async () => {
       const release = async (token: string, topic: string): Promise<number> =>
         (await call(bus, token, `POST /v1/mailboxes/group:crew:${topic}/release?agent=consumer`)).status;
-      const mayReadAll = await tokenFor('both-red');
+      const mayReadAll = await tokenFor('both-red', null);
       assert.deepEqual(
         [await release(red, 'red.0'), await release(red, 'blue.0'), await release(mayReadAll, 'blue.0')],
         [200, 404, 403],
@@ -224,7 +224,7 @@ for (const isCluster of [false, true])
 
     it('refuses to change a letter or a mailbox that the client may only see', async () => {
       await bury();
-      const token = await tokenFor('both-red');
+      const token = await tokenFor('both-red', null);
       assert.equal((await letters(token)).length, 2 * JOBS.length);
       for (const path of [`dead-letters/${await idOf('blue.0')}`, 'mailboxes/group:crew:blue.0']) {
         const { status, body } = await call(bus, token, `DELETE /v1/${path}`);
@@ -317,7 +317,10 @@ for (const isCluster of [false, true])
         assert.deepEqual(await can('orders.new'), { exit: 0, out: yes, err: '' });
         const no = await can('orders.new.eu');
         assert.equal(no.exit, 1);
-        assert.match(no.out, /^no: .* Its token permits orders\.\*\.\n {2}token +refuses/);
+        assert.match(
+          no.out,
+          /^no: .* Its token permits orders\.\*\. The missing right is publish\.\n {2}token +refuses/,
+        );
       }
       const { exit, out } = await flowbus(root, 'can', 'worker-away', 'publish', 'orders.secret');
       assert.equal(exit, 1);
@@ -404,10 +407,9 @@ for (const isCluster of [false, true])
       ['true in the token and read in the file', 'filed-reader', { admin: true }, reading],
       ['read in the token and topics in the file', 'filed-red', { admin: 'read' }, READS_TOPICS],
       ['admin: true', 'a', { admin: true }, EVERYTHING],
-      ['no claim', 'a', undefined, []],
     ] as const)
       it(`opens exactly the routes of ${title}`, async () => {
-        const token = await tokenFor(agentId, grant);
+        const token = await tokenFor(agentId, grant ?? null);
         const open: string[] = [];
         for (const request of EVERYTHING) {
           const { status, body } = await call(bus, token, request);

@@ -7,7 +7,7 @@ import { join as joinAsDoor } from '../../ops/doors/join.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';
-import { ChangingFile, call, outcomeOf, SECRET, tokenFor } from '../integration/security/secured.js';
+import { ADMIN, ChangingFile, call, outcomeOf, SECRET, tokenFor } from '../integration/security/secured.js';
 import { JsonClient } from '../support/json-client.js';
 import { AUDIENCE, Provider } from '../support/provider.js';
 import { tempDir } from '../support/temp-dir.js';
@@ -29,6 +29,7 @@ describe('the names of subjects', () => {
     const dir = tempDir('names');
     const flags = ['--mesh-port', '0', '--auth-secret', SECRET, '--mesh-secret', SECRET];
     flags.push('--jwks-file', new ChangingFile(provider.keySet).path, '--token-audience', AUDIENCE);
+    flags.push('--rights-file', new ChangingFile({ subjects: { '*': ADMIN } }).path);
     many = new Member(
       dir,
       runs,

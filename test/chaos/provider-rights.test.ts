@@ -13,7 +13,6 @@ import {
   call,
   joinWith,
   outcomeOf,
-  SECRET,
   startSecured,
   tokenFor,
 } from '../integration/security/secured.js';
@@ -70,14 +69,13 @@ describe('the tokens of a provider', () => {
     return [exit, command.out + command.err];
   }
 
-  it('get nothing without a claim or an entry, unlike those of the secret', async () => {
+  it('get nothing without a claim or an entry', async () => {
     const token = await provider.sign({ sub: 'eve@example.com', groups: ['blue'] });
     await assert.rejects(joinAs('eve', token), {
       code: 'UNAUTHORIZED',
-      message: /"eve@example.com". Add an entry/,
+      message: /"eve@example.com". Give it a token with rights/,
     });
     assert.equal((await call(node, token, 'GET /v1/agents')).status, 401);
-    assert.equal((await call(node, await tokenFor('own'), 'GET /v1/agents')).status, 200);
   });
 
   it('get the rights in the claim that the setting names', async () => {
@@ -141,12 +139,6 @@ describe('the tokens of a provider', () => {
     run.child.stdin!.end(await provider.sign({ sub: 'sa:x' }));
     assert.equal(await run.exit(), 0, run.err);
     assert.deepEqual(JSON.parse(run.out).entries, [{ place: 'subjects.sa:*', grant: { publish: ['work'] } }]);
-  });
-
-  it('leave a way to make a token for an agent called explain', async () => {
-    const run = new Run(['token', 'explain', '--auth-secret-file', new ChangingFile(SECRET).path]);
-    assert.equal(await run.exit(), 0, run.err);
-    assert.equal(subjectIn(run.out), 'explain');
   });
 
   it('are explained for an agentId behind a proxy that asks for a password', async () => {

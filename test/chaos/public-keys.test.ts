@@ -50,7 +50,12 @@ describe('public keys', () => {
     const claims = { aud: 'bus', flowbus: { subscribe: ['a'] } };
     const agent = await join(node.url, { agentId: 'worker-7', token: await signed('first', first, claims) });
     assert.equal(await outcomeOf(agent.subscribe('b', () => {})), 'FORBIDDEN_TOPIC');
-    for (const token of ['', tokenFor('worker-7'), signed('first', first), signed('second', second, claims)])
+    for (const token of [
+      '',
+      tokenFor('worker-7'),
+      signed('first', first, { aud: undefined }),
+      signed('second', second, claims),
+    ])
       assert.equal(await statusWith(token), 401);
 
     file.write(keySet({ second }));

@@ -75,7 +75,7 @@ describe('two teams on one bus', function () {
   }
 
   before(async () => {
-    operator = await tokenFor('operator');
+    operator = await tokenFor('operator', null);
     for (const [node, shards] of [['node-a', 4] as const, ['node-b', 2] as const]) {
       const common = { rightsFile, history: ['**'], maxAttempts: 1, meshPort: 0 };
       const join = nodes[0]?.meshAddresses ?? [];
@@ -127,7 +127,7 @@ describe('two teams on one bus', function () {
     assert.equal((await blueLead.request('blue-worker', 'by name')).text(), 'done');
     assert.equal((await blueLead.request({ capability: 'blue-pay' }, 'by capability')).text(), 'done');
     await call(nodes[0], await tokenFor('blue-cron', MEMBER), 'POST /v1/publish/blue.news', 'with the claim');
-    await call(nodes[0], await tokenFor('blue-cron'), 'POST /v1/publish/blue.news', 'without it');
+    await call(nodes[0], await tokenFor('blue-cron', null), 'POST /v1/publish/blue.news', 'without it');
     await until('four messages', () => heard.length === 4);
     assert.deepEqual(Object.fromEntries(heard.map((message) => [message.text(), message.from])), {
       'by name': 'blue-lead',

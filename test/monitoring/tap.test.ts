@@ -329,7 +329,7 @@ describe('the tap of two nodes', function () {
 
   it('ends when its token is revoked, or its admin rights change', async () => {
     const revoked = await open('', await tokenFor('leaver', { admin: 'read' }));
-    const filed = await open('', await tokenFor('filed'));
+    const filed = await open('', await tokenFor('filed', null));
     await call(a, root, 'POST /v1/revocations/leaver');
     assert.equal(await revoked.ended, 'TOKEN_REVOKED');
     file.write({ agents: { filed: { admin: ['red.1'] } } });

@@ -10,6 +10,7 @@ import { PATIENT } from '../chaos/proxied-cluster.js';
 import { Agents, call } from '../integration/any-release.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member } from '../integration/member.js';
+import { USUAL } from '../integration/security/secured.js';
 import { Authority } from '../support/certificates.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
@@ -64,7 +65,7 @@ export class OldCluster {
   /** The agent's name begins with `role`, and the last release has made its token. */
   async join(role: string, nodes: readonly Member[], release: { sdk?: string } = this.#old): Promise<Agent> {
     const name = `${role}-${this.#serial++}`;
-    const access = { ca: this.#authority.ca, token: await this.#tokenFor(name) };
+    const access = { ca: this.#authority.ca, token: await this.#tokenFor(name, { grant: USUAL }) };
     return this.#agents.join({ sdk: release.sdk }, nodes, name, access);
   }
 
