@@ -17,7 +17,7 @@ const SECRET_TEXT = new RegExp(
   'gi',
 );
 const SECRET_VARIABLE = /(?:(?<!SORT_|PRIMARY_|PARTITION_)KEY|TOKEN|SECRET|PASSWORD|PASSPHRASE|_PASS|_PWD)$/i;
-/** Such a value says where a secret is. A key in base64 may begin with / too, but has capitals and no dot. */
+/** A path says where a secret is. A key in base64 may begin with / too, but has capitals and no dot. */
 const PATH = /^\/(?:[^A-Z]*$|.*\.)/;
 const SECRET_HEADER = /^(?:proxy-)?authorization$|(?<!idempotency)-key$|-token$/i;
 const URL_PASSWORD = /^\w[\w+.-]*:\/\/[^\s/:@]*:(\S+)@/;

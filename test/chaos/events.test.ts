@@ -198,7 +198,7 @@ describe('the events of the bus', function () {
 
   it('end when the rights file drops the admin', async () => {
     const errors: string[] = [];
-    const filed = (await joinWith(a, 'filed')).on('error', ({ code }) => errors.push(code));
+    const filed = (await joinWith(a, 'filed', null)).on('error', ({ code }) => errors.push(code));
     const heard = await listen(filed, FAILED);
     const witness = await listen(await client(a, READER), FAILED);
     file.write({ agents: { other: READER } });
