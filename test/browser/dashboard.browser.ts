@@ -297,7 +297,7 @@ describe('the dashboard of a cluster with tokens', function () {
   });
 
   it('adds a supervised worker, and restarts one', async () => {
-    const tokens = `"${process.execPath}" "${MAIN}" token "$FLOWBUS_AGENT_ID"`;
+    const tokens = `"${process.execPath}" "${MAIN}" token "$FLOWBUS_AGENT_ID" --capability relay`;
     const words = ['--capability', 'relay', '--min', '1', '--max', '2', '--token-command', tokens];
     const env = { FLOWBUS_URL: node.url, FLOWBUS_AUTH_SECRET: SECRET };
     const run = new Run(['supervise', ...words, '--', process.execPath, WORKER, 'relay'], env);
