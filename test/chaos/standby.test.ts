@@ -83,7 +83,7 @@ describe('A large mailbox on three nodes', function () {
 
   it('finishes filling its new copy before its home stops', async () => {
     // A crowded machine may need more than the default time.
-    await start(320, '--shards=1', '--failover-after=30s', '--drain-timeout=1m');
+    await start(320, '--shards=1', '--failover-after=30s', '--drain-timeout=1min');
     const frozen = descendantsOf(witness.pid);
     signalAll(frozen, 'SIGSTOP');
     copy.run!.child.kill('SIGTERM');

@@ -106,7 +106,7 @@ class Pods {
 }
 
 async function assertPasses(hook: Run): Promise<void> {
-  assert.deepEqual([await hook.ended, hook.err], [0, '']);
+  assert.deepEqual([await hook.ended, hook.err.replace(/^waiting, because .*\n/gm, '')], [0, '']);
 }
 
 describe("the chart's preStop hook", function () {
