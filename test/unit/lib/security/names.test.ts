@@ -20,11 +20,11 @@ function outcome(claims: object, agentId: string | null, naming: Naming = {}): s
 }
 
 describe('the name of a token', () => {
-  it('is its sub if that is an agentId, and any name without a sub', () => {
+  it('is its sub if that is an agentId, and none without a sub', () => {
     assert.equal(outcome({ sub: 'a' }, 'a'), 'a');
     assert.equal(outcome({ sub: 'a' }, 'a', MANY), 'a');
     assert.deepEqual(outcome({ sub: 'a' }, 'b'), ['a']);
-    assert.deepEqual([outcome({}, 'b', MANY), outcome({}, null)], ['b', 'http']);
+    assert.deepEqual([outcome({}, 'b', MANY), outcome({}, null)], [[], []]);
   });
 
   it('is a valid agentId of its own for every other sub', () => {
