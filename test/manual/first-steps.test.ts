@@ -127,17 +127,19 @@ describe('the first example of the security page', function () {
   });
   after(() => project.remove());
 
-  it('gives a worker a token with which it joins its group', async () => {
+  it('gives a worker and an asker the tokens for a task', async () => {
     const [, block] =
       /^```sh\n([\s\S]*?)\n```$/m.exec(read('docs/guides/security.md')) ?? assert.fail('no example');
-    const [secret, start, token] = block.replaceAll('\\\n', '').split('\n');
+    const [secret, start, ...tokens] = block.split('\n');
     assert.equal(await project.type(`sh -c '${secret}'`).exit(), 0);
     await project.startBroker(`--shards 1 ${start.replace('flowbus start ', '')}`);
-    const made = project.type(token);
-    assert.equal(await made.exit(), 0, made.err);
-    const worker = project.type(`flowbus sub 'jobs.**' --group workers --timeout 1ms`, {
-      FLOWBUS_TOKEN: made.out.trim(),
+    const [ofWorker, ofAsker] = tokens.map((line) => project.type(line));
+    for (const made of [ofWorker, ofAsker]) assert.equal(await made.exit(), 0, made.err);
+    project.type('flowbus work refund --exec cat', { FLOWBUS_TOKEN: ofWorker.out.trim() });
+    const asker = project.type('flowbus task run refund paid --wait-for-worker', {
+      FLOWBUS_TOKEN: ofAsker.out.trim(),
     });
-    assert.equal(await worker.exit(), 0, worker.err);
+    assert.equal(await asker.exit(), 0, asker.err);
+    assert.equal(asker.out.trim(), 'paid');
   });
 });
