@@ -366,7 +366,8 @@ export class ClientConsumers {
     const consumer = this.byMailbox.get(mailbox);
     if (consumer !== undefined) {
       if (!consumer.taker?.takes(message, consumer) && !consumer.inFlight.has(message)) {
-        if (!isOfTask(message.frame, 0, message.frameSize)) return consumer;
+        // A job that was under way when the mailbox was stopped would overtake those that have gone back.
+        if (consumer.told !== 0 && !isOfTask(message.frame, 0, message.frameSize)) return consumer;
         void message.release();
       }
       this.endIfLeaving(consumer);
@@ -418,8 +419,10 @@ export class ClientConsumers {
     if (consumer.most === most && consumer.prefetch === most) return;
     consumer.most = most;
     consumer.prefetch = most;
-    // Listeners may come and go often. After the pending answer, `ask` sends the latest value.
-    if (consumer.asking === 0) consumer.answered = this.askAgain(consumer);
+    // A mailbox that has not heard of a stop lets the returned jobs rest, and later jobs overtake them.
+    const isStop = most === 0 && consumer.told > 0 && consumer.mailbox !== 0;
+    // Other changes may be frequent. After the pending answer, `ask` sends the latest value.
+    if (consumer.asking === 0 || isStop) consumer.answered = this.askAgain(consumer);
   }
 
   private end(consumer: ClientConsumer): void {

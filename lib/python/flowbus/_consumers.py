@@ -160,6 +160,10 @@ class _Mailbox:
         if self.line.ended is not None:
             return
         if self.consumers:
+            # A stop must leave before the releases, or those jobs rest while later ones overtake them.
+            # `_join` starts too late for that. It repeats the call, and awaits the answer.
+            if self.handle is not None and not any(consumer.prefetch for consumer in self.consumers):
+                self.line.start({"op": "subscribe", **self.name, **self.options, "prefetch": 0}).cancel()
             self._joining = self.line.spawn(self._join())
         else:
             self.line.send({"op": "unsubscribe", **self.name})

@@ -52,6 +52,17 @@ async def test_jobs_can_be_settled_by_hand_and_a_loop_acks_by_going_on(url, name
         assert (left.data, left.attempt) == ("d", 2)
 
 
+async def test_the_jobs_that_a_subscription_leaves_keep_their_order(url, name):
+    async with flowbus.connect(url) as bus:
+        first = await bus.subscribe(name, group="crew", prefetch=3)
+        for number in range(6):
+            await bus.publish(name, number, assured=True)
+        await until(lambda: len(first._waiting) == 3)
+        await first.unsubscribe()
+        second = await bus.subscribe(name, group="crew", prefetch=6)
+        assert [(await second.next(timeout=20)).data for _ in range(6)] == list(range(6))
+
+
 async def test_the_own_mailbox_keeps_large_messages_while_the_agent_is_away(url, name):
     scan = os.urandom(200_000)
     async with flowbus.connect(url, agent_id=name) as agent:

@@ -775,10 +775,31 @@ describe('an agent that consumes from a mailbox', () => {
     agent.off('message', listener);
     agent.on('message', listener);
     agent.off('message', listener);
-    await until('the request', () => asked().length === 2);
-    broker.last.control('consuming', { mailbox: 9 }, asked()[1].ref);
-    await until('the last request', () => asked().length === 3);
-    assert.deepEqual(said(), [0, 5, 0]);
+    agent.on('message', listener);
+    await until('the start and the stop', () => asked().length === 3);
+    for (const { ref } of asked().slice(1)) broker.last.control('consuming', { mailbox: 9 }, ref);
+    await until('the last request', () => asked().length === 4);
+    await settle();
+    assert.deepEqual(said(), [0, 5, 0, 5]);
+  });
+
+  it('stops its mailbox before it returns a job, and lets no job overtake a returned one', async () => {
+    const verdicts = () => runs().filter(([, , count]) => count !== AT_WORK);
+    await connect({ agentId: 'me', mailbox: { prefetch: 5 } });
+    // Jobs may come before the answer to the call that has asked for them.
+    broker.answers = false;
+    const got: string[] = [];
+    const listener = (message: Message) => got.push(message.text());
+    agent.once('message', listener);
+    broker.last.mailbox('_agent.me', 'one', 1);
+    broker.last.mailbox('_agent.me', 'two', 2);
+    await until('both answers', () => verdicts().length === 2);
+    assert.deepEqual(said().slice(0, 4), [0, 5, 0, 'ack']);
+    agent.on('message', listener);
+    broker.last.mailbox('_agent.me', 'three', 3);
+    await until('the third answer', () => verdicts().length === 3);
+    assert.deepEqual(verdicts().at(-1), [9, 3, NOT_BEGUN]);
+    assert.deepEqual(got, ['one']);
   });
 
   it('after unsubscribe, starts no new job and leaves once its handlers have ended', async () => {
