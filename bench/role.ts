@@ -11,6 +11,7 @@ export type RoleName =
   | 'flooder'
   | 'pairs'
   | 'publisher'
+  | 'replay'
   | 'streamer'
   | 'subscriber'
   | 'swarm'

@@ -2449,6 +2449,8 @@ components:
         calls: { type: integer, description: The number of LLM calls. }
         input: { type: integer, format: int64, description: Input tokens. }
         output: { type: integer, format: int64, description: Output tokens. }
+        cached: { type: integer, format: int64, description: 'The part of `input` that came from the provider''s cache, unless it is 0.' }
+        reasoning: { type: integer, format: int64, description: 'The part of `output` that is reasoning, unless it is 0.' }
         estimated: { type: integer, format: int64, description: How many of these tokens are estimates. }
     TaskUsage:
       description: The sums over all attempts. A root task, and a subtask with its own budget, include their subtasks.
@@ -2524,6 +2526,8 @@ components:
         model: { type: string, description: The name of the model. }
         input: { type: integer, description: Input tokens. }
         output: { type: integer, description: Output tokens. }
+        cached: { type: integer, description: The part of `input` that came from the provider's cache. }
+        reasoning: { type: integer, description: The part of `output` that is reasoning. }
         estimated: { type: boolean, description: True if the model gave no counts and these are estimates. }
         ms: { type: integer, format: int64, description: How long the call took. }
 

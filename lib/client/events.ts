@@ -63,9 +63,8 @@ export interface Warning {
    * - `HANDLER_HANGS`: a handler has not ended within `warnAfter`.
    * - `FOREIGN_WILDCARD`: a pattern uses a wildcard of NATS or MQTT.
    * - `TOKEN_EXPIRING`: the token expires within a minute. It is a fixed string, or its renewal has failed.
-   * - `UNCOUNTED_CALL`: a request through `task.fetch` looks like a model call, but its answer has no known format.
    */
-  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'DATED_PROMPT' | 'TOKEN_EXPIRING' | 'UNCOUNTED_CALL';
+  code: 'HANDLER_HANGS' | 'FOREIGN_WILDCARD' | 'DATED_PROMPT' | 'TOKEN_EXPIRING';
   /** One line for a log. */
   message: string;
   /** For `HANDLER_HANGS`: the pattern of the subscription, or `message` for a listener of that event. */

@@ -4,14 +4,22 @@ import type { CallUsage, ModelUsage } from '../wire/usage.js';
 import { counted, exactly, showDuration } from './format.js';
 
 /** Such as "360 tokens in 3 calls (300 input, 60 output)". */
-export function showUsage({ calls, input, output, estimated }: ModelUsage): string {
+export function showUsage(usage: ModelUsage): string {
+  const { calls, input, output, estimated } = usage;
   const guess = estimated > 0 ? `, ${exactly(estimated)} of them estimated` : '';
-  return `${counted(input + output, 'token')} in ${counted(calls, 'call')} (${exactly(input)} input, ${exactly(output)} output${guess})`;
+  return `${counted(input + output, 'token')} in ${counted(calls, 'call')} (${exactly(input)} input, ${exactly(output)} output${showParts(usage)}${guess})`;
 }
 
-export function showCall({ model, input, output, estimated, ms }: CallUsage): string {
+export function showCall(usage: CallUsage): string {
+  const { model, input, output, estimated, ms } = usage;
   const tokens = `${exactly(input)} input and ${exactly(output)} output tokens${estimated ? ' (estimated)' : ''}`;
-  return `${model}, ${tokens}${ms === undefined ? '' : `, ${showDuration(ms)}`}`;
+  return `${model}, ${tokens}${showParts(usage)}${ms === undefined ? '' : `, ${showDuration(ms)}`}`;
+}
+
+function showParts({ cached, reasoning }: CallUsage | ModelUsage): string {
+  return (
+    (cached ? `, ${exactly(cached)} cached` : '') + (reasoning ? `, ${exactly(reasoning)} of reasoning` : '')
+  );
 }
 
 /** Null without a budget. */

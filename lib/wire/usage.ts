@@ -7,6 +7,10 @@ export interface CallUsage {
   readonly model: string;
   readonly input: number;
   readonly output: number;
+  /** The part of `input` that the provider has read from its cache. */
+  readonly cached?: number | undefined;
+  /** The part of `output` that is the model's reasoning. */
+  readonly reasoning?: number | undefined;
   /** The model gave no counts, so these come from the sizes of the request and the answer. */
   readonly estimated?: true | undefined;
   /** How long the call has taken. */
@@ -17,6 +21,9 @@ export interface ModelUsage {
   readonly calls: number;
   readonly input: number;
   readonly output: number;
+  /** See `CallUsage`. Both are absent while they are 0. */
+  readonly cached?: number | undefined;
+  readonly reasoning?: number | undefined;
   /** How many of these tokens are estimates. */
   readonly estimated: number;
 }
@@ -86,6 +93,8 @@ export const CALL_USAGE: Optional<CallUsage> = record<CallUsage>({
   model: required(text(modelFrom)),
   input: required(count(0, MAX_CALL_TOKENS), 0),
   output: required(count(0, MAX_CALL_TOKENS), 0),
+  cached: count(0, MAX_CALL_TOKENS),
+  reasoning: count(0, MAX_CALL_TOKENS),
   estimated: trueOrAbsent,
   ms: count(),
 });

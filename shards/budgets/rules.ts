@@ -14,6 +14,9 @@ import { merged, totalOf } from '../tasks/tallies.js';
 
 /** A call without an estimate reserves the mean of the budget's calls, and before the first one this many tokens. */
 const FIRST_GUESS = 2000;
+/** A rest of this many tokens, and of this part of the limit, takes new tasks whatever the calls so far have needed. */
+const SMALL_CALL = 100;
+const USEFUL_PART = 0.01;
 /** A guess ends after this time (ms). Its call may never come, while the task waits for a subtask that needs the tokens. */
 const GUESS_AGE = 2 * 60_000;
 /** A confirmed share outlasts the reports that are still on their way. Another outlasts any outage of its task's home. */
@@ -81,9 +84,13 @@ export function withLimit(before: Totals | undefined, limit: Limit, statedAt: nu
   return { ...totals, tokens, submitted: tokens, statedAt: declaredAt ?? now };
 }
 
-/** A budget seldom reaches zero. So it refuses new tasks once it has less left than the smallest estimate so far. */
+/**
+ * A budget seldom reaches zero. So it refuses new tasks once it has less left than the smallest estimate so far, unless
+ * that rest is large enough for a task with smaller calls.
+ */
 export function refusalOfTask(totals: Totals): FlowbusError | undefined {
-  return leftOf(totals) < (totals.least ?? 1) ? spent(totals, '') : undefined;
+  const usefulRest = Math.max(SMALL_CALL, totals.tokens * USEFUL_PART);
+  return leftOf(totals) < Math.min(totals.least ?? 1, usefulRest) ? spent(totals, '') : undefined;
 }
 
 /** `others` are the tokens that other tasks have reserved. */

@@ -16,10 +16,14 @@ import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 const MAX_MODELS = 8;
 
 function plus(a: ModelUsage, b: ModelUsage, sign = 1): ModelUsage {
+  const cached = (a.cached ?? 0) + sign * (b.cached ?? 0);
+  const reasoning = (a.reasoning ?? 0) + sign * (b.reasoning ?? 0);
   return {
     calls: a.calls + sign * b.calls,
     input: a.input + sign * b.input,
     output: a.output + sign * b.output,
+    ...(cached > 0 && { cached }),
+    ...(reasoning > 0 && { reasoning }),
     estimated: a.estimated + sign * b.estimated,
   };
 }
@@ -40,12 +44,12 @@ export function merged(models: ByModel, more: ByModel, sign: 1 | -1, most = MAX_
 
 export function withCall(
   models: ByModel,
-  { model, input, output, estimated }: CallUsage,
+  { model, input, output, cached, reasoning, estimated }: CallUsage,
   most?: number,
 ): ByModel {
   return merged(
     models,
-    { [model]: { calls: 1, input, output, estimated: estimated ? input + output : 0 } },
+    { [model]: { calls: 1, input, output, cached, reasoning, estimated: estimated ? input + output : 0 } },
     1,
     most,
   );

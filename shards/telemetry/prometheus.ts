@@ -132,6 +132,7 @@ const MODEL_METRICS: readonly (readonly [field: keyof ModelUsage, metric: string
     `Model calls of tasks. Beyond ${MAX_METERED_MODELS} models of a shard, the model is "other".`,
   ],
   ['input', 'flowbus_model_input_tokens_total', 'Input tokens of model calls, cached ones included.'],
+  ['cached', 'flowbus_model_cached_tokens_total', 'Input tokens that the provider has read from its cache.'],
   ['output', 'flowbus_model_output_tokens_total', 'Output tokens of model calls, reasoning included.'],
   [
     'estimated',
@@ -327,7 +328,7 @@ export class MetricsPage {
     return this.#attached.flatMap(({ worker, block }) =>
       Object.entries({ other: NO_USAGE, ...block.usage.read()?.models }).map(([model, usage]) => ({
         labels: { model, worker },
-        value: usage[field],
+        value: usage[field] ?? 0,
       })),
     );
   }

@@ -109,7 +109,9 @@ describe('A model call', function () {
         for (const path of STREAMED) seen.push(await call(task, STREAM, path));
       });
       assert.equal(pattern(), '012345678012345678');
-      assert.deepEqual(task.usage?.models, { m: { calls: 9, input: 900, output: 180, estimated: 0 } });
+      assert.deepEqual(task.usage?.models, {
+        m: { calls: 9, input: 900, output: 180, cached: 540, reasoning: 15, estimated: 0 },
+      });
       assert.deepEqual([model.paid, reports], [9, []]);
     });
 
@@ -267,7 +269,7 @@ describe('A model call', function () {
       assert.deepEqual([model.paid, task.usage?.calls], [6, 6]);
     });
 
-    it('passes unknown formats and other requests through, and counts nothing', async () => {
+    it('stores and estimates answers of any format, and passes a GET through', async () => {
       const answers = [
         ['application/json', '{"a":1}'],
         ['application/json', '{'],
@@ -279,16 +281,20 @@ describe('A model call', function () {
           model.faults = [{ status: 200, headers: { 'content-type': type }, body }];
           assert.equal(await call(task), body);
         }
+        model.faults = [];
         assert.equal((await task.fetch(`${model.url}/search`)).status, 404);
       });
-      assert.deepEqual([model.arrivals.length, task.usage, reports], [10, undefined, ['UNCOUNTED_CALL']]);
+      assert.deepEqual([model.arrivals.length, task.usage?.calls, reports], [6, 4, []]);
     });
 
-    it('passes an answer that is too large to store, and reports that', async () => {
+    it('refuses an answer that is too large to store, but passes it inside a step', async () => {
       const body = JSON.stringify({ choices: [{ text: 'x'.repeat(34_000_000) }] });
-      model.faults = [{ status: 200, body }];
-      const task = await run(async (task) => assert.ok((await call(task)) === body));
-      assert.deepEqual([reports, task.usage?.calls], [['PAYLOAD_TOO_LARGE'], 1]);
+      model.faults = Array(2).fill({ status: 200, body });
+      const task = await run(async (task) => {
+        await assert.rejects(call(task), { code: 'PAYLOAD_TOO_LARGE', message: /inside task.step/ });
+        await task.step('large', async () => assert.ok((await call(task)) === body));
+      });
+      assert.deepEqual([reports, task.usage?.calls], [['PAYLOAD_TOO_LARGE'], 2]);
     });
 
     it('refuses wrong options', () =>
@@ -318,7 +324,7 @@ describe('A model call', function () {
           task.addUsage({ model: 'own', input: 3, output: 4 });
         }, mode);
         const { m, own, vision } = usage!.models;
-        assert.deepEqual(m, { calls: 2, input: 200, output: 40, estimated: 0 });
+        assert.deepEqual(m, { calls: 2, input: 200, output: 40, cached: 120, estimated: 0 });
         assert.deepEqual(own, { calls: 1, input: 3, output: 4, estimated: 0 });
         assert.equal(vision.estimated, vision.input + vision.output);
         assert.ok(vision.input < 2000 && vision.output > 0);

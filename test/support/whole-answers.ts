@@ -1,5 +1,5 @@
 /** Whole answers of models, with the path of each API. Python's tests read them too. */
-import type { Json } from '../../lib/client/tasks/models/request.js';
+import type { Json } from '../../lib/client/tasks/models/json.js';
 
 export const TEXT = 'Grüße 🌍\n\ndata: x\u2028';
 const input = { city: 'Köln' };

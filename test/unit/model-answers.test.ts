@@ -2,14 +2,17 @@ import assert from 'node:assert/strict';
 import { providerOf } from '../../lib/client/providers.js';
 import { AnswerParser } from '../../lib/client/tasks/models/answer-parser.js';
 import { pauseAfter } from '../../lib/client/tasks/models/refusals.js';
+import type { PaidRequest } from '../../lib/client/tasks/models/request.js';
 import { FORMATS } from '../support/model-answers.js';
+
+const TEXT = { type: 'response.output_text.delta', delta: 'Text.' };
 
 /** Feeds the events byte by byte. */
 function parse(events: readonly unknown[]): AnswerParser {
   const parser = new AnswerParser(
-    { model: 'm', json: {}, url: '', format: '', input: 7, maxOutput: 0 },
+    { api: 'known', model: 'm', format: '', input: 7, maxOutput: 0 } as PaidRequest,
     'events',
-    true,
+    'unknown',
   );
   const lines = events.map((event) => `data:${event === '[DONE]' ? event : JSON.stringify(event)}\r\n\r\n`);
   for (const byte of Buffer.from(`: ping\r\n\r\n${lines.join('')}`)) parser.push(Uint8Array.of(byte));
@@ -23,7 +26,8 @@ describe("A model's answer", () => {
       const text = 'é [DONE] message_stop "tool_calls" finishReason';
       const { head, tail } = format({ model: 'm', tool: '', calls: [], text, includesUsage: true });
       assert.deepEqual([parse(head).isBroken, parse(head).hasToolCall], [true, false]);
-      assert.deepEqual(parse([...head, ...tail]).usage, { model: 'm', input: 100, output: 20 });
+      const { input, output, estimated } = parse([...head, ...tail]).usage!;
+      assert.deepEqual([input, output, estimated], [100, 20, undefined]);
     });
 
   it('is broken without any event, or with an unfinished choice', () => {
@@ -43,10 +47,30 @@ describe("A model's answer", () => {
   ])
     it(`is held back from a ${type} on`, () => {
       const created = { type: 'response.created', response: {} };
-      const parser = parse([created, { type: 'response.output_item.added', item: { type } }]);
+      const parser = parse([
+        created,
+        { type: 'response.output_item.added', item: { type, call_id: 'a' } },
+        TEXT,
+      ]);
       assert.equal(parser.deliverable, parse([created]).deliverable);
       assert.match(parser.heartbeat, /"keepalive"/);
     });
+
+  it('is held back from an unknown item on, until text follows', () => {
+    const events = [
+      { type: 'response.created' },
+      { type: 'response.output_item.added', item: { type: 'novel' } },
+    ];
+    assert.equal(parse(events).deliverable, parse(events.slice(0, 1)).deliverable);
+    assert.equal(parse([...events, TEXT]).heartbeat, '');
+    assert.ok(parse([...events, TEXT]).deliverable > JSON.stringify([events, TEXT]).length);
+  });
+
+  it('is held back whole if its format is unknown, and is estimated from its text', () => {
+    const parser = parse([{ kind: 'piece', words: 'x'.repeat(395) }]);
+    assert.deepEqual([parser.deliverable, parser.isBroken, parser.heartbeat], [0, false, ':\n\n']);
+    assert.deepEqual(parser.usage, { model: 'm', input: 7, output: 100, estimated: true });
+  });
 
   it('has a provider, which is that of the host or else that of the API', () => {
     const urls = [

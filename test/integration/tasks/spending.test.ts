@@ -122,8 +122,8 @@ describe('The spending of a task', () => {
     });
   });
 
-  for (const { title, path, request, type, answer: events, usage } of routes)
-    it(`${typeof usage === 'string' ? `gives ${usage} for` : 'stores and counts'} ${title}`, async () => {
+  for (const { title, path, request, type, answer: events, usage, details } of routes)
+    it(`${typeof usage === 'string' ? 'neither stores nor counts' : 'stores and counts'} ${title}`, async () => {
       const body = events.map((event) => (FRAMES[type] ?? String)(JSON.stringify(event))).join('');
       answer = (res) => res.writeHead(200, { 'content-type': type }).end(body);
       let runs = 0;
@@ -137,11 +137,108 @@ describe('The spending of a task', () => {
         one.output,
       ]);
       const expected = typeof usage === 'string' ? [2, []] : [1, usage];
-      assert.deepEqual(
-        [paid, counted, warnings],
-        [...expected, usage === 'warning' ? ['UNCOUNTED_CALL'] : []],
-      );
+      assert.deepEqual([paid, counted, warnings], [...expected, []]);
+      const { cached, reasoning } = task.usage ?? {};
+      assert.deepEqual({ cached, reasoning }, { cached: undefined, reasoning: undefined, ...details });
     });
+
+  describe('on a request that calls no model', () => {
+    const order = (fetch: RunningTask['fetch'], what: string) => post(fetch, { what }, '/orders');
+    beforeEach(() => {
+      answer = (res) => res.writeHead(201, { location: `/orders/${paid}`, 'set-cookie': 'a=b' }).end();
+    });
+
+    /** Runs the handler twice, and resolves with the result or the error of the second run. */
+    async function replayed(
+      handler: (task: RunningTask, round: number) => Promise<unknown>,
+    ): Promise<unknown> {
+      let round = 0;
+      await work(async (task) => {
+        const result = await handler(task, ++round);
+        return round === 1 ? task.later(0) : result;
+      });
+      return (await submit()).result().then(
+        ({ data }) => data,
+        ({ message }) => message,
+      );
+    }
+
+    it('gives a replay the status and the headers, but no cookie', async () => {
+      const seen = await replayed(async (task) => {
+        const { status, headers } = await order(task.fetch, 'tea');
+        return [status, headers.get('location'), headers.get('set-cookie')];
+      });
+      assert.deepEqual([seen, paid], [[201, '/orders/1', null], 1]);
+    });
+
+    it('finds the upload of a form again, whatever its boundary and the key in its query', async () => {
+      await replayed(async (task, round) => {
+        const body = new FormData();
+        body.set('file', new Blob([Uint8Array.of(0, 255)]));
+        await task.fetch(new Request(`${modelUrl()}/files?key=${round}`, { method: 'PUT', body }));
+      });
+      assert.equal(paid, 1);
+    });
+
+    it('stops the task instead of sending a changed request', async () => {
+      const error = await replayed((task, round) => order(task.fetch, `tea ${round}`));
+      assert.match(`${error}`, /the tool POST 127.0.0.1:\d+ with a new input/);
+      assert.equal(paid, 1);
+    });
+
+    it('gives a changed request of a named conversation its response', async () => {
+      const seen = await replayed(async (task, round) => {
+        const fetch = task.fetchWith({ name: 'shop' });
+        const responses = [await order(fetch, `tea ${round}`), await order(fetch, `milk ${round}`)];
+        return responses.map(({ headers }) => headers.get('location'));
+      });
+      assert.deepEqual([seen, paid], [['/orders/1', '/orders/2'], 2]);
+    });
+
+    it('sends a refused request again in the next attempt', async () => {
+      answer = (res) => res.writeHead(paid === 1 ? 503 : 200, { 'retry-after': '3' }).end(`answer ${paid}`);
+      const seen: unknown[] = [];
+      await replayed(async (task) => {
+        const response = await order(task.fetch, 'tea');
+        seen.push([response.status, response.headers.get('retry-after'), await response.text()]);
+      });
+      assert.deepEqual(seen, [
+        [503, '3', 'answer 1'],
+        [200, '3', 'answer 2'],
+      ]);
+    });
+
+    it('sends a request that an earlier run has not stored, also before a finished tool', async () => {
+      const seen = await replayed(async (task, round) => {
+        await order(round === 1 ? fetch : task.fetch, 'tea');
+        return task.tool('count', '', () => round);
+      });
+      assert.deepEqual([seen, paid], [1, 2]);
+    });
+
+    it('leaves a request inside a step to that step, whose next try sends it again', async () => {
+      await run((task) =>
+        task.step(
+          'poll',
+          async () => assert.equal((await order(task.fetch, 'tea')).headers.get('location'), '/orders/2'),
+          { retry: { base: 1 } },
+        ),
+      );
+      assert.equal(paid, 2);
+    });
+
+    for (const durable of [true, false])
+      it(`ends at the budget, ${durable ? 'with' : 'without'} durable`, async () => {
+        const handler = async (task: RunningTask) => {
+          for (let n = 0; n < 20 && (await order(task.fetch, 'tea '.repeat(1000))).ok;) n++;
+          await task.checkBudget();
+        };
+        await work(handler, { durable });
+        const task = await submit({ budget: { tokens: 2500 } });
+        await assert.rejects(task.result());
+        assert.deepEqual([task.error?.cause, paid], ['budget', 3]);
+      });
+  });
 
   for (const depth of [0, 2])
     it(`stops 40 parallel calls at the budget, ${depth} levels below it`, async () => {

@@ -1,6 +1,8 @@
 /** Follows a model's answer as it arrives: whether it is whole, and what it has used. */
 import type { CallUsage } from '../../../wire/usage.js';
-import { CHARS_PER_TOKEN, countOf, type Json, type ModelRequest, parseJson } from './request.js';
+import { CHARS_PER_TOKEN, FILE_TOKENS, textLengthOf, USUAL_OUTPUT } from './estimates.js';
+import { countOf, type Json, parseJson } from './json.js';
+import type { PaidRequest } from './request.js';
 import { refusalOf } from './stream-errors.js';
 import { TokenCounts } from './token-counts.js';
 
@@ -9,19 +11,24 @@ export const MAX_ANSWER = 32 * 1024 * 1024;
 
 const [CR, LF] = [13, 10];
 const TEXT_FIELD = /^(content|text|delta|response|arguments|partial_json|thinking|reasoning(_content)?)$/;
-const LAST_EVENT = /^(message_stop|response\.(completed|incomplete))$/;
+const FIRST_EVENT = /^(message_start$|response\.|interaction\.|stream-start$)/;
+const LAST_EVENT = /^(message_stop|response\.(completed|incomplete)|interaction\.completed|finish)$/;
+/** The events of the AI SDK's gateway on which its client runs a tool, or asks for an approval. */
+const TOOL_EVENT = /^tool-(call|approval-request)$/;
 /** Items of OpenAI's responses that the client need not act on. */
 const PASSIVE_ITEM =
   /^(message|reasoning|mcp_list_tools|(web_search|file_search|code_interpreter|image_generation|mcp)_call)$/;
 
-/** How an answer is divided: not at all, into server-sent events, or into lines of JSON as Ollama does. */
-export type Framing = 'whole' | 'events' | 'lines';
+/** How an answer is divided: into server-sent events, into lines of JSON as Ollama does, or not at all. */
+export type Framing = 'events' | 'lines' | 'whole' | 'binary';
 
-/** Null for a content type that no known format has. */
-export function framingOf(type: string): Framing | null {
+/** What the caller must not see before the answer is stored: nothing, tool calls, or also an answer of unknown format. */
+export type Holding = 'nothing' | 'tools' | 'unknown';
+
+export function framingOf(type: string): Framing {
   if (/^text\/event-stream/i.test(type)) return 'events';
   if (/^application\/x-ndjson/i.test(type)) return 'lines';
-  return /^application\/json/i.test(type) ? 'whole' : null;
+  return /^text\/|json|xml/i.test(type) ? 'whole' : 'binary';
 }
 
 export class AnswerParser {
@@ -43,9 +50,9 @@ export class AnswerParser {
   /** The bytes before the first tool call, error or last event. The rest must wait until the answer is stored. */
   deliverable = 0;
   readonly counts = new TokenCounts();
-  readonly #request: ModelRequest;
-  readonly #prefix: string;
-  readonly #holdsTools: boolean;
+  readonly #request: PaidRequest;
+  readonly #framing: Framing;
+  readonly #holding: Holding;
   readonly #decoder = new TextDecoder();
   readonly #openChoices = new Set<number>();
   /** The unfinished line of a stream, or all of another answer. */
@@ -55,16 +62,32 @@ export class AnswerParser {
   /** The first event with choices, unless it has been held back. */
   #opening: Json;
   #isResponse = false;
+  /** An item of an unknown kind has come, and no text since. It may be a tool call. */
+  #hasStrangeItem = false;
+  /** The provider works on in the background, so the answer lacks the output. */
+  #isPending = false;
   #size = 0;
   #hasEvents = false;
   #hasSkipped = false;
+  #hasJson = false;
+  /** The characters in the fields that hold a model's text, and in all fields of an unknown format. */
   #textLength = 0;
+  #allTextLength = 0;
 
-  constructor(request: ModelRequest, framing: Framing, holdsTools: boolean) {
+  constructor(request: PaidRequest, framing: Framing, holding: Holding) {
     this.#request = request;
-    this.isStream = framing !== 'whole';
-    this.#prefix = framing === 'events' ? 'data:' : '';
-    this.#holdsTools = holdsTools;
+    this.#framing = framing;
+    this.isStream = framing === 'events' || framing === 'lines';
+    this.#holding = holding;
+  }
+
+  get #prefix(): string {
+    return this.#framing === 'events' ? 'data:' : '';
+  }
+
+  get #isHolding(): boolean {
+    if (this.#holding === 'nothing') return false;
+    return this.isKnown ? this.hasToolCall || this.#hasStrangeItem : this.#holding === 'unknown';
   }
 
   get isWhole(): boolean {
@@ -73,19 +96,21 @@ export class AnswerParser {
 
   /** After `end`. A line that was too long to parse may have been the last event. */
   get isBroken(): boolean {
-    return this.isStream && !this.isWhole && !this.#hasSkipped && (this.isKnown || !this.#hasEvents);
+    const mustEnd = this.isKnown || (!this.#hasEvents && this.#request.api === 'known');
+    return this.isStream && !this.isWhole && !this.#hasSkipped && mustEnd;
   }
 
   /**
-   * While a tool call is held back, a text without content that may follow the deliverable bytes. It is an event where
+   * While the stream is held back, a text without content that may follow the deliverable bytes. It is an event where
    * the format has one, because some clients time the events and not the bytes.
    */
   get heartbeat(): string {
-    if (!this.#holdsTools || !this.hasToolCall || this.hasEnded || this.error !== undefined) return '';
+    if (!this.isStream || !this.#isHolding || this.hasEnded || this.error !== undefined) return '';
     if (this.#prefix === '') return ' ';
     if (this.#isResponse) return 'event: keepalive\ndata: {"type":"keepalive"}\n\n';
     if (this.#request.format.startsWith('streamGenerateContent'))
       return 'data: {"candidates":[{"index":0,"content":{"role":"model","parts":[{"text":""}]}}]}\n\n';
+    if (this.#request.format.startsWith('language-model')) return 'data: {"type":"ping"}\n\n';
     if (!this.#opening) return ':\n\n';
     const choices = [{ index: this.#opening.choices[0]?.index, delta: {}, finish_reason: null }];
     return `data: ${JSON.stringify({ ...this.#opening, choices, usage: undefined })}\n\n`;
@@ -98,10 +123,13 @@ export class AnswerParser {
       this.#parseLine(this.#rest + this.#decoder.decode(chunk.subarray(start, at)));
       this.#rest = '';
       start = at + 1;
-      const holds = this.hasEnded || this.error !== undefined || (this.#holdsTools && this.hasToolCall);
+      const holds = this.hasEnded || this.error !== undefined || this.#isHolding;
       if (!holds && this.#nameLine === '') this.deliverable = this.#size + start;
     }
     this.#size += chunk.length;
+    const isOpaque = this.#framing === 'binary' || this.#request.api === 'other';
+    if (isOpaque && !this.#isHolding) this.deliverable = this.#size;
+    if (this.#framing === 'binary') return;
     this.#rest += this.#decoder.decode(chunk.subarray(start), { stream: true });
     if (this.#rest.length > MAX_ANSWER) {
       this.#rest = '';
@@ -113,18 +141,30 @@ export class AnswerParser {
     // Without `alt=sse`, Gemini sends its events as one array.
     if (!this.isStream) for (const event of [parseJson(this.#rest)].flat()) this.#readEvent(event);
     else if (parseJson(this.#rest.slice(this.#prefix.length))) this.#parseLine(this.#rest);
-    this.#hasEvents ||= !this.isStream && !this.#hasSkipped;
     this.#rest = '';
   }
 
-  /** The usage so far. Null if the call was refused, or the format has turned out to be unknown. */
+  /** The usage so far. Null if the call was refused. */
   get usage(): CallUsage | null {
-    if ((this.#hasEvents && !this.isKnown) || (this.refusal !== null && !this.hasBegun)) return null;
+    if (this.error !== undefined && !this.hasBegun && (this.refusal !== null || !this.isKnown)) return null;
     const { model } = this.#request;
-    const { input, output } = this.counts;
-    if (this.isWhole && input + output > 0) return { model, input, output };
-    const written = countOf(this.#textLength / CHARS_PER_TOKEN);
-    return { model, input: input || this.#request.input, output: Math.max(output, written), estimated: true };
+    const { input, output, details } = this.counts;
+    const isCounted = this.isWhole ? input + output > 0 : !this.isKnown && input > 0 && output > 0;
+    if (isCounted) return { model, input, output, ...details };
+    const guess = { input: input || this.#request.input, output: Math.max(output, this.#written) };
+    return { model, ...guess, ...details, estimated: true };
+  }
+
+  /** An estimate of the output tokens. */
+  get #written(): number {
+    const { api, maxOutput } = this.#request;
+    if (this.#isPending) return maxOutput || USUAL_OUTPUT;
+    const hasFields = this.isKnown || this.#hasJson;
+    const tokens = countOf(
+      (hasFields ? this.#textLength || this.#allTextLength : this.#size) / CHARS_PER_TOKEN,
+    );
+    if (this.#framing !== 'binary') return tokens;
+    return Math.min(tokens, api === 'other' ? FILE_TOKENS : maxOutput || USUAL_OUTPUT);
   }
 
   #parseLine(line: string): void {
@@ -141,8 +181,14 @@ export class AnswerParser {
 
   #readEvent(event: Json): void {
     if (typeof event !== 'object' || event === null) return;
-    const type = typeof event.type === 'string' ? event.type : '';
-    const inner = event.response ?? event.message ?? event;
+    this.#hasJson = true;
+    if (this.#request.api === 'other') this.#readUnknown(event);
+    else this.#readOfModel(event);
+  }
+
+  #readOfModel(event: Json): void {
+    const type = [event.type, event.event_type].find((one) => typeof one === 'string') ?? '';
+    const inner = event.response ?? event.message ?? event.interaction ?? event;
     const model = event.model || inner.model || event.modelVersion;
     if (typeof model === 'string') this.model = model;
     const isError = Boolean(event.error) || type === 'error' || type === 'response.failed';
@@ -155,13 +201,15 @@ export class AnswerParser {
     const isBlocked = Boolean(event.promptFeedback?.blockReason);
     const isOllama =
       Boolean(event.model) && (typeof event.done === 'boolean' || 'prompt_eval_count' in event);
-    this.isKnown ||=
+    const isOfVendor =
       Array.isArray(choices) ||
       isBlocked ||
       isOllama ||
-      (this.isStream ? type === 'message_start' || type.startsWith('response.') : isResult(event));
+      (this.isStream ? FIRST_EVENT.test(type) : isResult(event));
+    // Another API may use the same names, and end its streams in another way.
+    this.isKnown ||= isOfVendor && this.#request.api === 'known';
     if (!this.isKnown) {
-      this.hasBegun ||= !isError;
+      if (!isError) this.#readUnknown(event);
       return;
     }
     this.#isResponse ||= type.startsWith('response.');
@@ -170,16 +218,35 @@ export class AnswerParser {
     this.hasToolCall ||=
       event.content_block?.type === 'tool_use' ||
       event.message?.tool_calls?.length > 0 ||
-      !PASSIVE_ITEM.test(event.item?.type ?? 'message');
+      event.step?.type === 'function_call' ||
+      TOOL_EVENT.test(type);
+    if (event.item) this.#readItem(event.item);
+    else if (type === 'response.output_text.delta') this.#hasStrangeItem = false;
     // The other events of OpenAI's responses repeat the text.
-    if (!type.startsWith('response.') || type.endsWith('.delta')) this.#textLength += textLengthOf(event);
+    if (!type.startsWith('response.') || type.endsWith('.delta'))
+      this.#textLength += textLengthOf(event, isTextField);
     this.counts.read(isOllama ? event : (inner.usage ?? event.usageMetadata ?? event.x_groq?.usage));
     if (event.choices?.length > 0 && !this.hasToolCall) this.#opening ??= event;
     this.hasBegun ||=
       this.#textLength > 0 ||
       this.hasToolCall ||
-      Boolean(event.item ?? event.content_block) ||
+      Boolean(event.item ?? event.content_block ?? event.step) ||
       (isError ? this.counts.output > 1 : this.hasEnded);
+  }
+
+  #readUnknown(event: Json): void {
+    this.hasBegun = true;
+    this.#isPending ||= this.#request.api === 'known' && isPending(event.status);
+    this.#textLength += textLengthOf(event, isTextField);
+    this.#allTextLength += textLengthOf(event, () => true);
+    this.counts.search(event);
+  }
+
+  /** An item of OpenAI's responses. A client answers a call by its `call_id`. */
+  #readItem({ type = 'message', call_id, execution }: Json): void {
+    if (PASSIVE_ITEM.test(type) || execution === 'server') return;
+    if (call_id || /approval/.test(type)) this.hasToolCall = true;
+    else this.#hasStrangeItem = true;
   }
 
   #readChoice({ index, delta, content, finish_reason, finishReason }: Json): void {
@@ -198,15 +265,24 @@ export class AnswerParser {
   }
 }
 
-/** Whether this is a finished answer. OpenAI's background responses are not, while they still run. */
-function isResult({ type, role, object, status, data, stopReason, output }: Json): boolean {
-  if (object === 'response') return status !== 'queued' && status !== 'in_progress';
-  if (object === 'response.compaction' || (stopReason && output?.message)) return true;
+/** A background response still runs. */
+const isPending = (status: unknown): boolean => status === 'queued' || status === 'in_progress';
+
+/** Whether this is a finished answer. */
+function isResult({
+  type,
+  role,
+  object,
+  status,
+  steps,
+  data,
+  stopReason,
+  finishReason,
+  output,
+}: Json): boolean {
+  if (object === 'response' || (status && steps)) return !isPending(status);
+  if (object === 'response.compaction' || (stopReason && output?.message) || finishReason) return true;
   return (type === 'message' && role === 'assistant') || data?.[0]?.embedding !== undefined;
 }
 
-function textLengthOf(value: unknown, field = ''): number {
-  if (typeof value === 'string') return TEXT_FIELD.test(field) ? value.length : 0;
-  if (typeof value !== 'object' || value === null || field.startsWith('embedding')) return 0;
-  return Object.entries(value).reduce((sum, [name, inner]) => sum + textLengthOf(inner, name), 0);
-}
+const isTextField = (field: string): boolean => TEXT_FIELD.test(field);

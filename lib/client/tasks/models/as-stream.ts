@@ -1,9 +1,9 @@
 /** Turns a stored whole answer into a stream, for a replay whose code now asks for one. Each text is one delta. */
-import type { Json } from './request.js';
+import type { Json } from './json.js';
 
 /** Google's streams have paths of their own. */
 const STREAM_OF = new Map([
-  ...['completions', 'responses', 'messages', 'chat', 'generate'].map(
+  ...['completions', 'responses', 'messages', 'chat', 'generate', 'language-model'].map(
     (api) => [`${api} false`, `${api} true`] as const,
   ),
   ['generateContent false', 'streamGenerateContent true'],
@@ -20,7 +20,7 @@ const DELTAS = new Map([
   ['code_interpreter_call', ['code', 'code_interpreter_call_code']],
 ]);
 
-/** Both are values of `ModelRequest.format`. */
+/** Both are values of `PaidRequest.format`. */
 export function canStream(stored: string, wanted: string): boolean {
   return STREAM_OF.get(stored) === wanted;
 }
@@ -42,6 +42,7 @@ function eventsOf(answer: Json): string[] {
   const named = (type: string, fields: Json): string => `event: ${type}\n${data({ type, ...fields })}`;
   if (answer.choices) return [...completionChunks(answer).map(data), 'data: [DONE]\n\n'];
   if (answer.type === 'message') return [...messageEvents(answer)].map((event) => named(...event));
+  if (answer.finishReason) return gatewayParts(answer).map(data);
   if (answer.object !== 'response') return [data(answer)];
   return [...responseEvents(answer)].map(([type, fields], n) =>
     named(`response.${type}`, { ...fields, sequence_number: n }),
@@ -68,6 +69,24 @@ function completionChunks(answer: Json): Json[] {
     choices: [choice],
     usage: choice === choices.at(-1) ? (answer.usage ?? null) : null,
   }));
+}
+
+/** The gateway of the AI SDK. */
+function gatewayParts({ content, warnings = [], finishReason, usage, providerMetadata }: Json): Json[] {
+  const parts = content.flatMap(({ text, ...part }: Json, n: number) => {
+    const [{ type }, id] = [part, `${n}`];
+    if (type !== 'text' && type !== 'reasoning') return { ...part, text };
+    return [
+      { ...part, type: `${type}-start`, id },
+      { type: `${type}-delta`, id, delta: text },
+      { ...part, type: `${type}-end`, id },
+    ];
+  });
+  return [
+    { type: 'stream-start', warnings },
+    ...parts,
+    { type: 'finish', finishReason, usage, providerMetadata },
+  ];
 }
 
 function* messageEvents(answer: Json): Generator<[string, Json]> {

@@ -1,11 +1,14 @@
 /**
  * Only for tasks that release 0.4.0 has begun. It ignored dates and times, so their handlers may read the clock outside
- * steps. This computes its digests of a request.
+ * steps. This computes its digests of a request, and finds the outages that it has stored.
  */
-
+import { utf8 } from '../../../wire/text.js';
 import { digestOf } from '../digest.js';
-import { isFromModel, itemsOf, schemaOf } from './identity.js';
-import type { Json, ModelRequest } from './request.js';
+import type { Durable } from '../durable/durable.js';
+import { itemsOf, schemaOf } from './identity.js';
+import type { Json } from './json.js';
+import { repeatFailure } from './refusals.js';
+import type { PaidRequest } from './request.js';
 
 /** What was masked before the stored digests were made, so it must not change. */
 const SECRETS =
@@ -31,13 +34,17 @@ const TIMES = new RegExp(
   'g',
 );
 
+const OUTAGE = '{"error":{"message":"This call failed in an earlier run of the task."}}';
+
+const isFromModel = (item: Json): boolean =>
+  item?.role === 'assistant' || item?.role === 'model' || /(_call|reasoning|reference)$/.test(item?.type);
 const isSystem = (item: Json): boolean => item?.role === 'system' || item?.role === 'developer';
 const isToolResult = ({ role, type, functionResponse, toolResult }: Json): boolean =>
   role === 'tool' ||
   (functionResponse ?? toolResult) !== undefined ||
   /(tool_result|_call_output)$/.test(type);
 
-export function outlineOf({ json, model, format }: ModelRequest, step: string): Outline {
+export function outlineOf({ json, model, format }: PaidRequest, step: string): Outline {
   let turn = 0;
   const textOf = (value: Json): string => {
     if (typeof value === 'string') return `${value.trim()} `;
@@ -65,15 +72,27 @@ export function outlineOf({ json, model, format }: ModelRequest, step: string): 
   return { step, format, turn, model, userWithDates, user: undated, system };
 }
 
-/** 0.4.0 has stored outages under this key. */
-export function keyOf({ step, format, turn, model, userWithDates, system }: Outline): string {
-  return digestOf([step, format, turn, model, userWithDates, system].join());
+/** The failure of this request in an earlier run, if the handler has acted on it. */
+export async function outageOf(
+  outline: Outline,
+  { failures, replay }: Durable,
+): Promise<Response | undefined> {
+  const { step, format, turn, model, userWithDates, system } = outline;
+  const outage = replay.old.outages.get(digestOf([step, format, turn, model, userWithDates, system].join()));
+  if (!outage || !failures.dependentOf(outage.n) || !(await failures.throwsAgain(outage))) return undefined;
+  return repeatFailure(outage, 'application/json', utf8(OUTAGE));
 }
 
-/** Dates in the instructions never count, and those in the user's messages only `withDates`. */
-export function isAlike(then: Outline | undefined, now: Outline, withDates: boolean): boolean {
-  const fields = ['turn', 'model', 'system', withDates ? 'userWithDates' : 'user'] as const;
-  return fields.every((field) => then?.[field] === now[field]);
+/** Dates in the instructions never count. Those in the user's messages count only while a candidate has the same. */
+export function mostAlike<T extends { readonly origin: { readonly outline?: Outline | undefined } }>(
+  candidates: readonly T[],
+  now: Outline,
+): T | undefined {
+  const sameIn = (user: 'userWithDates' | 'user'): T | undefined =>
+    candidates.find(({ origin: { outline } }) =>
+      (['turn', 'model', 'system', user] as const).every((field) => outline?.[field] === now[field]),
+    );
+  return sameIn('userWithDates') ?? sameIn('user');
 }
 
 function fieldsOfAnswer(json: Json): string {

@@ -1,6 +1,7 @@
 /** The stored outcomes of model calls that this run has not had, and which of them a request may get. */
 import type { Step } from '../../../wire/task.js';
 import { canStream } from './as-stream.js';
+import { mostAlike } from './old-outline.js';
 import type { Origin } from './stored-answer.js';
 
 /** An answer, or what the handler has got of a call that has failed. */
@@ -12,6 +13,13 @@ export interface Outcome extends Pick<Step, 'n'> {
   readonly type: string;
   readonly isOfEarlierTry?: true;
   body(): Promise<Uint8Array>;
+}
+
+/** A request that looks for its outcome. */
+export interface Wanted {
+  /** The name of its checkpoint, and that of an answer which it has had by position. */
+  readonly names: readonly (string | undefined)[];
+  readonly origin: Origin;
 }
 
 /** The requests of one name in one step, in this run. */
@@ -31,11 +39,11 @@ const MAX_REPEATS = 100;
 
 const keyOf = ({ step, name }: Named): string => JSON.stringify([step, name]);
 
-export function canRead(then: Origin, now: Origin): boolean {
-  const { format = now.format, shape = now.shape, status } = then;
+function canRead(then: Origin, now: Origin): boolean {
+  const { format = now.format, shape = now.shape, status, head } = then;
   return (
     shape === now.shape &&
-    (format === now.format || (status === undefined && canStream(format!, now.format!)))
+    (format === now.format || (status === undefined && !head && canStream(format!, now.format!)))
   );
 }
 
@@ -50,6 +58,8 @@ export class Outcomes {
   readonly mended = new Set<number>();
   /** By `keyOf` and digest: the events of the failures that this run has had since the last answer. */
   readonly #failures = new Map<string, number[]>();
+  /** By `keyOf` and digest: how many such requests this run has made. */
+  readonly #counts = new Map<string, number>();
   readonly #conversations = new Map<string, Conversation>();
 
   add(outcome: Outcome): void {
@@ -67,6 +77,14 @@ export class Outcomes {
     const key = keyOf(request) + request.digest;
     if (status === undefined) this.#failures.delete(key);
     else this.#failures.set(key, [...(this.#failures.get(key) ?? []), n].slice(-MAX_REPEATS));
+  }
+
+  /** Counts a request. See `Origin.count`. */
+  countOf(request: Pick<Origin, 'step' | 'name' | 'digest'>): number {
+    const key = keyOf(request) + request.digest;
+    const count = this.#counts.get(key) ?? 0;
+    this.#counts.set(key, count + 1);
+    return count;
   }
 
   /** See `Origin.repeats`. */
@@ -87,7 +105,7 @@ export class Outcomes {
   /** The next try of the enclosing step begins it anew. */
   restart(named: Origin): void {
     this.#conversations.delete(keyOf(named));
-    this.#failures.delete(keyOf(named) + named.digest);
+    for (const map of [this.#failures, this.#counts]) map.delete(keyOf(named) + named.digest);
   }
 
   /** Whether the name stands for several conversations, and so identifies none. */
@@ -95,20 +113,52 @@ export class Outcomes {
     return this.#shared.has(keyOf(named)) || this.#conversations.get(keyOf(named))?.isShared === true;
   }
 
-  /** The unused outcome with the request's name and position. */
-  atPositionOf(now: Origin): Outcome | undefined {
-    if (now.name === undefined || this.isShared(now)) return undefined;
-    const outcome = this.#byPosition.get(keyOf(now))?.[now.position!];
-    return outcome && this.unused.get(outcome.name) === outcome ? outcome : undefined;
+  /**
+   * The outcome that is this request's own: that of the same request, or else that at its position in its conversation.
+   * The same request comes first, in case two conversations share the name unnoticed.
+   */
+  ownOf(request: Wanted): Outcome | undefined {
+    const now = request.origin;
+    const same = this.#readableBy(now).find((one) => one.origin.name === now.name && isSame(one, request));
+    if (same || now.name === undefined || this.isShared(now)) return same;
+    const placed = this.#byPosition.get(keyOf(now))?.[now.position!];
+    return placed && this.unused.get(placed.name) === placed && canRead(placed.origin, now)
+      ? placed
+      : undefined;
   }
 
-  /** The first unused outcome that the request could stand for, and for which `holds`. */
-  rivalOf(now: Origin, holds: (then: Origin) => boolean = () => true): Outcome | undefined {
-    return this.unused.values().find(({ origin }) => isRival(origin, now) && holds(origin));
+  /** The outcome of an equal request. It may be the own outcome of a request that is yet to come. */
+  equalTo(request: Wanted): Outcome | undefined {
+    const { digest, outline } = request.origin;
+    const readable = [...this.#readableBy(request.origin)];
+    const equal =
+      readable.find((one) => isSame(one, request)) ?? readable.find((one) => one.origin.digest === digest);
+    return equal ?? (outline && mostAlike(readable, outline));
+  }
+
+  /** The answer that `byPosition` gives. */
+  nextFor(now: Origin): Outcome | undefined {
+    return this.#readableBy(now).find(
+      ({ origin }) => origin.status === undefined && origin.step !== undefined,
+    );
+  }
+
+  /** The first unused outcome that the request could stand for. */
+  rivalOf(now: Origin): Outcome | undefined {
+    return this.unused.values().find(({ origin }) => isRival(origin, now));
+  }
+
+  #readableBy(now: Origin): IteratorObject<Outcome> {
+    return this.unused.values().filter(({ origin }) => isRival(origin, now) && canRead(origin, now));
   }
 }
 
+/** Equal requests have the same name unless a client has put a random key into them. Then their order tells them apart. */
+function isSame({ name, origin: then }: Outcome, { names, origin: now }: Wanted): boolean {
+  return names.includes(name) || (then.digest === now.digest && then.count === now.count);
+}
+
 /** Only steps and names tell calls apart. Release 0.2.0 did not store the step. */
-export function isRival(then: Origin, now: Origin): boolean {
+function isRival(then: Origin, now: Origin): boolean {
   return (then.step ?? now.step) === now.step && (then.name ?? now.name) === (now.name ?? then.name);
 }

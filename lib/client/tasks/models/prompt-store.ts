@@ -10,7 +10,7 @@ import type { Durable } from '../durable/durable.js';
 import type { Host } from '../durable/host.js';
 import { isSecretName } from '../durable/secrets.js';
 import { decodeValue } from '../durable/values.js';
-import type { Json } from './request.js';
+import type { Json } from './json.js';
 
 /** A task keeps no more prompts beyond this many bytes. Its steps and answers need the rest of its 64 MiB. */
 const MAX_KEPT = 16 * 1024 * 1024;

@@ -1,8 +1,8 @@
-/** SHA-256 of requests. Each request of a conversation repeats the one before, so their common start is hashed once. */
+/** SHA-256 of the requests of one conversation. Each repeats the one before, so their common start is hashed once. */
 import { utf8 } from '../../../wire/text.js';
 
 const nodeCrypto = globalThis.process?.getBuiltinModule?.('node:crypto');
-/** The common start is found in blocks of so many UTF-16 units. */
+/** The common start of two texts is found in blocks of so many UTF-16 units. */
 const BLOCK = 1024;
 
 export class RequestHasher {
@@ -10,8 +10,7 @@ export class RequestHasher {
   #last = { head: '', body: '', end: 0, state: nodeCrypto?.createHash('sha256') };
 
   async digest(head: string, body: string): Promise<Uint8Array> {
-    if (!nodeCrypto)
-      return new Uint8Array(await crypto.subtle.digest('SHA-256', utf8(head + body) as BufferSource));
+    if (!nodeCrypto) return sha256(head + body);
     const last = this.#last;
     const isShared = (from: number, to: number): boolean =>
       body.slice(from, to) === last.body.slice(from, to);
@@ -25,4 +24,10 @@ export class RequestHasher {
     this.#last = { head, body, end, state: state.update(body.slice(from, end)) };
     return state.copy().update(body.slice(end)).digest();
   }
+}
+
+export async function sha256(data: Uint8Array | string): Promise<Uint8Array> {
+  if (nodeCrypto) return nodeCrypto.hash('sha256', data, 'buffer');
+  const bytes = typeof data === 'string' ? utf8(data) : data;
+  return new Uint8Array(await crypto.subtle.digest('SHA-256', bytes as BufferSource));
 }

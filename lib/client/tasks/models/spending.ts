@@ -10,10 +10,6 @@ import type { Attempt, WorkParts } from '../attempt.js';
 import { NamedReservations } from './named-reservations.js';
 import { Reservations } from './reservations.js';
 
-/** The routes for which an agent has warned that it counts no tokens. */
-const UNCOUNTED = new WeakMap<WorkParts, Set<string>>();
-const MAX_UNCOUNTED = 100;
-
 /** A wait for a quota or a named budget keeps the task's slot for this long (ms), because most are granted at once. */
 const KEEP_SLOT = 100;
 /** Milliseconds. The home takes late usage only until it archives the task. */
@@ -70,16 +66,6 @@ export class Spending {
     if (record === null) return;
     const call = { call: 'step', kind: 'usage', task: record.address, run, usage } as const;
     await this.#parts.taskLine.call(call, { patience: LATE_PATIENCE }).catch(() => undefined);
-  }
-
-  /** Says once for each route that its calls escape the budget. Null is no model's route. */
-  warnUncounted(route: string | null): void {
-    if (route === null) return;
-    const routes = UNCOUNTED.get(this.#parts) ?? new Set();
-    if (routes.has(route) || routes.size === MAX_UNCOUNTED) return;
-    UNCOUNTED.set(this.#parts, routes.add(route));
-    const message = `Requests to ${route} look like model calls, but flowbus cannot read their answers. It stores none and counts no tokens, so no budget limits them. Make such a call in task.step(), with task.checkBudget() and task.addUsage().`;
-    this.#parts.events.warning({ code: 'UNCOUNTED_CALL', message }, true);
   }
 
   /** Rejects with BUDGET_SPENT. A named budget reserves a guess for the call that follows. */

@@ -1,5 +1,5 @@
 /** Providers report some refusals inside a response with the status 200. This finds the refusal that such an error stands for. */
-import type { Json } from './request.js';
+import type { Json } from './json.js';
 
 /** By the codes and types of OpenAI, Azure and Anthropic. The others give the status as a number. */
 const STATUSES: readonly (readonly [RegExp, number])[] = [

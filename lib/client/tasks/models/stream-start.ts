@@ -1,7 +1,7 @@
 /** Turns a stream that begins with an error into a refusal, which the quota and the vendor's client know how to handle. */
 import { onAbort } from '../../aborting.js';
 import { AnswerParser, framingOf } from './answer-parser.js';
-import type { ModelRequest } from './request.js';
+import type { PaidRequest } from './request.js';
 
 /** The caller waits this long (ms) for the headers at most, because its client has a timeout for them. */
 const PATIENCE = 2000;
@@ -11,12 +11,12 @@ const MAX_START = 4 * 1024 * 1024;
 /** Resolves with `response`, still unread, once the model has begun to answer. */
 export async function unlessRefused(
   response: Response,
-  request: ModelRequest | null,
+  request: PaidRequest | null,
   signal: AbortSignal,
 ): Promise<Response> {
-  const framing = framingOf(response.headers.get('content-type') ?? '') ?? 'whole';
-  if (request === null || !response.ok || response.body === null || framing === 'whole') return response;
-  const parser = new AnswerParser(request, framing, false);
+  if (request === null || !response.ok || response.body === null) return response;
+  const parser = new AnswerParser(request, framingOf(response.headers.get('content-type') ?? ''), 'nothing');
+  if (!parser.isStream) return response;
   const reader = response.clone().body!.getReader();
   const leave = (): void => void reader.cancel().catch(() => undefined);
   const timer = setTimeout(leave, PATIENCE);

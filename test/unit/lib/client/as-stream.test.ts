@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import { createOpenAI } from '@ai-sdk/openai';
 import Anthropic from '@anthropic-ai/sdk';
-import { generateText, jsonSchema, streamText } from 'ai';
+import { createGateway, generateText, jsonSchema, streamText } from 'ai';
 import OpenAI from 'openai';
 import { AnswerParser, framingOf } from '../../../../lib/client/tasks/models/answer-parser.js';
 import { asStream, canStream } from '../../../../lib/client/tasks/models/as-stream.js';
-import { type Fetch, type Json, readRequest } from '../../../../lib/client/tasks/models/request.js';
+import type { Json } from '../../../../lib/client/tasks/models/json.js';
+import { type Fetch, readRequest } from '../../../../lib/client/tasks/models/request.js';
 import { ANSWERS, TEXT } from '../../../support/whole-answers.js';
 
 const bytesOf = (answer: Json): Uint8Array => Buffer.from(JSON.stringify(answer, null, 2));
@@ -17,8 +18,8 @@ const plain = (value: unknown): Json =>
 
 function serving(answer: Json): { apiKey: string; baseURL: string; fetch: Fetch } {
   const serve: Fetch = async (...call) => {
-    const { format, json } = (await readRequest(serve, ...call)).modelRequest!;
-    if (!json.stream) return Response.json(answer);
+    const { format } = (await readRequest(serve, JSON.parse, ...call)).paid!;
+    if (format.endsWith('false')) return Response.json(answer);
     const { type, body } = asStream(format, bytesOf(answer));
     return new Response(body as BodyInit, { headers: { 'content-type': type } });
   };
@@ -31,16 +32,28 @@ describe('a whole answer as a stream', () => {
       const { fetch, baseURL } = serving(answer);
       const read = async (to: string, stream: boolean) => {
         const init = { method: 'POST', body: JSON.stringify({ model: 'm', stream }) };
-        return (await readRequest(fetch, baseURL + to, init)).modelRequest!;
+        return (await readRequest(fetch, JSON.parse, baseURL + to, init)).paid!;
       };
       const wanted = await read(streamPath, true);
       assert.ok(canStream((await read(path, false)).format, wanted.format));
       const { type, body } = asStream(wanted.format, bytesOf(answer));
-      const parser = new AnswerParser(wanted, framingOf(type)!, false);
+      const parser = new AnswerParser(wanted, framingOf(type), 'nothing');
       parser.push(body);
       assert.ok(parser.isWhole);
       assert.deepEqual(parser.usage, { model: 'm', input: 7, output: 5 });
     });
+
+  it("gives the client of the AI SDK's gateway the same text and tool calls", async () => {
+    const content = [
+      { type: 'text', text: TEXT },
+      { type: 'tool-call', toolCallId: 'a', toolName: 'look', input: '{}' },
+    ];
+    const usage = { inputTokens: { total: 7 }, outputTokens: { total: 5 } };
+    const model = createGateway(serving({ content, finishReason: { unified: 'tool-calls' }, usage }))('a/m');
+    const tools = { look: { inputSchema: jsonSchema({ type: 'object' }) } };
+    const result = streamText({ model, prompt: 'Hi.', tools });
+    assert.deepEqual([await result.text, (await result.toolCalls)[0].toolName], [TEXT, 'look']);
+  });
 
   it('is not made from a stream, or for another API', () => {
     assert.ok(!canStream('messages true', 'messages true'));
