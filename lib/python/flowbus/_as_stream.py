@@ -7,7 +7,10 @@ from ._line import Event
 
 # Google's streams have paths of their own.
 _STREAM_OF = {
-    **{f"{api} False": f"{api} True" for api in ("completions", "responses", "messages", "chat", "generate")},
+    **{
+        f"{api} False": f"{api} True"
+        for api in ("completions", "responses", "messages", "chat", "generate", "language-model")
+    },
     "generateContent False": "streamGenerateContent True",
     "rawPredict False": "streamRawPredict True",
 }
@@ -24,7 +27,7 @@ _DELTAS = {
 
 
 def can_stream(stored: str | None, wanted: str | None) -> bool:
-    """Both are values of `ModelRequest.format`."""
+    """Both are values of `PaidRequest.format`."""
     return stored in _STREAM_OF and _STREAM_OF[stored] == wanted
 
 
@@ -42,6 +45,8 @@ def _events(answer: Event) -> list[str]:
         return [*map(_data, _completion_chunks(answer)), "data: [DONE]\n\n"]
     if answer.get("type") == "message":
         return [_named(*event) for event in _message_events(answer)]
+    if "finishReason" in answer:
+        return list(map(_data, _gateway_parts(answer)))
     if answer.get("object") != "response":
         return [_data(answer)]
     events = enumerate(_response_events(answer))
@@ -73,6 +78,20 @@ def _completion_chunks(answer: Event) -> list[Event]:
     # The usage gets no chunk of its own: code that has not asked for it expects a choice in every chunk.
     chunks[-1]["usage"] = answer.get("usage")
     return chunks
+
+
+def _gateway_parts(answer: Event) -> Iterator[Event]:
+    yield {"type": "stream-start", "warnings": answer.get("warnings", [])}
+    for n, part in enumerate(answer["content"]):
+        if (kind := part.get("type")) not in ("text", "reasoning"):
+            yield part
+            continue
+        text = part.pop("text")
+        yield part | {"type": f"{kind}-start", "id": str(n)}
+        yield {"type": f"{kind}-delta", "id": str(n), "delta": text}
+        yield part | {"type": f"{kind}-end", "id": str(n)}
+    ends = ("finishReason", "usage", "providerMetadata")
+    yield {"type": "finish"} | {field: answer[field] for field in ends if field in answer}
 
 
 def _message_events(answer: Event) -> Iterator[tuple[str, Event]]:

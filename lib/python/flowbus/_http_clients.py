@@ -15,21 +15,29 @@ from typing import Any
 from . import _checks as check
 from ._attempt import Attempt
 from ._errors import FlowbusError
+from ._growing_json import GrowingJson
 from ._line import Event
 from ._model_answers import AnswerStore
 from ._model_call import ModelCall, Route
+from ._other_requests import OtherRequests
+from ._paid_request import PaidRequest, read_request
 from ._quotas import Quota, check_quota
 from ._secrets import remember_credentials
 from ._spending import Spending
 from ._threads import line_loop, on_line, wait
 
 _NETWORK_OPTIONS = ("verify", "cert", "trust_env", "http1", "http2", "proxy", "mounts", "limits", "transport")
+# An attempt keeps the last request of this many conversations.
+_MOST_PARSERS = 32
 
 
 class HttpClients:
     def __init__(self, attempt: Attempt, spending: Spending) -> None:
         self._attempt, self._spending = attempt, spending
         self._answers = AnswerStore(attempt.durable) if attempt.durable else None
+        self._others: OtherRequests | None = None
+        # By the name of a conversation.
+        self._parser_of = functools.lru_cache(_MOST_PARSERS)(lambda _name: GrowingJson())
         self._open: dict[Route, Any] = {}
         # By module: the sender of all clients without options for the network. Each name has its own client.
         self._shared: dict[Any, Any] = {}
@@ -79,23 +87,34 @@ class HttpClients:
         self._attempt.on_end = self._end
         return client
 
-    async def start(self, route: Route, request: Any) -> tuple[ModelCall, int, Any]:
+    async def start(self, route: Route, request: Any) -> tuple[int, Any, ModelCall | bytes]:
+        """The status, the headers, and the body or its source."""
         if self._attempt.ended is not None:
             raise self._attempt.ended.copy()
-        call = ModelCall(route, request)
-        self._calls.add(call.running)
-        call.running.add_done_callback(self._calls.discard)
+        paid, durable = read_request(request, self._parser_of(route.name).parse), self._attempt.durable
+        # A replay skips a finished step, and with it the requests inside it.
+        if paid and paid.api == "other" and durable and not durable.around:
+            self._others = self._others or OtherRequests(durable)
+            return await self._others.respond(request, route.name, lambda: self._call(route, request, paid))
+        call = self._call(route, request, paid)
         try:
-            return call, *await call.head()
+            return *await call.head(), call
         except asyncio.CancelledError:
             await call.close()
             raise
+
+    def _call(self, route: Route, request: Any, paid: PaidRequest | None) -> ModelCall:
+        call = ModelCall(route, request, paid)
+        self._calls.add(call.running)
+        call.running.add_done_callback(self._calls.discard)
+        return call
 
     async def close(self, route: Route) -> None:
         if self._open.pop(route, None) is not None and route.network is not self._shared.get(route.httpx):
             await route.network.aclose()
 
     async def _end(self, last: Event | None) -> None:
+        self._parser_of.cache_clear()
         for call in self._calls:
             call.cancel()
         await asyncio.gather(*self._calls, return_exceptions=True)
@@ -153,8 +172,11 @@ def _transport(httpx: Any) -> Any:
         async def handle_async_request(self, request: Any) -> Any:
             await request.aread()
             remember_credentials(request.headers.items())
-            call, status, headers = await on_line(self._clients.start)(self._route, request)
-            return httpx.Response(status, headers=headers, stream=Body(call))
+            status, headers, body = await on_line(self._clients.start)(self._route, request)
+            if isinstance(headers, dict):  # A stored header need not be ASCII.
+                headers = httpx.Headers(headers, encoding="utf-8")
+            stream = httpx.ByteStream(body) if isinstance(body, bytes) else Body(body)
+            return httpx.Response(status, headers=headers, stream=stream)
 
         def close(self) -> None:
             asyncio.run_coroutine_threadsafe(self.aclose(), line_loop())

@@ -5,11 +5,14 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+from collections.abc import Iterable, Iterator
+from itertools import zip_longest
 from typing import Any
 
 from ._actions import digest_of
+from ._growing_json import Items
 from ._line import Event
-from ._model_formats import ModelRequest
+from ._paid_request import PaidRequest
 
 _SCHEMA_PLACES = (
     "response_format",
@@ -19,6 +22,15 @@ _SCHEMA_PLACES = (
     "generationConfig responseSchema",
     "generationConfig responseJsonSchema",
 )
+# The fields that hold the text of a message.
+_TEXTS = ("content", "text", "system", "instructions")
+# These do not change the answer. Some clients draw the key anew in each run, or put their version in headers.
+_INCIDENTAL = ("stream", "stream_options", "prompt_cache_key", "headers")
+_CONVERSATION = re.compile("conversation")
+_PREVIOUS_ID = re.compile(r"(?i)previous\w*id")
+# Providers keep adding kinds of items, so these list the items that are no replies.
+_OTHER_ROLES = ("user", "system", "developer", "tool", "function")
+_OTHER_TYPE = re.compile(r"^(input_|text$)|_(output|result|response)$")
 
 
 def listed(value: Any) -> list[Any]:
@@ -35,22 +47,45 @@ def items_of(fields: Event) -> list[Any]:
     return listed(next(filter(None, map(fields.get, ("messages", "input", "contents", "prompt"))), []))
 
 
-def is_from_model(item: Any) -> bool:
-    return isinstance(item, dict) and (
-        item.get("role") in ("assistant", "model")
-        or str(item.get("type")).endswith(("_call", "reasoning", "reference"))
-    )
-
-
 def schemas_of(fields: Event) -> list[Any]:
     return [field_at(fields, *place.split()) for place in _SCHEMA_PLACES]
 
 
-def digest_of_request(place: str, request: ModelRequest) -> str:
-    """Equal for requests that differ only in streaming, the order of fields, or white space around texts."""
-    place = re.sub(r":(?:stream)?(\w+)$", lambda found: f":{found[1].lower()}", place)
-    text = " ".join([place, *request.parts])
-    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:32]
+def digest_of_request(request: PaidRequest) -> str:
+    """Equal for requests that differ only in `_INCIDENTAL`, the order of fields, or space around texts."""
+    place = re.sub(r":(?:stream)?(\w+)$", lambda found: f":{found[1].lower()}", request.place)
+    digest = hashlib.sha256(_bytes(place))
+    for level in _levels_of({key: each for key, each in request.fields.items() if key not in _INCIDENTAL}):
+        digest.update(level)
+    return digest.hexdigest()[:32]
+
+
+def _levels_of(value: Any) -> list[bytes]:
+    """A flat form, with an entry for each depth. Stored digests depend on it.
+
+    Each text follows its length, so it needs no escapes. Those would cost more than the hash.
+    """
+    if isinstance(value, Items):
+        for item in value.parsed:
+            item.memo = item.memo or _levels_of(item.value)
+        return _above(f" [{len(value)}", [item.memo for item in value.parsed])
+    if isinstance(value, list):
+        return _above(f" [{len(value)}", map(_levels_of, value))
+    if isinstance(value, dict):
+        keys = sorted(value)
+        inner = (
+            value[key].strip() if key in _TEXTS and type(value[key]) is str else value[key] for key in keys
+        )
+        return _above(f" {keys}", map(_levels_of, inner))
+    return [_bytes(f' "{len(value)} {value}' if isinstance(value, str) else f" {value}")]
+
+
+def _above(top: str, inner: Iterable[list[bytes]]) -> list[bytes]:
+    return [_bytes(top), *(b"".join(filter(None, level)) for level in zip_longest(*inner))]
+
+
+def _bytes(text: str) -> bytes:
+    return text.encode(errors="surrogatepass")
 
 
 def state_of(fields: Event) -> list[str]:
@@ -60,20 +95,41 @@ def state_of(fields: Event) -> list[str]:
     return [id for holder in holders if isinstance(id := field_at(holder, "id") or holder, str)]
 
 
-def anchor_of(fields: Event) -> str | None:
+def anchor_of(request: PaidRequest) -> str | None:
     """The model's message that the request replies to. Two requests of one conversation never have the same.
 
-    None if the provider keeps the messages.
+    None if the provider keeps the messages, or may do so in an API that flowbus does not know.
     """
-    if fields.get("conversation"):
+    if any(_settings_in(request.fields, _CONVERSATION)):
         return None
-    replies = list(filter(is_from_model, items_of(fields)))
-    return digest_of(json.dumps([fields.get("previous_response_id"), len(replies), replies[-1:]]))
+    previous = list(_settings_in(request.fields, _PREVIOUS_ID))
+    replies = list(filter(_is_reply, items_of(request.fields)))
+    if request.api != "known" and not previous and not replies:
+        return None
+    return digest_of(json.dumps([previous, len(replies), replies[-1:]]))
 
 
-def shape_of(request: ModelRequest) -> str:
+def _settings_in(holder: Event, name: re.Pattern[str]) -> Iterator[Any]:
+    """The values of the fields with such a name, at any depth outside lists."""
+    for key, value in holder.items():
+        if value and name.fullmatch(key):
+            yield value
+        elif isinstance(value, dict):
+            yield from _settings_in(value, name)
+
+
+def _is_reply(item: Any) -> bool:
+    if not isinstance(item, dict):
+        return False
+    if role := item.get("role"):
+        return role not in _OTHER_ROLES
+    return isinstance(kind := item.get("type"), str) and not _OTHER_TYPE.search(kind)
+
+
+def shape_of(request: PaidRequest) -> str:
     """No name makes an answer fit another schema or state, or a vector fit another model."""
     fields = request.fields
     if request.format.startswith("embed"):
         return digest_of(json.dumps([request.model, fields.get("dimensions")]))
-    return digest_of(json.dumps([schemas_of(fields), state_of(fields)], sort_keys=True))
+    of_gateway = filter(None, [field_at(fields, "responseFormat", "schema")])
+    return digest_of(json.dumps([schemas_of(fields), state_of(fields), *of_gateway], sort_keys=True))

@@ -20,10 +20,10 @@ from ._guard import PATIENCE
 from ._identity import anchor_of, digest_of_request, shape_of, state_of
 from ._idleness import Wait
 from ._line import Event
-from ._model_formats import ModelRequest
-from ._old_outline import is_alike, key_of, outline_of
+from ._old_outline import outage_of, outline_of
 from ._order import NEW
-from ._outcomes import Outcome, Outcomes, can_read, is_rival
+from ._outcomes import Outcome, Outcomes
+from ._paid_request import PaidRequest
 from ._prompt_store import PromptStore
 from ._stored_answer import BROKEN, Origin, decode_answer, decode_origin, encode_answer
 from ._threads import shielded
@@ -32,7 +32,8 @@ from ._threads import shielded
 _MOST_SYNC_COMPRESSION = 65_536
 # A replay never repeats an `on_question` that has ended, so nobody asks for its answers.
 _ON_QUESTION = "@onQuestion"
-_OLD_OUTAGE = b'{"error":{"message":"This call failed in an earlier run of the task."}}'
+# Releases up to 0.5.0 have stored no calls of these APIs, or of unknown ones.
+_NEWER_APIS = ("interactions", "language-model")
 
 
 @dataclasses.dataclass
@@ -43,6 +44,8 @@ class StoredCall:
     """The name of its checkpoint."""
     has_state: bool
     """The request names something that its provider keeps."""
+    has_newer_api: bool
+    """See `_NEWER_APIS`."""
     origin: Origin
     anchor: str | None
     is_open: bool = False
@@ -59,7 +62,7 @@ class AnswerStore:
         self._taken: set[str] = set()
         self._loading, self._is_loaded = asyncio.Lock(), False
 
-    def open(self, url: Any, body: bytes, request: ModelRequest, name: str | None) -> StoredCall:
+    def open(self, url: Any, request: PaidRequest, name: str | None) -> StoredCall:
         """A call's name has a hash of the request, and a number that tells equal requests apart.
 
         The hash includes the enclosing step, because a replay skips finished steps and their requests.
@@ -68,17 +71,22 @@ class AnswerStore:
         durable.check_caller(name and "a named LLM client")
         enclosing = durable.step_name
         step = _ON_QUESTION if any(scope.step is None for scope in durable.around[-1:]) else enclosing
-        place = f"{url.scheme}://{url.netloc.decode()}{url.path}"
-        origin = Origin(step, request.format, shape_of(request), digest_of_request(place, request), name)
-        anchor = None if name is None else anchor_of(request.fields)
+        origin = Origin(step, request.format, shape_of(request), name=name)
+        anchor = None if name is None else anchor_of(request)
         if name is not None:
             self._take_position(origin, anchor)
         if self._history.old.is_old_task and not state_of(request.fields):
             origin.outline = outline_of(request, step)
         # Other query parameters may hold a key.
-        target = f"{enclosing}\n{place} {url.params.get('alt', '')}\n".encode()
+        target = f"{enclosing}\n{request.place} {url.params.get('alt', '')}\n".encode()
         has_state = bool(state_of(request.fields) or request.fields.get("cachedContent"))
-        call = StoredCall(self._take_name(target + body), has_state, origin, anchor)
+        has_newer_api = request.api != "known" or request.format.startswith(_NEWER_APIS)
+        call = StoredCall(self._take_name(target + request.body), has_state, has_newer_api, origin, anchor)
+        # The same bytes have the same digest, so an unchanged replay computes none.
+        same = outcomes.unused.get(call.name)
+        known = same.origin.digest if same and not same.is_of_earlier_try else None
+        origin.digest = known or digest_of_request(request)
+        origin.count = outcomes.count(origin)
 
         def find_again() -> None:
             outcomes.restart(origin)
@@ -120,8 +128,10 @@ class AnswerStore:
             found = await self._find(call, by_position)
             if found and await self._stands(found, call):
                 return await self._give(found, call)
-            if not found and (status := await self._old_outage_of(call)):
-                return Origin(status=status), "application/json", _OLD_OUTAGE
+            outline = None if found else call.origin.outline
+            if outline and (outage := await outage_of(outline, self._durable)):
+                self._taken.discard(call.name)
+                return outage
             await self._before_sending(call, found)
         return None
 
@@ -151,40 +161,26 @@ class AnswerStore:
 
     async def _find(self, call: StoredCall, by_position: bool) -> Outcome | None:
         """Takes the outcome that belongs to this request."""
-        durable, log, now, unused = self._durable, self._history.answers, call.origin, self._outcomes.unused
+        durable, log, outcomes, now = self._durable, self._history.answers, self._outcomes, call.origin
+        names = call.name, log.reuses.get(call.name, "")
 
-        def fits(then: Origin) -> bool:
-            return (then.name is None or is_rival(then, now)) and can_read(then, now)
+        def find_other() -> Outcome | None:
+            return outcomes.equal_to(names, now) or (outcomes.next_for(now) if by_position else None)
 
-        # An equal request of the same name comes first, in case two conversations share that name unnoticed.
-        same, turn = unused.get(call.name), self._outcomes.turn_of(now)
-        own = [same, turn] if same and same.origin.name == now.name else [turn, same]
-        own.append(unused.get(log.reuses.get(call.name, "")))
-        found = next((one for one in own if one and fits(one.origin)), None)
+        found = outcomes.own_of(names, now)
         while found is None:
-            if (other := self._other_for(now, by_position)) is None:
+            if (other := find_other()) is None:
                 return None
-            # By its turn, a request that has not changed would have taken it.
+            # By its turn, a request whose own it is would have taken it.
             await self._attempt.act(durable.order.turn(other.n))
-            if other is self._other_for(now, by_position):
+            if other is find_other():
                 found = other
-                if other is not self._other_for(now, False) and other.n in log.numbers:
+                if other is not outcomes.equal_to(names, now) and other.n in log.numbers:
                     number = log.numbers.index(other.n) + 1
                     durable.bookkeeping.store_soon(f"{REUSED}{number}", [[call.name, other.name]])
-        del unused[found.name]
+        del outcomes.unused[found.name]
         durable.guard.reach(found.n)
         return found
-
-    def _other_for(self, now: Origin, by_position: bool) -> Outcome | None:
-        """The first outcome of an equal request with other bytes, or else the next answer."""
-        rivals = [one for one in self._outcomes.rivals_of(now) if can_read(one.origin, now)]
-        found = [one for one in rivals if one.origin.digest == now.digest]
-        if now.outline:
-            for user in ("user_with_dates", "user"):
-                found += [one for one in rivals if is_alike(one.origin.outline, now.outline, user)]
-        if by_position:
-            found += [one for one in rivals if not one.origin.status and one.origin.step is not None]
-        return next(iter(found), None)
 
     async def _stands(self, found: Outcome, call: StoredCall) -> bool:
         """Whether the handler gets the outcome, or the model is asked again."""
@@ -193,7 +189,9 @@ class AnswerStore:
             found.origin,
             self._outcomes.conversation_of(call.origin),
         )
-        tried, is_edit = found.is_of_earlier_try, then.name is not None and then.digest != call.origin.digest
+        tried = found.is_of_earlier_try
+        is_same = then.digest == call.origin.digest or (found.name == call.name and not tried)
+        is_edit = then.name is not None and not is_same
         if then.status:
             if found.n in self._outcomes.mended:
                 failures.raised_again(found.n)
@@ -206,19 +204,12 @@ class AnswerStore:
         talk.has_edit |= is_edit and call.origin.name is not None
         return True
 
-    async def _old_outage_of(self, call: StoredCall) -> int:
-        failures, outline = self._durable.failures, call.origin.outline
-        n, status = self._history.old.outages.get(key_of(outline) if outline else "", (0, 0))
-        if not status or not failures.dependent_of(n) or not await failures.raises_again(n):
-            return 0
-        self._taken.discard(call.name)
-        return status
-
     async def _before_sending(self, call: StoredCall, replaced: Outcome | None) -> None:
         durable, outcomes, origin = self._durable, self._outcomes, call.origin
 
         def acted_on() -> Action | None:
-            rival = next(outcomes.rivals_of(origin), None)
+            rivals = outcomes.rivals_of(origin)
+            rival = next((one for one in rivals if one.origin.count or not call.has_newer_api), None)
             return durable.guard.action_behind(rival.n) if rival else None
 
         if not replaced and (failed := outcomes.repeats_of(origin)):

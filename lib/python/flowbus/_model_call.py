@@ -12,36 +12,29 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
+from ._answer_parser import AnswerParser, Holding
 from ._attempt import Attempt
-from ._content import dumps
+from ._checkpoints import as_unstorable, is_unstorable
 from ._dated_prompts import warn_if_dated
 from ._errors import FlowbusError
+from ._estimates import USUAL_OUTPUT
 from ._line import Event
 from ._model_answers import AnswerStore, StoredCall
-from ._model_formats import (
-    AnswerParser,
-    framing_of,
-    is_hopeless,
-    looks_like_model_call,
-    model_request,
-    retry_after,
-)
+from ._paid_request import PaidRequest
 from ._quotas import Quota, QuotaTicket
+from ._refusals import Reply, is_hopeless, refusal_for, retry_after
 from ._repeating import backoff
 from ._secrets import masked
 from ._spending import Spending
-from ._stored_answer import BROKEN
+from ._stored_answer import BROKEN, head_of
 from ._stored_errors import restored_error, stored_error
-from ._stream_errors import Refusal
 from ._threads import log
 from ._trace import EndCall
 
-# A larger answer (bytes) is not stored. No more than this waits for the caller either.
-_MOST_ANSWER = 32 * 1024 * 1024
+MOST_ANSWER = 32 * 1024 * 1024
+"""A larger answer (bytes) is not stored. No more than this waits for the caller either."""
 _MOST_REFUSAL = 65_536
 _TRIES = 6
-# A request without a limit of output tokens reserves this many of a budget.
-_USUAL_OUTPUT = 2000
 # After a longer wait (s) for a quota, others may have spent the budget.
 _RECHECK_BUDGET_AFTER = 0.1
 # A stream that begins with an error becomes a refusal, which the quota and the vendor's client can handle.
@@ -52,7 +45,6 @@ _HEAD_PATIENCE = 2
 _HEARTBEAT = 0.5
 _KEPT_HEADERS = ("x-should-retry", "location")
 _EXTERNAL_FAILURES = (401, 402, 403, 408, 429)
-_STATUS = {"BUDGET_SPENT": 402, "REPLAY_DIVERGED": 422}
 
 
 @dataclass(frozen=True, eq=False)
@@ -72,12 +64,12 @@ class Route:
 
 
 class ModelCall:
-    def __init__(self, route: Route, request: Any) -> None:
+    def __init__(self, route: Route, request: Any, paid: PaidRequest | None) -> None:
         self._route, self._request, self._attempt = route, request, route.attempt
-        self._model = model_request(
-            request.method, request.url.path, request.content, request.url.params.get("alt", "")
-        )
+        self._paid, self._model = paid, paid if paid and paid.api != "other" else None
         self._answers = route.answers if self._model else None
+        # A replay skips a finished step, so only outside steps must the caller never see an unstored answer.
+        self._must_store = bool(self._answers and self._attempt.durable and not self._attempt.durable.around)
         self._stored: StoredCall | None = None
         # What the caller may have read of an answer that is to be stored.
         self._given = bytearray()
@@ -87,6 +79,7 @@ class ModelCall:
         self._unread = bytearray()
         self._heard_at = 0.0
         self._error: Exception | None = None
+        self._store_error: FlowbusError | None = None
         self._parser: AnswerParser | None = None
         self._usage: Event | None = None
         self._end_span: EndCall | None = None
@@ -96,7 +89,7 @@ class ModelCall:
 
     @property
     def _is_guarded(self) -> bool:
-        return bool(self._model or self._route.quota)
+        return bool(self._paid or self._route.quota)
 
     @property
     def _is_open(self) -> bool:
@@ -144,13 +137,8 @@ class ModelCall:
         if status in _EXTERNAL_FAILURES or status >= 500:
             self._attempt.has_external_failure |= self._is_guarded
 
-    def _refuse(self, status: int, error: Event) -> None:
-        """A vendor's client would retry an exception, and then report a connection error."""
-        headers = {"content-type": "application/json", "x-should-retry": "false"}
-        self._begin(status, headers, dumps({"error": error}))
-
     async def _give(self, part: bytes | bytearray) -> None:
-        while len(self._unread) > _MOST_ANSWER:
+        while len(self._unread) > MOST_ANSWER:
             self._was_read.clear()
             await self._was_read.wait()
         self._unread += part
@@ -166,8 +154,10 @@ class ModelCall:
         except Exception as error:
             self._attempt.has_external_failure |= self._is_guarded
             if isinstance(error, FlowbusError) and self._head is None and self._attempt.ended is None:
-                fields = {"type": error.code.lower(), "code": error.code, "message": error.message}
-                self._refuse(_STATUS.get(error.code, 403), fields)
+                refusal = refusal_for(error)
+                if is_unstorable(error):  # The handler may act on it, and another answer might fit.
+                    await self._put_failure(refusal)
+                self._begin(*refusal)
             else:
                 self._error = error
                 await self._put_failure(raised=stored_error(error) | {"frames": []})
@@ -188,7 +178,7 @@ class ModelCall:
         reported = self._parser.error if self._parser else None
         return reported[:500].decode(errors="replace") if reported else None
 
-    async def _put_failure(self, refusal: Refusal | None = None, **failure: object) -> None:
+    async def _put_failure(self, refusal: Reply | None = None, **failure: object) -> None:
         if self._answers and self._stored and self._stored.is_open:
             status, headers, body = refusal or (*(self._head or (BROKEN, {})), bytes(self._given))
             kept = {name: masked(headers[name]) for name in _KEPT_HEADERS if name in headers}
@@ -199,7 +189,7 @@ class ModelCall:
         durable, answers, request, route = self._attempt.durable, self._answers, self._request, self._route
         if durable is None or answers is None or self._model is None:
             return False
-        self._stored = call = answers.open(request.url, request.content, self._model, route.name)
+        self._stored = call = answers.open(request.url, self._model, route.name)
         if (found := await answers.replay(call, by_position=route.by_position)) is None:
             if route.name is None and not durable.steps and not durable.has_read_clock:
                 warn_if_dated(self._attempt.calls, request.content)
@@ -207,7 +197,9 @@ class ModelCall:
                 await durable.leave_at(call.name)
             return False
         origin, kind, body = found
-        if origin.status != BROKEN:
+        if origin.head and not origin.status:
+            self._begin(*origin.head, body)
+        elif origin.status != BROKEN:
             # A client that repeats a failed call need not wait.
             headers = {"retry-after-ms": "1", **(origin.headers or {})} if origin.status else {}
             self._begin(origin.status or 200, {"content-type": kind, **headers}, body)
@@ -220,20 +212,11 @@ class ModelCall:
         return True
 
     async def _send(self) -> None:
-        if self._model is None:
-            if looks_like_model_call(self._request.method, self._request.url.path, self._request.content):
-                self._warn_uncounted()
+        if (paid := self._paid) is None:
             return await self._try(0)
-        async with self._route.spending.reserve(
-            self._model.input + (self._model.output_limit or _USUAL_OUTPUT)
-        ):
-            await self._try(self._model.input + self._model.output_limit)
-
-    def _warn_uncounted(self) -> None:
-        url = self._request.url  # The rest of its path may hold a key.
-        self._route.spending.warn_uncounted(
-            f"{url.scheme}://{url.netloc.decode()}/…/{url.path.split('/')[-1]}"
-        )
+        usual = USUAL_OUTPUT if self._model else 0
+        async with self._route.spending.reserve(paid.input + (paid.output_limit or usual)):
+            await self._try(paid.input + paid.output_limit if self._model else 0)
 
     async def _try(self, tokens: int) -> None:
         route, model, since = self._route, self._model, time.monotonic()
@@ -250,7 +233,7 @@ class ModelCall:
                     held.enter_context(route.spending.working())
                     if self._attempt.durable:
                         await self._attempt.durable.idleness.get_slot()
-                if model and time.monotonic() - since > _RECHECK_BUDGET_AFTER:
+                if self._paid and time.monotonic() - since > _RECHECK_BUDGET_AFTER:
                     await route.spending.tokens_left()
                 if ticket:
                     ticket.used(tokens)
@@ -261,7 +244,7 @@ class ModelCall:
                 response = await route.network.send(self._request, stream=True)
                 held.push_async_callback(response.aclose)
                 if not response.is_success and (model or (ticket and response.status_code == 429)):
-                    refusal: Refusal | None = await _read_refusal(response)
+                    refusal: Reply | None = await _read_refusal(response)
                 else:
                     refusal = await self._receive(response, ticket, began)
                 if ticket and (refusal or not response.is_success):
@@ -277,40 +260,40 @@ class ModelCall:
             with route.spending.working():  # The task must not be suspended between two tries.
                 await settling.aclose()
 
-    async def _receive(self, response: Any, ticket: QuotaTicket | None, began: float) -> Refusal | None:
+    async def _receive(self, response: Any, ticket: QuotaTicket | None, began: float) -> Reply | None:
         """Passes the response on, unless it is a stream that begins with a refusal."""
-        kind = response.headers.get("content-type", "")
-        framing = framing_of(kind)
-        if not self._model or not response.is_success or framing is None:
-            if self._model and response.is_success:
-                self._warn_uncounted()
-            self._begin(response.status_code, response.headers)
-            async for part in response.stream:
+        if not self._paid or not response.is_success:
+            self._begin(response.status_code, _decoded(response.headers) if self._paid else response.headers)
+            async for part in response.aiter_bytes() if self._paid else response.stream:
                 await self._give(part)
             return None
 
         def begin() -> None:
             if self._head is None:
-                if (durable := self._attempt.durable) and not durable.steps:
+                if (durable := self._attempt.durable) and self._model and not durable.steps:
                     durable.history.is_behind = False  # Followers have not had the text of a new answer.
                 self._begin(response.status_code, _decoded(response.headers))
 
-        self._parser = answer = AnswerParser(self._model, framing, holds_tools=bool(self._answers))
-        timer = asyncio.get_running_loop().call_later(_HEAD_PATIENCE if answer.is_stream else 0, begin)
+        holding: Holding = "unknown" if self._must_store else "tools" if self._answers else "nothing"
+        self._parser = answer = AnswerParser(self._paid, response.headers.get("content-type", ""), holding)
+        # The head of a whole answer waits, so that a refusal can take its place if it cannot be stored.
+        holds_head = self._must_store and not answer.is_stream
+        patience = _HEAD_PATIENCE if answer.is_stream and self._model else 0
+        timer = None if holds_head else asyncio.get_running_loop().call_later(patience, begin)
         body, given, has_ended, fits = bytearray(), 0, False, True
         self._heard_at = time.monotonic()
         try:
             async for part in response.aiter_bytes():
-                answer.feed(part, _MOST_ANSWER)
+                answer.feed(part, MOST_ANSWER)
                 if answer.is_refused and self._head is None:
                     self._unread, self._given = bytearray(), bytearray()
                     return answer.refusal
                 if answer.has_begun:
                     begin()
                 body += part
-                fits = fits and len(body) <= _MOST_ANSWER
-                if not fits and self._stored:
-                    self._stored.is_open = False
+                fits = fits and len(body) <= MOST_ANSWER
+                if not fits and self._is_open:
+                    self._not_stored(FlowbusError("PAYLOAD_TOO_LARGE", f"It exceeds {MOST_ANSWER} bytes."))
                 await self._give(body[given : answer.deliverable if fits else None])
                 body, given = (body, answer.deliverable) if fits else (bytearray(), 0)
                 if fits and time.monotonic() - self._heard_at > _HEARTBEAT:
@@ -318,24 +301,14 @@ class ModelCall:
             answer.end()
             has_ended = True
         finally:
-            timer.cancel()
+            if timer:
+                timer.cancel()
             if self._head is not None or not answer.is_refused or has_ended:
-                begin()
-                if answer.refusal:
-                    _pause(ticket, answer.refusal, 1)
-                if answer.is_refused:
-                    if ticket:
-                        ticket.used(0)
-                elif answer.is_known or not has_ended or not fits:
-                    self._usage = usage = answer.usage() | {"ms": round((time.monotonic() - began) * 1000)}
-                    if ticket:
-                        ticket.used(usage["input"] + usage["output"] - answer.counts.cache_reads)
-                    whole = bytes(body) if has_ended and fits and answer.is_whole else None
-                    await self._route.spending.report(self._record(kind, whole, usage))
-                elif answer.error is None:
-                    self._warn_uncounted()
-        if self._answers and not fits:
-            log.warning("An answer for %s is too large to store, so a replay pays again.", self._attempt)
+                if not holds_head:
+                    begin()
+                is_whole = has_ended and fits and answer.error is None and not answer.is_broken
+                await self._settle(answer, ticket, began, response, bytes(body) if is_whole else None)
+        begin()
         if answer.error is not None:
             self._attempt.has_external_failure = True
         if answer.is_broken:
@@ -344,12 +317,34 @@ class ModelCall:
         if self._stored_in and self._attempt.durable:
             await self._attempt.durable.stored(self._stored_in, is_slow=True)
         elif answer.error is not None:
-            await self._put_failure(Refusal(response.status_code, response.headers, bytes(body)))
+            await self._put_failure(Reply(response.status_code, response.headers, bytes(body)))
         await self._give(body[given:])
         return None
 
+    async def _settle(
+        self,
+        answer: AnswerParser,
+        ticket: QuotaTicket | None,
+        began: float,
+        response: Any,
+        body: bytes | None,
+    ) -> None:
+        """Counts the call, and stores its answer. `body` is None unless the answer is whole."""
+        usage = answer.usage()
+        if answer.refusal:
+            _pause(ticket, answer.refusal, 1)
+        if ticket:
+            ticket.used(usage["input"] + usage["output"] - answer.counts.unmetered if usage else 0)
+        if usage is None:
+            return
+        self._usage = usage = usage | {"ms": round((time.monotonic() - began) * 1000)}
+        if self._stored and body is not None and not answer.is_known:
+            self._stored.origin.head = head_of(response.status_code, _decoded(response.headers))
+        await self._route.spending.report(self._record(response.headers.get("content-type", ""), body, usage))
+        if self._store_error:
+            self._not_stored(self._store_error)
+
     async def _record(self, kind: str, body: bytes | None, usage: Event) -> None:
-        """`body` is None unless the answer is whole."""
         if self._answers and self._stored and body is not None:
             try:
                 prompt = self._model.fields if self._model and self._route.keep_prompts else None
@@ -358,21 +353,28 @@ class ModelCall:
             except FlowbusError as error:
                 if error.code == "TASK_LOST":  # The handler must not act on this answer.
                     return self._attempt.stop(error)
-                log.warning(
-                    "An answer for %s is not stored, so a replay pays again. %s", self._attempt, error
-                )
+                self._store_error = error
         await self._route.spending.send_usage(usage)
 
+    def _not_stored(self, cause: FlowbusError) -> None:
+        if self._stored:
+            self._stored.is_open = self._must_store  # Then its failure is stored.
+        problem = f"A model's answer cannot be stored. {cause.message}"
+        if self._must_store:
+            remedy = "Make the call inside task.step(), and return what you need of it."
+            raise as_unstorable(FlowbusError(cause.code, f"{problem} {remedy}"))
+        log.warning("%s Another run of %s would pay for it again.", problem, self._attempt)
 
-async def _read_refusal(response: Any) -> Refusal:
+
+async def _read_refusal(response: Any) -> Reply:
     body = b""
     async for part in response.aiter_bytes():
         if len(body := body + part) > _MOST_REFUSAL:
             break
-    return Refusal(response.status_code, _decoded(response.headers), body)
+    return Reply(response.status_code, _decoded(response.headers), body)
 
 
-def _pause(ticket: QuotaTicket | None, refusal: Refusal, tries: int) -> bool:
+def _pause(ticket: QuotaTicket | None, refusal: Reply, tries: int) -> bool:
     """Pauses the quota if a wait can cure the refusal, and returns whether it has."""
     if ticket is None or refusal.status != 429 or is_hopeless(refusal.headers, refusal.body):
         return False

@@ -17,7 +17,7 @@ class OldEvents:
         """The number of the event behind the last of those runs."""
         self.steps: dict[str, Event] = {}
         self.outages: dict[str, tuple[float, int]] = {}
-        """The places and statuses of the model calls that have failed, by the `key_of` their outlines."""
+        """The places and statuses of the model calls that have failed, by digests of their outlines."""
 
     def note(self, event: Event) -> None:
         if self.is_marked:

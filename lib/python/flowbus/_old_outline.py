@@ -1,4 +1,4 @@
-"""Only for tasks that release 0.4.0 has begun. This computes its digests of a request.
+"""Only for tasks that release 0.4.0 has begun. This computes its digests of a request, and finds its outages.
 
 It did not count dates and times, so the handlers of those tasks may read the clock outside steps.
 """
@@ -10,9 +10,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from ._actions import digest_of
-from ._identity import field_at, is_from_model, items_of, schemas_of
+from ._durable import Durable
+from ._identity import field_at, items_of, schemas_of
 from ._line import Event
-from ._model_formats import ModelRequest
+from ._paid_request import PaidRequest
+from ._stored_answer import Origin
 
 # What was masked before the stored digests were made, so it must not change.
 _SECRETS = re.compile(
@@ -23,6 +25,7 @@ _SECRETS = re.compile(
     re.IGNORECASE,
 )
 
+_OUTAGE = b'{"error":{"message":"This call failed in an earlier run of the task."}}'
 _PACKAGING = ("type", "role", "cache_control", "cachePoint", "detail", "annotations", "status")
 _MONTH = "(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*"
 _TIMES = re.compile(
@@ -31,7 +34,7 @@ _TIMES = re.compile(
 )
 
 
-def outline_of(request: ModelRequest, step: str) -> Event:
+def outline_of(request: PaidRequest, step: str) -> Event:
     fields, turn = request.fields, 0
 
     def text_of(value: Any) -> str:
@@ -46,7 +49,7 @@ def outline_of(request: ModelRequest, step: str) -> Event:
         return "".join(text_of(inner) for key, inner in value.items() if key not in _PACKAGING)
 
     items = items_of(fields)
-    of_user = [item for item in items if not _is_system(item) and not is_from_model(item)]
+    of_user = [item for item in items if not _is_system(item) and not _is_from_model(item)]
     user = text_of([fields.get("previous_response_id"), of_user])
     instructions = [
         *map(fields.get, ("system", "instructions", "systemInstruction")),
@@ -65,15 +68,28 @@ def outline_of(request: ModelRequest, step: str) -> Event:
     }
 
 
-def key_of(outline: Event) -> str:
-    """That release has stored outages under this key."""
+async def outage_of(outline: Event, durable: Durable) -> tuple[Origin, str, bytes] | None:
+    """The failure of this request in an earlier run, if the handler has acted on it."""
     fields = ("step", "format", "turn", "model", "user_with_dates", "system")
-    return digest_of(",".join(str(outline[field]) for field in fields))
+    key = digest_of(",".join(str(outline[field]) for field in fields))
+    n, status = durable.history.old.outages.get(key, (0, 0))
+    if not status or not durable.failures.dependent_of(n) or not await durable.failures.raises_again(n):
+        return None
+    return Origin(status=status), "application/json", _OUTAGE
 
 
-def is_alike(then: Event | None, now: Event, user: str) -> bool:
-    """`user` names the digest of the user's messages that counts: that with their dates, or that without."""
-    return then is not None and all(then.get(name) == now[name] for name in ("turn", "model", "system", user))
+def most_alike(outlines: list[Event | None], now: Event) -> int | None:
+    """Its index. The dates in the user's messages count only while a candidate has the same."""
+    for user in ("user_with_dates", "user"):
+        for at, then in enumerate(outlines):
+            if then and all(then.get(name) == now[name] for name in ("turn", "model", "system", user)):
+                return at
+    return None
+
+
+def _is_from_model(item: Any) -> bool:
+    is_call = str(field_at(item, "type")).endswith(("_call", "reasoning", "reference"))
+    return is_call or field_at(item, "role") in ("assistant", "model")
 
 
 def _is_system(item: Any) -> bool:

@@ -7,7 +7,6 @@ import contextlib
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from typing import Any
-from weakref import WeakKeyDictionary
 
 from ._attempt import Attempt
 from ._errors import FlowbusError
@@ -18,9 +17,6 @@ from ._reservations import Reservations
 from ._step_run import DRAIN_CHECK
 from ._threads import log
 
-# The routes for which a bus has warned that it counts no tokens.
-_uncounted: WeakKeyDictionary[object, set[str]] = WeakKeyDictionary()
-_MOST_UNCOUNTED = 100
 # A wait for a quota or a named budget keeps the task's slot for this long (s). Most end at once.
 _KEEP_SLOT = 0.1
 
@@ -60,17 +56,6 @@ class Spending:
         except FlowbusError as error:
             if attempt.ended is None:
                 log.warning("The usage of %s is not counted. %s", attempt, error)
-
-    def warn_uncounted(self, route: str) -> None:
-        routes = _uncounted.setdefault(self._attempt.calls, set())
-        if route not in routes and len(routes) < _MOST_UNCOUNTED:
-            routes.add(route)
-            log.warning(
-                "Requests to %s look like model calls, but flowbus cannot read their answers. It stores none "
-                "and counts no tokens, so no budget limits them. Make such a call in task.step(), with "
-                "task.check_budget() and task.add_usage().",
-                route,
-            )
 
     @property
     def _is_named(self) -> bool:

@@ -6,9 +6,11 @@ import dataclasses
 import gzip
 import io
 import json
+from typing import Any
 from urllib.parse import quote, unquote
 
 from ._line import Event
+from ._secrets import is_secret_name
 
 BROKEN = 1
 """Stands for the status of a request that got no response."""
@@ -30,6 +32,8 @@ class Origin:
     name: str | None = None
     position: int = 0
     """The name of its conversation, and how many requests that had before."""
+    count: int | None = None
+    """Its number among the requests with that step, name and digest, from 1."""
     is_shared: bool = False
     """That name has stood for several conversations."""
     repeats: list[float] | None = None
@@ -44,10 +48,17 @@ class Origin:
     """The `stored_error`, if the caller has got one."""
     is_aborted: bool = False
     """The caller has cancelled the call, or closed its response."""
+    head: tuple[int, dict[str, str]] | None = None
+    """Only for an answer of unknown format, whose client may need its status and headers."""
     outline: Event | None = None
     """Only in tasks that release 0.4.0 has begun."""
     unanswered: dict[str, int] | None = None
-    """Only from that release: the statuses of earlier failures, by the `key_of` their outlines."""
+    """Only from that release: the statuses of earlier failures, by digests of their outlines."""
+
+
+def head_of(status: int, headers: Any) -> tuple[int, dict[str, str]]:
+    """What may be stored of them."""
+    return status, {name: value for name, value in headers.items() if not is_secret_name(name)}
 
 
 def encode_answer(kind: str, body: bytes, origin: Origin) -> bytes:

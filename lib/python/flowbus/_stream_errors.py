@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any, NamedTuple
+
+from ._refusals import Reply
 
 # By the codes and types of OpenAI, Azure and Anthropic. The others give the status as a number.
 _STATUSES = {
@@ -23,13 +24,7 @@ _STATUSES = {
 _WAIT = re.compile(r"(?i)(?:try again in|retry after|retry in) (?:(\d+)m)?(\d+(?:\.\d+)?) ?(ms|s)")
 
 
-class Refusal(NamedTuple):
-    status: int
-    headers: Any
-    body: bytes
-
-
-def refusal_of(error: object) -> Refusal | None:
+def refusal_of(error: object) -> Reply | None:
     """None if the error names no known cause."""
     if not isinstance(error, dict):
         return None
@@ -40,7 +35,7 @@ def refusal_of(error: object) -> Refusal | None:
     if wait := _WAIT.search(str(error.get("message"))):
         ms = float(wait[1] or 0) * 60_000 + float(wait[2]) * (1 if wait[3] == "ms" else 1000)
         headers["retry-after-ms"] = f"{ms:.0f}"
-    return Refusal(status, headers, json.dumps({"type": "error", "error": error}).encode())
+    return Reply(status, headers, json.dumps({"type": "error", "error": error}).encode())
 
 
 def _status_of(code: str) -> int:

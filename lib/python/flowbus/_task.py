@@ -242,8 +242,8 @@ class Task(Content[Data]):
     ) -> Any:
         """An `httpx.AsyncClient` for a vendor's model client. It is closed when the attempt ends.
 
-        Its model calls count as the task's usage, and get a 402 once the budget is spent.
-        In a durable handler, a call that an earlier run has finished gets its stored answer.
+        Its requests count as the task's usage, and get a 402 once the budget is spent. In a durable handler,
+        a request that an earlier run has finished gets its stored response. A GET only passes through.
 
         Args:
             httpx: The module that the vendor's client uses: `httpx` or `httpx2`.
@@ -265,10 +265,18 @@ class Task(Content[Data]):
 
     @on_line
     async def add_usage(
-        self, model: str, *, input: int = 0, output: int = 0, estimated: bool = False
+        self,
+        model: str,
+        *,
+        input: int = 0,
+        output: int = 0,
+        cached: int = 0,
+        reasoning: int = 0,
+        estimated: bool = False,
     ) -> None:
         """Counts the tokens of a call that bypasses `http_client`.
 
+        `cached` is a part of `input`, and `reasoning` a part of `output`.
         It counts each time it runs. So in a durable handler, call it inside the step that has paid.
         """
         usage = {
@@ -277,6 +285,9 @@ class Task(Content[Data]):
             "output": check.whole("output", output, 0, MOST_TOKENS),
             "estimated": bool(estimated),
         }
+        for part, count in {"cached": cached, "reasoning": reasoning}.items():
+            if check.whole(part, count, 0, MOST_TOKENS):
+                usage[part] = count
         if end_span := self._scope.calls.line.tracing.model_call(model):
             end_span(usage, None, None)
         if not self.stopped:

@@ -32,8 +32,9 @@ MOST_TOOL_NAME = 80
 
 
 class Tools:
-    def __init__(self, durable: Durable) -> None:
-        self.durable = durable
+    def __init__(self, durable: Durable, *, may_be_inserted: bool = False) -> None:
+        """With `may_be_inserted`, a new call may come before finished tools."""
+        self.durable, self._may_be_inserted = durable, may_be_inserted
         # The names of stored steps, by their keys.
         self._names = {
             found[1]: found[0] for found in map(TOOL_STEP.fullmatch, durable.history.known) if found
@@ -49,7 +50,7 @@ class Tools:
         id_part = f" {digest_of(id)[:8]}" if id else ""
         # Earlier code may have named the step by the id of the call.
         name = self._names.get(key) or (id if id in history.checkpoints and id not in durable.names else None)
-        if name is None and (history.checkpoints or durable.guard.unmet):
+        if name is None and not self._may_be_inserted and (history.checkpoints or durable.guard.unmet):
             with durable.idleness.count("working"):
                 name = await self._find_changed(tool, id_part)
         name = name or key + id_part

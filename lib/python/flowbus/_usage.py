@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from . import _checks as check
 from ._line import Event
@@ -41,6 +41,10 @@ class CallUsage:
     output: int
     estimated: bool = False
     ms: int | None = None
+    cached: int = 0
+    """The part of `input` that the provider has read from its cache."""
+    reasoning: int = 0
+    """The part of `output` that is the model's reasoning."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +56,9 @@ class ModelUsage:
     output: int
     estimated: int
     """How many of these tokens are estimates."""
+    cached: int = field(default=0, kw_only=True)
+    reasoning: int = field(default=0, kw_only=True)
+    """See `CallUsage`."""
 
 
 @dataclass(frozen=True)

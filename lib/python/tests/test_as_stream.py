@@ -9,7 +9,7 @@ import pytest
 from support import CHECKOUT
 
 from flowbus._as_stream import as_stream, can_stream
-from flowbus._model_formats import model_request
+from flowbus._paid_request import read_request
 
 CONVERT = """
 import { asStream } from './dist/lib/client/tasks/models/as-stream.js';
@@ -32,7 +32,7 @@ def cases():
 
 def client_of(answer):
     def serve(request):
-        wanted = model_request("POST", request.url.path, request.content).format
+        wanted = read_request(request).format
         kind, body = as_stream(wanted, json.dumps(answer).encode())
         return httpx.Response(200, headers={"content-type": kind}, content=body)
 
@@ -54,8 +54,10 @@ def lines_of(stream):
 
 def test_the_events_equal_those_of_typescript(cases):
     for case in cases.values():
-        stored = model_request("POST", case["paths"][0], b'{"model":"m","stream":false}').format
-        wanted = model_request("POST", case["paths"][1], b'{"model":"m","stream":true}').format
+        stored, wanted = (
+            read_request(httpx.Request("POST", path, json={"model": "m", "stream": stream})).format
+            for path, stream in zip(case["paths"], (False, True), strict=True)
+        )
         assert can_stream(stored, wanted)
         assert not can_stream(wanted, stored)
         assert not can_stream("embeddings False", wanted)

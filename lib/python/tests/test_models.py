@@ -14,7 +14,8 @@ from test_durable import DURABLE, answer, suspended, text_of
 
 import flowbus
 from flowbus import Budget, FlowbusError, Quota, _model_call, _quotas, capability
-from flowbus._model_formats import model_request, retry_after
+from flowbus._paid_request import read_request
+from flowbus._refusals import retry_after
 from flowbus._task_calls import _QUOTA_WAITS
 
 CHAT = "/v1/chat/completions"
@@ -220,41 +221,41 @@ async def test_a_cancel_aborts_a_blocking_call_and_closes_its_client(url, name, 
         await until(lambda: all(client.is_closed for client in clients))
 
 
-async def test_unknown_formats_pass_unchanged(run, model):
-    bodies = {"application/json": '{"a":1}', "text/event-stream": "data: a\n\ndata: b", "text/html": "<p>"}
+@pytest.mark.parametrize("streams", [False, True])
+async def test_an_answer_too_large_to_store_passes_only_in_a_step(run, model, monkeypatch, caplog, streams):
+    monkeypatch.setattr(_model_call, "MOST_ANSWER", 250)
+
+    async def ask(task):
+        return (await post(task.http_client(httpx), model, stream=streams)).text
 
     async def work(task):
-        for kind, body in bodies.items():
-            model.control(faults=[{"status": 200, "headers": {"content-type": kind}, "body": body}])
-            assert await chat(task, model) == body
+        assert "stop" in await task.step("ask", ask, task)
+        try:
+            return await ask(task)
+        except FlowbusError as error:  # A stream has its status already.
+            return str(error)
 
     record, steps = await run(work, durable=True)
-    assert (record.usage, names_of(steps)) == (None, ["@rules"])
+    assert "Make the call inside task.step()" in steps[-1].text()
+    assert "would pay for it again" in caplog.text
+    assert record.usage.calls == 2
 
 
-@pytest.mark.parametrize("streams", [False, True])
-async def test_an_answer_too_large_to_store_passes_with_a_warning(run, model, monkeypatch, caplog, streams):
-    monkeypatch.setattr(_model_call, "_MOST_ANSWER", 250)
+async def test_an_answer_that_the_broker_cannot_take_counts_and_is_refused_in_every_run(run, model):
+    statuses = []
 
-    async def work(task):
-        assert "stop" in (await post(task.http_client(httpx), model, stream=streams)).text
-
-    _, steps = await run(work, durable=True)
-    assert (names_of(steps), steps[-2].kind) == (["@rules"], "usage")
-    assert "too large" in caplog.text
-
-
-async def test_an_answer_that_the_broker_cannot_take_passes_and_counts(run, model, caplog):
     async def work(task):
         welcome = task._scope.calls.line.welcome
         size = welcome["maxMessage"] = welcome["maxPayload"]
         body = json.dumps({"choices": [], "id": os.urandom(size).hex(), "usage": {"prompt_tokens": 7}})
-        model.control(faults=[{"status": 200, "body": body}])
-        assert await chat(task, model) == body
+        model.control(faults=[] if statuses else [{"status": 200, "body": body}])
+        statuses.append((await post(task.http_client(httpx), model)).status_code)
+        await task.step("act", int)
+        if len(statuses) == 1:
+            await task.later(0)
 
     record, _ = await run(work, durable=True)
-    assert record.usage.tokens == 7
-    assert "is not stored" in caplog.text
+    assert (statuses, record.usage.tokens) == ([413, 413], 7)
 
 
 async def test_a_proxy_from_the_environment_carries_the_call(run, model, cleanup, monkeypatch):
@@ -331,8 +332,8 @@ async def test_wrong_options_are_refused_at_the_call(run, name):
 
 
 def test_estimates_skip_images_and_pauses_have_four_forms():
-    body = json.dumps({"model": "m", "input": "data:image/png;base64," + "A" * 4_000_000})
-    assert model_request("POST", CHAT, body.encode()).input < 2000
+    fields = {"model": "m", "input": "data:image/png;base64," + "A" * 4_000_000}
+    assert read_request(httpx.Request("POST", CHAT, json=fields)).input < 2000
     assert retry_after({"retry-after-ms": "250", "retry-after": "1"}, b"") == 0.25
     assert retry_after({"retry-after": "2"}, b"") == retry_after({}, b'"retryDelay": "2s"') == 2
     assert 50 < retry_after({"retry-after": email.utils.formatdate(time.time() + 60, usegmt=True)}, b"") <= 60

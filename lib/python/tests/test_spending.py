@@ -12,7 +12,7 @@ from support import until
 
 import flowbus
 from flowbus import Budget, FlowbusError, Quota, capability
-from flowbus._model_formats import model_request
+from flowbus._paid_request import read_request
 
 ROUTES = json.loads((Path(__file__).parents[3] / "test/support/model-routes.json").read_text())
 FRAMES = {"text/event-stream": "data: {}\n\n", "application/x-ndjson": "{}\n"}
@@ -121,8 +121,8 @@ async def test_cache_reads_count_as_usage_but_not_towards_a_quota(run, name):
 
 def test_a_photo_in_url_safe_base64_counts_as_one_file():
     photo = base64.urlsafe_b64encode(os.urandom(1_000_000)).decode()
-    body = json.dumps({"contents": [{"inlineData": {"data": photo}}]}).encode()
-    assert model_request("POST", "/models/m:generateContent", body).input < 2000
+    fields = {"contents": [{"inlineData": {"data": photo}}]}
+    assert read_request(httpx.Request("POST", "/models/m:generateContent", json=fields)).input < 2000
 
 
 @pytest.mark.parametrize("durable", [True, False])

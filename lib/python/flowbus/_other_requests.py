@@ -1,0 +1,96 @@
+"""Runs a request that may act, and that calls no model, as a tool of a durable handler.
+
+So a replay gets its response, and a changed request stops the task instead of acting again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Callable
+from typing import Any
+
+from ._checkpoints import as_unstorable
+from ._durable import Durable
+from ._errors import FlowbusError
+from ._model_call import MOST_ANSWER, ModelCall
+from ._refusals import Reply, refusal_for
+from ._secrets import is_secret_name, masked
+from ._step_call import run_step
+from ._step_run import ONCE
+from ._stored_answer import head_of
+from ._tools import MOST_TOOL_NAME, ToolRun, Tools
+
+_REQUEST_TOOL = re.compile(r"[A-Z]+ \S+ [0-9a-f]{20}-")
+_BOUNDARY = re.compile(r'(?i)boundary="?([^";]+)')
+# A stored error has room for this much (bytes) of a refusal.
+_MOST_REFUSAL = 8192
+
+
+class RefusedRequest(Exception):
+    """Stands for a status of 400 or more. That makes the step a failed one, which a retry may run again."""
+
+    def __init__(self, status: int, kept: dict[str, str], body: bytes) -> None:
+        super().__init__(f"The server has answered with the status {status}.")
+        # A stored error loses an attribute with the name `headers`.
+        self.status, self.kept = status, kept
+        self.body = masked(body[:_MOST_REFUSAL].decode(errors="ignore")).encode()
+
+
+class OtherRequests:
+    def __init__(self, durable: Durable) -> None:
+        self._durable = durable
+        # Release 0.5.0 has sent such requests without storing them, so the first may precede finished tools.
+        self._tools = Tools(durable, may_be_inserted=not any(map(_REQUEST_TOOL.match, durable.history.known)))
+
+    async def respond(self, request: Any, name: str | None, send: Callable[[], ModelCall]) -> Reply:
+        """`name` is that of the conversation."""
+        durable, url = self._durable, request.url
+        tool = f"{request.method} {url.netloc.decode()}"[:MOST_TOOL_NAME]
+        route = f"{name} {tool}{url.path}"
+        id = name and f"{route} {durable.count(route)}"
+        try:
+            durable.check_caller("task.http_client()")
+            run = ToolRun(self._tools, tool, _input_of(request), id, ONCE)
+            stored = await run_step(run, lambda: _storable(send()), ())
+        except RefusedRequest as refused:
+            return Reply(refused.status, getattr(refused, "kept", {}), refused.body)
+        except FlowbusError as error:
+            if durable.attempt.ended is not None:
+                raise
+            return refusal_for(error)
+        head, _, body = stored.partition(b"\n")
+        status, headers = json.loads(head)
+        return Reply(status, headers, body)
+
+
+def _input_of(request: Any) -> list[object]:
+    """Leaves out what may differ between runs: a key in the query, and the boundary of a form."""
+    url, body = request.url, request.content
+    query = [pair for pair in url.params.multi_items() if not _is_secret_parameter(pair[0])]
+    if boundary := _BOUNDARY.search(request.headers.get("content-type", "")):
+        body = body.replace(boundary[1].encode(), b"")
+    return [url.scheme, url.netloc.decode(), url.path, query, hashlib.sha256(body).hexdigest()]
+
+
+def _is_secret_parameter(name: str) -> bool:
+    return is_secret_name(name) or name.lower().endswith(("sig", "signature"))
+
+
+async def _storable(call: ModelCall) -> bytes:
+    """A line of JSON with the status and the headers, and then the body."""
+    try:
+        status, headers = head_of(*await call.head())
+        body = bytearray()
+        while len(body) <= MOST_ANSWER and (part := await call.read()):
+            body += part
+    finally:
+        await call.close()
+    if status >= 400:
+        raise RefusedRequest(status, headers, bytes(body))
+    if len(body) > MOST_ANSWER:
+        problem = f"A response has more than {MOST_ANSWER} bytes, so it cannot be stored."
+        remedy = "Make the request inside task.step(), and return what you need of it."
+        raise as_unstorable(FlowbusError("PAYLOAD_TOO_LARGE", f"{problem} {remedy}"))
+    return json.dumps([status, headers]).encode() + b"\n" + body

@@ -1,0 +1,239 @@
+"""A request that may cost or act is stored and counted, whatever its format."""
+
+import asyncio
+import json
+import uuid
+
+import httpx
+import pytest
+from test_durable import DURABLE, answer
+
+import flowbus
+from flowbus import Budget, FlowbusError, _other_requests, capability
+from flowbus._answer_parser import AnswerParser
+from flowbus._paid_request import read_request
+
+CHAT = {"model": "m", "messages": [{"role": "user", "content": "Otters."}]}
+
+
+class Server:
+    """Numbers its responses. `respond` gets that number."""
+
+    def __init__(self, respond=lambda n: httpx.Response(201, json={"draft": n})):
+        self.requests, self._respond = [], respond
+
+    def client(self, task, **options):
+        transport = httpx.MockTransport(self._serve)
+        return task.http_client(httpx, transport=transport, base_url="http://127.0.0.1", **options)
+
+    def _serve(self, request):
+        self.requests.append(request)
+        return self._respond(len(self.requests))
+
+
+@pytest.fixture
+def deploy(url, name):
+    """Runs `play(task, run)` up to a question, and again behind it. Returns what both runs have got."""
+
+    async def deploy(play):
+        got = []
+        async with flowbus.connect(url) as bus:
+
+            @bus.work(name, **DURABLE)
+            async def work(task):
+                got.append(await play(task, len(got)))
+                await task.ask("Publish?")
+
+            await answer(handle := await bus.task(capability(name)), "yes")
+            await handle.result()
+        return got
+
+    return deploy
+
+
+@pytest.mark.parametrize("kind", ["application/json", "text/event-stream", "audio/mpeg"])
+@pytest.mark.parametrize("path", ["/v1/chat/completions", "/v2/chat", "/tickets"])
+async def test_a_replay_gets_the_status_headers_and_body_of_an_unknown_format(deploy, path, kind):
+    headers = {"content-type": kind, "x-title": "Mäuse".encode(), "set-cookie": "a=b"}
+    server = Server(lambda n: httpx.Response(201, headers=headers, text=f'data: {{"draft": {n}}}\n\n'))
+
+    async def play(task, run):
+        response = await server.client(task).post(path, json={"a": 1} if path == "/tickets" else CHAT)
+        assert not run or "set-cookie" not in response.headers
+        return response.status_code, response.headers["x-title"], response.text
+
+    assert await deploy(play) == [(201, "Mäuse", 'data: {"draft": 1}\n\n')] * 2
+
+
+async def test_a_new_key_or_boundary_repeats_no_upload_and_free_requests_are_not_stored(deploy):
+    server = Server()
+
+    async def play(task, run):
+        client = server.client(task)
+        upload = await client.post("/files", params={"key": run}, files={"file": b"\xff"})
+        return [one.json()["draft"] for one in (upload, await client.get("/"), await client.post("/token"))]
+
+    assert await deploy(play) == [[1, 2, 3], [1, 4, 5]]
+
+
+async def test_a_changed_request_keeps_its_response_under_a_name(deploy):
+    server = Server()
+
+    async def play(task, run):
+        client = server.client(task, name="mail")
+        return [(await client.put("/mail", json=[run, n])).json()["draft"] for n in range(2)]
+
+    assert await deploy(play) == [[1, 2], [1, 2]]
+
+
+async def test_a_changed_request_without_a_name_stops_the_task(deploy):
+    server = Server()
+    with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED.*POST 127\.0\.0\.1"):
+        await deploy(lambda task, run: server.client(task).post("/mail", json=run))
+    assert len(server.requests) == 1
+
+
+async def test_a_refusal_comes_again_in_a_replay(deploy):
+    server = Server(lambda n: httpx.Response(409, headers={"x-n": str(n)}, json={"why": "x" * 3000}))
+
+    async def play(task, _):
+        response = await server.client(task).delete("/order")
+        return response.status_code, response.headers["x-n"], response.json()
+
+    assert await deploy(play) == [(409, "1", {"why": "x" * 3000})] * 2
+
+
+async def test_a_retry_sends_a_refused_request_of_a_plain_def_again(url, name):
+    server = Server(lambda n: httpx.Response(503 if n == 1 else 204))
+    async with flowbus.connect(url) as bus:
+        bus.work(name, durable=True)(
+            lambda task: server.client(task).post("/").raise_for_status().status_code
+        )
+        assert (await (await bus.task(capability(name), retry=True)).result()).data == 204
+
+
+async def test_a_response_too_large_to_store_passes_only_in_a_step(run, monkeypatch):
+    monkeypatch.setattr(_other_requests, "MOST_ANSWER", 5)
+
+    async def work(task):
+        async def status():
+            return (await Server().client(task).post("/")).status_code
+
+        assert (await task.step("post", status), await status()) == (201, 413)
+
+    await run(work, durable=True)
+
+
+@pytest.mark.parametrize("path", ["/v2/chat", "/tickets"])
+async def test_a_request_that_release_0_5_has_not_stored_may_precede_its_tools(deploy, path, monkeypatch):
+    server = Server(lambda _: httpx.Response(200, json={"choices": []}))
+
+    async def play(task, run):
+        with monkeypatch.context() as patch:
+            if run:
+                await server.client(task).post(path, json={} if path == "/tickets" else CHAT)
+            else:
+                patch.setattr("flowbus._outcomes.Outcomes.count", lambda *_: None)
+            await server.client(task).post("/completions", json=CHAT)
+        return await task.tool("mail", "Ann", int)
+
+    await deploy(play)
+    assert len(server.requests) == 2
+
+
+@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize("fields", [CHAT, {"query": "otters"}], ids=["similar", "other"])
+async def test_no_request_escapes_the_budget(url, name, fields, durable):
+    server = Server(lambda _: httpx.Response(200, json={"draft": "word " * 800}))
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=durable)
+        async def work(task):
+            for _ in range(20):
+                (await server.client(task).post("/run", json=fields)).raise_for_status()
+
+        handle = await bus.task(capability(name), budget=Budget(tokens=3000))
+        with pytest.raises(FlowbusError, match="budget"):
+            await handle.result()
+    assert (len(server.requests), list(handle.record.usage.models)) == (3, [fields.get("model", "127.0.0.1")])
+
+
+def completion(n):
+    return httpx.Response(200, json={"id": f"c{n}", "choices": []})
+
+
+async def test_equal_requests_with_random_keys_keep_their_own_answers(deploy):
+    """The first is answered last."""
+    second_is_stored = asyncio.Event()
+
+    async def respond(n):
+        if n == 1:
+            await second_is_stored.wait()
+        return completion(n)
+
+    def from_any_loop(n, loop=asyncio.get_running_loop()):  # noqa: B008
+        return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(respond(n), loop))
+
+    server = Server(from_any_loop)
+
+    async def ask(task):
+        fields = CHAT | {"prompt_cache_key": str(uuid.uuid4())}
+        response = await server.client(task).post("/completions", json=fields)
+        second_is_stored.set()
+        return response.json()["id"]
+
+    assert await deploy(lambda task, _: asyncio.gather(ask(task), ask(task))) == [["c1", "c2"]] * 2
+
+
+@pytest.mark.parametrize(
+    "follow",
+    [
+        lambda id: {"thread": {"type": "continue", "previous_message_id": id}},
+        lambda id: {"previous_interaction_id": id},
+        lambda id: {"providerOptions": {"openai": {"previousResponseId": id}}},
+        lambda id: {"messages": [{"type": "program", "id": id}]},
+    ],
+    ids=["thread", "interaction", "gateway", "unknown item"],
+)
+async def test_a_named_conversation_goes_on_after_an_edit(deploy, follow):
+    server = Server(completion)
+
+    async def play(task, run):
+        client, ids = server.client(task, name="desk"), []
+        for _ in range(3):
+            fields = CHAT | (follow(ids[-1]) if ids else {"system": f"Version {run}."})
+            ids.append((await client.post("/messages", json=fields)).json()["id"])
+        return ids
+
+    assert await deploy(play) == [["c1", "c2", "c3"]] * 2
+
+
+def passed_of(events, holding="unknown"):
+    """After each event of a stream: how many of them the caller may have."""
+    request = read_request(httpx.Request("POST", "/responses", json=CHAT))
+    parser, stream, passed = AnswerParser(request, "text/event-stream", holding), b"", []
+    for event in events:
+        parser.feed(part := f"data: {json.dumps(event)}\n\n".encode(), 10_000)
+        stream += part
+        passed.append(stream[: parser.deliverable].count(b"data:"))
+    return passed
+
+
+@pytest.mark.parametrize(
+    ("item", "passed"),
+    [
+        ({"type": "web_search_call"}, [1, 2, 3]),
+        ({"type": "novel_call", "call_id": "c", "execution": "server"}, [1, 2, 3]),
+        ({"type": "novelty"}, [1, 1, 3]),
+        ({"type": "novel_call", "call_id": "c"}, [1, 1, 1]),
+        ({"type": "mcp_approval_request"}, [1, 1, 1]),
+    ],
+)
+def test_only_an_item_that_the_client_acts_on_holds_back_later_text(item, passed):
+    added = {"type": "response.output_item.added", "item": item}
+    text = {"type": "response.output_text.delta", "delta": "So."}
+    assert passed_of([{"type": "response.created"}, added, text]) == passed
+
+
+def test_a_stream_of_unknown_format_is_held_back_only_outside_steps():
+    assert (passed_of([{"a": 1}] * 2), passed_of([{"a": 1}] * 2, "tools")) == ([0, 0], [1, 2])
