@@ -19,5 +19,5 @@ def warn_if_dated(bus: object, body: bytes) -> None:
         log.warning(
             "A request to an LLM holds today's date. If it comes from the clock, the task stops when it is "
             "replayed on another day. Read the clock with task.now(), or name the conversation with "
-            "task.http_client(httpx, name=...)."
+            "task.http_client(httpx2, name=...)."
         )

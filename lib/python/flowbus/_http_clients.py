@@ -98,7 +98,8 @@ class HttpClients:
             return await self._others.respond(request, route.name, lambda: self._call(route, request, paid))
         call = self._call(route, request, paid)
         try:
-            return *await call.head(), call
+            status, headers = await call.head()
+            return status, headers, await call.read() if call.is_whole else call
         except asyncio.CancelledError:
             await call.close()
             raise

@@ -309,7 +309,7 @@ def _advice_for(call: StoredCall) -> str:
         return "Create in a step what the provider keeps, such as a conversation or a cache."
     if (name := call.origin.name) is None:
         return (
-            "To let requests change, name each conversation with http_client(httpx, name=...). "
+            "To let requests change, name each conversation with http_client(httpx2, name=...). "
             "Read the clock with task.now()."
         )
     return (

@@ -96,9 +96,14 @@ class ModelCall:
         return self._stored is not None and self._stored.is_open and not self.running.done()
 
     @property
+    def is_whole(self) -> bool:
+        """All of the body has arrived."""
+        return self.running.done() and not (self._error or self.running.cancelled())
+
+    @property
     def is_read(self) -> bool:
         """Any thread may ask, and so save a hop to the line's loop."""
-        return self.running.done() and not (self._unread or self._error or self.running.cancelled())
+        return self.is_whole and not self._unread
 
     async def head(self) -> tuple[int, Any]:
         """The status and the headers."""

@@ -18,7 +18,7 @@ from ._model_call import MOST_ANSWER, ModelCall
 from ._refusals import Reply, refusal_for
 from ._secrets import is_secret_name, masked
 from ._step_call import run_step
-from ._step_run import ONCE
+from ._step_run import Tries
 from ._stored_answer import head_of
 from ._tools import MOST_TOOL_NAME, ToolRun, Tools
 
@@ -52,7 +52,7 @@ class OtherRequests:
         id = name and f"{route} {durable.count(route)}"
         try:
             durable.check_caller("task.http_client()")
-            run = ToolRun(self._tools, tool, _input_of(request), id, ONCE)
+            run = ToolRun(self._tools, tool, _input_of(request), id, Tries(most=1, backoff=0, timeout=None))
             stored = await run_step(run, lambda: _storable(send()), ())
         except RefusedRequest as refused:
             return Reply(refused.status, getattr(refused, "kept", {}), refused.body)

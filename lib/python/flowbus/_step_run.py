@@ -35,13 +35,13 @@ class Tries(NamedTuple):
     timeout: float | None
 
 
-ONCE = Tries(1, 0, None)
+_ONCE = Tries(1, 0, None)
 
 
 class StepRun:
     """One call of `Task.step`. Call `close` on the line's loop in any case."""
 
-    def __init__(self, durable: Durable, name: str, tries: Tries = ONCE) -> None:
+    def __init__(self, durable: Durable, name: str, tries: Tries = _ONCE) -> None:
         self._durable, self.name = durable, name
         self._tries, self._backoff, self.timeout = tries
         self._try = Try(durable)

@@ -246,7 +246,7 @@ class Task(Content[Data]):
         a request that an earlier run has finished gets its stored response. A GET only passes through.
 
         Args:
-            httpx: The module that the vendor's client uses: `httpx` or `httpx2`.
+            httpx: The module that the vendor's client uses: `httpx2`, or `httpx` for an older one.
             name: Names one conversation. Its requests then keep their answers after an edit of the prompt.
             quota: Every request waits for it. A 429 pauses all its users, and the request is repeated.
             by_position: In a replay, a changed request gets the next stored answer, whatever has changed.

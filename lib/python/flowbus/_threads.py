@@ -282,7 +282,9 @@ class Handler:
             loop = self._loop or _threads.loop("flowbus-handlers")
             with contextlib.suppress(RuntimeError):
                 if loop.is_running():
-                    loop.call_soon_threadsafe(self.after_turn, then, turns - 1)
+                    # Waking a loop takes two system calls, and a replay comes here for each result.
+                    soon = loop.call_soon if loop is _running_loop() else loop.call_soon_threadsafe
+                    soon(self.after_turn, then, turns - 1)
                     return
         line_loop().call_soon_threadsafe(then)
 

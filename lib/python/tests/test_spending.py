@@ -50,7 +50,7 @@ def run(url, name):
 
 
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: route["title"])
-async def test_a_route_is_stored_and_counted_or_warned_about(run, route, caplog):
+async def test_a_route_is_stored_and_counted_unless_it_is_free(run, route):
     body = "".join(FRAMES.get(route["type"], "{}").format(json.dumps(event)) for event in route["answer"])
     model, bodies = Model(headers={"content-type": route["type"]}, content=body), []
 
@@ -63,7 +63,8 @@ async def test_a_route_is_stored_and_counted_or_warned_about(run, route, caplog)
     counted = usage and [*usage.models, usage.input, usage.output]
     assert bodies == [body, body]
     assert (model.paid, counted) == ((2, None) if isinstance(route["usage"], str) else (1, route["usage"]))
-    assert caplog.text.count("look like model calls") == (route["usage"] == "warning")
+    details = {part: count for part in ("cached", "reasoning") if (count := getattr(usage, part, 0))}
+    assert details == route.get("details", {})
 
 
 @pytest.mark.parametrize("depth", [0, 1])
