@@ -82,7 +82,7 @@ class AnswerStore:
         has_state = bool(state_of(request.fields) or request.fields.get("cachedContent"))
         has_newer_api = request.api != "known" or request.format.startswith(_NEWER_APIS)
         call = StoredCall(self._take_name(target + request.body), has_state, has_newer_api, origin, anchor)
-        # The same bytes have the same digest, so an unchanged replay computes none.
+        # An unchanged request has the digest of its outcome, so its replay need not compute one.
         same = outcomes.unused.get(call.name)
         known = same.origin.digest if same and not same.is_of_earlier_try else None
         origin.digest = known or digest_of_request(request)

@@ -47,7 +47,7 @@ class Outcomes:
         """The events of the failures behind which an equal request has had an answer."""
         # By conversation and digest: the events of the failures that this run has had since the last answer.
         self._failures: dict[tuple[_Key, str | None], list[float]] = {}
-        # Likewise: how many such requests this run has made.
+        # By conversation and digest: how many such requests this run has made.
         self._counts: Counter[tuple[_Key, str | None]] = Counter()
         # The stored outcomes, by conversation, digest and count.
         self._equals: dict[tuple[_Key, str | None, int | None], Outcome] = {}
