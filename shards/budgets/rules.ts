@@ -14,8 +14,8 @@ import { merged, totalOf } from '../tasks/tallies.js';
 
 /** A call without an estimate reserves the mean of the budget's calls, and before the first one this many tokens. */
 const FIRST_GUESS = 2000;
-/** A rest of this many tokens, and of this part of the limit, takes new tasks whatever the calls so far have needed. */
-const SMALL_CALL = 100;
+/** A budget with this many tokens and this part of its limit left takes new tasks, however large its calls have been. */
+const SMALL_CALL = 1000;
 const USEFUL_PART = 0.01;
 /** A guess ends after this time (ms). Its call may never come, while the task waits for a subtask that needs the tokens. */
 const GUESS_AGE = 2 * 60_000;

@@ -609,6 +609,14 @@ describe('the bench', function () {
     checkResult(result, 'durable', '2 in flight', ['checkpoints', 'resume', 'heapGrowth']);
   });
 
+  it("replay: takes at most twice the handler's time at 250 turns, and pays for no call again", async () => {
+    const { code, out, err } = await run(['replay', '--runs', '3', '--json']);
+    assert.equal(code, 0, err);
+    const [result] = (JSON.parse(out) as Report).results;
+    for (const name of ['same', 'edited'])
+      assert.ok(figure(result, name) < 2, `${name}: ${figure(result, name)}`);
+  });
+
   it('latency: reports ordered percentiles of the messages due in the measured time', async () => {
     const file = join(own, 'latency.json');
     const { code, err } = await run(['latency', ...TINY, '--rate', '2000', '--json', file]);

@@ -127,6 +127,11 @@ export class Outcomes {
       : undefined;
   }
 
+  /** Whether an earlier run has made a further request in the conversation. */
+  goesOnAfter(then: Origin): boolean {
+    return (this.#byPosition.get(keyOf(then))?.length ?? 0) > then.position! + 1;
+  }
+
   /** The outcome of an equal request. It may be the own outcome of a request that is yet to come. */
   equalTo(request: Wanted): Outcome | undefined {
     const { digest, outline } = request.origin;

@@ -81,6 +81,13 @@ describe('The rules of a named budget', () => {
     assert.equal(refusalOfTask(withLimit(totals, { ...KEY, tokens: 2000 }, 0, 0)), undefined);
   });
 
+  it('takes new tasks while a small call would fit, however large the estimates were', () => {
+    const large = { ...totals, least: 64_000, models: calls(1990) };
+    assert.equal(refusalOfTask({ ...large, tokens: 260_000 }), undefined);
+    assert.equal(refusalOfTask({ ...large, tokens: 202_000 }), undefined);
+    assert.equal(refusalOfTask({ ...large, tokens: 200_000 })?.code, 'BUDGET_SPENT');
+  });
+
   it('guesses the mean call, until the task reports a call or brings an estimate', () => {
     report({ models: calls(2), wish: 'guess' });
     assert.equal(reserved(), 100);
