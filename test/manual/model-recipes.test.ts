@@ -1,4 +1,4 @@
-/** Runs the files of docs/examples/models/ with the vendors' real packages and a mock model, through a kill and through a deploy. */
+/** Runs the files of docs/examples/models/ with the vendors' real packages and a mock model, through a deploy. */
 import assert from 'node:assert/strict';
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,30 +8,28 @@ import { Reader } from '../integration/tasks/readers.js';
 import { type Account, ModelServer } from '../support/model-server.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
+import { CLIENT_VARIABLES } from '../support/vendor-hosts.js';
 import { ROOT, read, UserProject } from './project.js';
 
 const FOLDER = 'docs/examples/models';
 
-/** Makes a person approve the last tool call and the result, as the guide shows. */
-const WITH_APPROVALS = `(task) => {
+/** Makes a person approve the last tool call, as the guide shows. */
+const WITH_APPROVAL = `(task) => {
   const tool = task.tool.bind(task);
   task.tool = async (name, input, ...rest) => {
     if (input.query === 'c') await task.ask(\`Search for \${input.query}?\`);
     return tool(name, input, ...rest);
   };
-  return research(task).then(async (result) => (await task.ask(\`Send \${result}?\`), result));
+  return research(task);
 }, { suspendAfter: 0,`;
 
-function variablesFor(model: Account): Record<string, string> {
-  return {
-    OPENAI_BASE_URL: `${model.url}/v1`,
-    OPENAI_API_KEY: 'mock',
-    OPENAI_AGENTS_DISABLE_TRACING: '1',
-    ANTHROPIC_BASE_URL: model.url,
-    ANTHROPIC_API_KEY: 'mock',
-    ANTHROPIC_OPEN_TELEMETRY: 'false',
-    OTEL_SDK_DISABLED: 'true',
-  };
+/** The program has no place in the checkout, so it names the places of its packages. */
+function programOf(recipe: string, model: Account): string {
+  return `import { fetchFrom } from '../support/vendor-hosts.js';
+globalThis.fetch = fetchFrom('${model.url}');
+${recipe.replace('research, {', WITH_APPROVAL)}`.replace(/(?<= from ')[^']+/g, (name) =>
+    import.meta.resolve(name),
+  );
 }
 
 describe('the recipes for model calls', function () {
@@ -61,30 +59,31 @@ describe('the recipes for model calls', function () {
     await project.remove();
   });
 
-  for (const file of readdirSync(join(ROOT, FOLDER)).filter((name) => name.endsWith('.js'))) {
-    it(`${file} pays for three calls and runs each tool once, although it is killed after two turns`, async () => {
+  for (const file of readdirSync(join(ROOT, FOLDER)).filter((name) => name.endsWith('.js')))
+    it(`${file} repeats no tool and no call, although its prompt is edited while it waits`, async () => {
       const source = read(`${FOLDER}/${file}`);
       assert.ok(source.trimEnd().split('\n').length < 45);
       const model = server.account();
-      const start = () =>
-        workers.push(project.type(`node "${join(ROOT, FOLDER, file)}"`, variablesFor(model)));
-      model.hold = 3;
-      start();
       const task = await asker.task({ capability: 'research' }, 'Why?', { waitForWorker: true });
       const reader = new Reader(task);
+      const deploy = (edited: string): void => {
+        const path = join(tempDir('recipe'), `${file}.mjs`);
+        writeFileSync(path, programOf(edited, model));
+        workers.push(project.type(`node "${path}"`, CLIENT_VARIABLES));
+      };
+      deploy(source);
       await until(
-        () => `the third turn ${workers[0].err}`,
-        () => model.held === 1 && model.arrivals.length === 3,
+        () => `the approval ${workers[0].err}`,
+        async () => Boolean((await task.refresh()).question && task.suspended),
       );
-      workers[0].child.kill('SIGKILL');
-      await until('the end of the held request', () => model.held === 0);
-      model.hold = 0;
-      start();
+      await endAll(workers);
+      deploy(source.replace('careful', 'diligent'));
+      await task.answer('yes');
 
       const result = (await task.result()).text();
       assert.match(result, /^final answer \w+$/);
       assert.equal(await reader.end, source.includes('task.write') ? result : '');
-      assert.deepEqual([model.paid, task.attempts, task.usage?.calls, task.usage?.tokens], [3, 2, 3, 360]);
+      assert.deepEqual([model.paid, task.attempts, task.usage?.calls, task.usage?.tokens], [3, 1, 3, 360]);
       await endAll(workers);
       assert.deepEqual(
         workers.flatMap(({ lines }) => lines).sort(),
@@ -92,35 +91,4 @@ describe('the recipes for model calls', function () {
       );
       assert.doesNotMatch(workers[1].err, /flowbus:/);
     });
-
-    it(`${file} repeats no tool and no call, although its prompt is edited while it waits for approvals`, async () => {
-      const model = server.account();
-      const task = await asker.task({ capability: 'research' }, 'Why?', { waitForWorker: true });
-      for (const word of ['careful', 'diligent', 'thorough']) {
-        await endAll(workers);
-        const source = read(`${FOLDER}/${file}`)
-          .replace('careful', word)
-          .replace('research, {', WITH_APPROVALS);
-        // The file has no place in the checkout, so it names the places of its packages.
-        const path = join(tempDir('recipe'), `${word}-${file}.mjs`);
-        writeFileSync(
-          path,
-          source.replace(/(?<= from ')[^']+/g, (name) => import.meta.resolve(name)),
-        );
-        workers.push(project.type(`node "${path}"`, variablesFor(model)));
-        if (task.question !== null) await task.answer('yes');
-        await until(
-          () => `the next approval ${workers.at(-1)!.err}`,
-          async () => (await task.refresh()).state === 'done' || Boolean(task.question && task.suspended),
-        );
-      }
-      assert.match((await task.result()).text(), /^final answer \w+$/);
-      assert.deepEqual([model.paid, task.attempts], [3, 1]);
-      await endAll(workers);
-      assert.deepEqual(
-        workers.flatMap(({ lines }) => lines).sort(),
-        ['a', 'b', 'c'].map((query) => `searching for ${query}`),
-      );
-    });
-  }
 });

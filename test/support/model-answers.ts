@@ -157,11 +157,83 @@ function gemini({ model, tool: name, calls, text }: Turn): Answer {
   };
 }
 
-/** By the end of the path. */
+/** Google's Interactions API. */
+function interactions({ model, tool: name, calls, text }: Turn): Answer {
+  const steps = text
+    ? [{ type: 'model_output', content: [{ type: 'text', text }] }]
+    : calls.map((input) => ({ type: 'function_call', id: id('call_'), name, arguments: input }));
+  const usage = {
+    total_input_tokens: 100,
+    total_cached_tokens: 60,
+    total_output_tokens: 15,
+    total_thought_tokens: 5,
+    total_tokens: 120,
+  };
+  const begun = { id: id('v1_'), object: 'interaction', model, status: 'in_progress' };
+  const ended = { ...begun, status: text ? 'completed' : 'requires_action', usage };
+  const deltasOf = (index: number) =>
+    text
+      ? wordsOf(text).map((word) => ({ type: 'text', text: word }))
+      : [{ type: 'arguments_delta', arguments: JSON.stringify(calls[index]) }];
+  return {
+    whole: { ...ended, steps },
+    head: [
+      { event_type: 'interaction.created', interaction: begun },
+      ...steps.flatMap((step, index) => [
+        { event_type: 'step.start', index, step: text ? { type: step.type } : { ...step, arguments: {} } },
+        ...deltasOf(index).map((delta) => ({ event_type: 'step.delta', index, delta })),
+        { event_type: 'step.stop', index },
+      ]),
+    ],
+    tail: [{ event_type: 'interaction.completed', interaction: ended }, '[DONE]'],
+  };
+}
+
+/** The gateway of the AI SDK. Its answers do not name the model. */
+function gateway({ tool: toolName, calls, text }: Turn): Answer {
+  const toolCalls = calls.map((input) => ({
+    type: 'tool-call',
+    toolCallId: id('call_'),
+    toolName,
+    input: JSON.stringify(input),
+  }));
+  const end = {
+    finishReason: { unified: text ? 'stop' : 'tool-calls' },
+    usage: {
+      inputTokens: { total: 100, noCache: 40, cacheRead: 60, cacheWrite: 0 },
+      outputTokens: { total: 20, text: 15, reasoning: 5 },
+    },
+  };
+  const block = (kind: string, id: string, deltas: string[], start = {}) => [
+    { type: `${kind}-start`, id, ...start },
+    ...deltas.map((delta) => ({ type: `${kind}-delta`, id, delta })),
+    { type: `${kind}-end`, id },
+  ];
+  return {
+    whole: { content: text ? [{ type: 'text', text }] : toolCalls, ...end, warnings: [] },
+    head: [
+      { type: 'stream-start', warnings: [] },
+      ...(text ? block('text', id('text_'), wordsOf(text)) : []),
+      ...toolCalls.flatMap((call) => [
+        ...block('tool-input', call.toolCallId, [call.input], { toolName }),
+        call,
+      ]),
+    ],
+    tail: [{ type: 'finish', ...end }],
+  };
+}
+
+/** By the end of the path. The dashboard shows the text and the tool calls of these. */
 export const FORMATS: Record<string, (turn: Turn) => Answer> = {
   '/chat/completions': chat,
   '/responses': responses,
   '/messages': anthropic,
   ':generateContent': gemini,
   ':streamGenerateContent': gemini,
+};
+
+export const ALL_FORMATS: typeof FORMATS = {
+  ...FORMATS,
+  '/interactions': interactions,
+  '/language-model': gateway,
 };

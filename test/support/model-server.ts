@@ -1,8 +1,9 @@
 /**
- * A mock model on loopback. It speaks OpenAI (chat, responses), Anthropic and Gemini, streamed or not.
+ * A mock model on loopback. It speaks the formats of `model-answers.ts`, streamed or not.
  *
  * A request with tools gets a loop of three turns: calls of its first tool with "a" and "b", a call with "c", and the
  * text "final answer <random>". A request without tools gets that text at once. Each answer uses 100 + 20 tokens.
+ * A request may name an earlier answer instead of repeating its conversation.
  *
  * The first part of a path names an account, so a client's base URL is `<url>/<account>/v1`. As a program it prints its
  * URL. `POST /<account>/control` with a `Control` steers an account, and both that and a GET return its `Counts`.
@@ -14,7 +15,7 @@ import type { AddressInfo } from 'node:net';
 import { text as textOf } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
-import { type Answer, FORMATS } from './model-answers.js';
+import { ALL_FORMATS, type Answer } from './model-answers.js';
 
 /**
  * - `cut`, `reset`, `error`: the answer ends early, loses its connection, or ends with an error event.
@@ -47,12 +48,37 @@ export interface Counts {
 
 export type Account = Required<Control> & Counts & { readonly url: string };
 
+/** A conversation that the provider keeps, up to one of its answers. */
+interface Thread {
+  readonly tool: Tool | null;
+  readonly results: number;
+  isContinued: boolean;
+}
+
+interface Tool {
+  readonly name: string;
+  readonly parameter: string;
+}
+
 const JSON_TYPE = { 'content-type': 'application/json' };
-const TOOL_RESULT = /"role":"tool"|"type":"(function_call_output|tool_result)"|"functionResponse":/g;
+/** The gateway puts several results into one message of the role "tool". */
+const TOOL_RESULT =
+  /"role":"tool"(?!,"content":\[)|"type":"(function_call_output|function_result|tool[-_]result)"|"functionResponse":/g;
+const GATEWAY_STREAMS = 'ai-language-model-streaming';
 const ERROR = { type: 'error', error: { type: 'overloaded_error', message: 'Overloaded' } };
+const CONTINUED = {
+  type: 'error',
+  error: {
+    type: 'invalid_request_error',
+    message: 'Another request has continued from this message.',
+    details: { error_code: 'thread_already_continued' },
+  },
+};
 
 export class ModelServer {
   readonly #accounts = new Map<string, Account>();
+  /** By the id of the answer. */
+  readonly #threads = new Map<string, Thread>();
   readonly #server = createServer((req, res) => void this.#serve(req, res).catch(() => res.destroy()));
 
   static async start(): Promise<ModelServer> {
@@ -95,25 +121,34 @@ export class ModelServer {
         .writeHead(200, JSON_TYPE)
         .end(JSON.stringify({ object: 'list', data, usage: { prompt_tokens: 2 } }));
     }
-    const format = Object.keys(FORMATS).find((end) => path.endsWith(end));
+    const format = Object.keys(ALL_FORMATS).find((end) => path.endsWith(end));
     if (format === undefined) return res.writeHead(404).end();
 
-    const tool = firstTool(request);
-    const results = JSON.stringify(request).match(TOOL_RESULT)?.length ?? 0;
+    const earlier = this.#threads.get(
+      request.previous_response_id ?? request.previous_interaction_id ?? request.thread?.previous_message_id,
+    );
+    // Anthropic's threads do not branch, so a client must begin a new one if its request got no answer.
+    if (request.thread && earlier?.isContinued)
+      return res.writeHead(400, JSON_TYPE).end(JSON.stringify(CONTINUED));
+    if (earlier) earlier.isContinued = true;
+    const tool = firstTool(request) ?? earlier?.tool ?? null;
+    const results = (earlier?.results ?? 0) + (JSON.stringify(request).match(TOOL_RESULT)?.length ?? 0);
     const turn = results === 0 ? 1 : results < 3 ? 2 : 3;
     await holdWhile(() => account.hold === turn, account, res);
     if (res.destroyed) return;
     account.paid++;
     if (fault === 'unknown') return res.writeHead(200, JSON_TYPE).end('{"unknown":"format"}');
     const calls = tool ? [['a', 'b'], ['c'], []][turn - 1].map((value) => ({ [tool.parameter]: value })) : [];
-    const answer = FORMATS[format]({
+    const answer = ALL_FORMATS[format]({
       model: request.model ?? /([^/]+):\w+$/.exec(path)?.[1],
       tool: tool?.name ?? '',
       calls,
       text: calls.length > 0 ? null : `final answer ${randomUUID().slice(0, 8)}`,
       includesUsage: request.stream_options?.include_usage === true,
     });
-    if (request.stream || searchParams.get('alt') === 'sse') return stream(answer, fault, account, res);
+    if ('id' in answer.whole) this.#threads.set(`${answer.whole.id}`, { tool, results, isContinued: false });
+    if (request.stream || searchParams.get('alt') === 'sse' || req.headers[GATEWAY_STREAMS] === 'true')
+      return stream(answer, fault, account, res);
     const whole = format === ':streamGenerateContent' ? [...answer.head, ...answer.tail] : answer.whole;
     const body = gzipSync(JSON.stringify(fault === 'error' ? ERROR : whole));
     res.writeHead(200, {
@@ -129,10 +164,10 @@ export class ModelServer {
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: each vendor declares tools in another shape
-function firstTool({ tools }: any): { name: string; parameter: string } | null {
+function firstTool({ tools }: any): Tool | null {
   if (!tools?.length) return null;
   const tool = tools[0].function ?? tools[0].functionDeclarations?.[0] ?? tools[0];
-  const schema = tool.parameters ?? tool.input_schema ?? tool.parametersJsonSchema;
+  const schema = tool.parameters ?? tool.input_schema ?? tool.inputSchema ?? tool.parametersJsonSchema;
   return { name: tool.name, parameter: Object.keys(schema?.properties ?? {})[0] ?? 'what' };
 }
 
