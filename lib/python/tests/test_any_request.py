@@ -208,10 +208,14 @@ async def test_a_named_conversation_goes_on_after_an_edit(deploy, follow):
     assert await deploy(play) == [["c1", "c2", "c3"]] * 2
 
 
-def passed_of(events, holding="unknown"):
-    """After each event of a stream: how many of them the caller may have."""
+def parser_of(holding):
     request = read_request(httpx.Request("POST", "/responses", json=CHAT))
-    parser, stream, passed = AnswerParser(request, "text/event-stream", holding), b"", []
+    return AnswerParser(request, "text/event-stream", holding)
+
+
+def passed_by(parser, events):
+    """After each event of a stream: how many of them the caller may have."""
+    stream, passed = b"", []
     for event in events:
         parser.feed(part := f"data: {json.dumps(event)}\n\n".encode(), 10_000)
         stream += part
@@ -232,8 +236,53 @@ def passed_of(events, holding="unknown"):
 def test_only_an_item_that_the_client_acts_on_holds_back_later_text(item, passed):
     added = {"type": "response.output_item.added", "item": item}
     text = {"type": "response.output_text.delta", "delta": "So."}
-    assert passed_of([{"type": "response.created"}, added, text]) == passed
+    assert passed_by(parser_of("unknown"), [{"type": "response.created"}, added, text]) == passed
 
 
 def test_a_stream_of_unknown_format_is_held_back_only_outside_steps():
-    assert (passed_of([{"a": 1}] * 2), passed_of([{"a": 1}] * 2, "tools")) == ([0, 0], [1, 2])
+    assert passed_by(parser_of("unknown"), [{"a": 1}] * 2) == [0, 0]
+    assert passed_by(parser_of("tools"), [{"a": 1}] * 2) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("path", "events"),
+    [
+        (
+            "/v4/ai/language-model",
+            [
+                {"type": "stream-start"},
+                {"type": "text-delta", "delta": "So."},
+                {"type": "tool-call"},
+                {
+                    "type": "finish",
+                    "usage": {"inputTokens": {"total": 9, "cacheRead": 4}, "outputTokens": {"total": 5}},
+                },
+            ],
+        ),
+        (
+            "/v1beta/interactions",
+            [
+                {"event_type": "interaction.created"},
+                {"event_type": "step.delta", "delta": {"text": "So."}},
+                {"event_type": "step.start", "step": {"type": "function_call"}},
+                {
+                    "event_type": "interaction.completed",
+                    "interaction": {
+                        "usage": {"total_input_tokens": 9, "total_cached_tokens": 4, "total_output_tokens": 5}
+                    },
+                },
+            ],
+        ),
+    ],
+    ids=["gateway", "interactions"],
+)
+def test_a_newer_api_streams_its_text_and_has_exact_counts(path, events):
+    request = httpx.Request("POST", path, json={"input": ""}, headers={"ai-language-model-id": "m"})
+    parser = AnswerParser(read_request(request), "text/event-stream", "unknown")
+    assert passed_by(parser, events) == [1, 2, 2, 2]
+    assert parser.usage() == {"model": "m", "input": 9, "output": 5, "cached": 4}
+
+
+async def test_a_handler_adds_cached_and_reasoning_tokens_of_its_own(run):
+    record, _ = await run(lambda task: task.add_usage("own", input=9, output=5, cached=4, reasoning=2))
+    assert record.usage.models == {"own": flowbus.ModelUsage(1, 9, 5, 0, cached=4, reasoning=2)}
