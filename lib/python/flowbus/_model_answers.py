@@ -199,7 +199,13 @@ class AnswerStore:
                 return False
             talk.anchors.discard(call.anchor)  # A client repeats a request that has failed.
             return True
-        if (is_edit or tried) and not await failures.keeps_answer(found.n, is_of_earlier_try=tried):
+        # `keeps_answer` pauses, which a long conversation cannot afford in each of its turns.
+        is_settled = (
+            is_edit and self._outcomes.goes_on_after(then) and self._durable.guard.action_behind(found.n)
+        )
+        if (tried or (is_edit and not is_settled)) and not await failures.keeps_answer(
+            found.n, is_of_earlier_try=tried
+        ):
             return False
         talk.has_edit |= is_edit and call.origin.name is not None
         return True

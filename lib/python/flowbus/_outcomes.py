@@ -118,6 +118,10 @@ class Outcomes:
                 return one
         return None
 
+    def goes_on_after(self, then: Origin) -> bool:
+        """Whether an earlier run has made a further request in the conversation."""
+        return next(reversed(self._turns[_key_of(then)]), -1) > then.position
+
     def equal_to(self, names: Sequence[str], now: Origin) -> Outcome | None:
         """The outcome of an equal request. It may be the own outcome of a request that is yet to come."""
         readable = list(self._readable_by(now))

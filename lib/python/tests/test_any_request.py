@@ -11,6 +11,7 @@ from test_durable import DURABLE, answer
 import flowbus
 from flowbus import Budget, FlowbusError, _other_requests, capability
 from flowbus._answer_parser import AnswerParser
+from flowbus._failures import Failures
 from flowbus._paid_request import read_request
 
 CHAT = {"model": "m", "messages": [{"role": "user", "content": "Otters."}]}
@@ -206,6 +207,28 @@ async def test_a_named_conversation_goes_on_after_an_edit(deploy, follow):
         return ids
 
     assert await deploy(play) == [["c1", "c2", "c3"]] * 2
+
+
+async def test_a_retry_with_an_edit_weighs_only_the_last_answer_of_a_conversation(url, name, monkeypatch):
+    """Each such decision pauses."""
+    server, weighed, keeps_answer = Server(completion), [], Failures.keeps_answer
+    monkeypatch.setattr(
+        Failures,
+        "keeps_answer",
+        lambda *args, **kwargs: weighed.append(args) or keeps_answer(*args, **kwargs),
+    )
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            for turn in range(5):
+                fields = CHAT | {"system": task.attempt, "previous_id": turn}
+                await server.client(task, name="desk").post("/messages", json=fields)
+                await task.tool("build", turn, int)
+            assert task.attempt > 1
+
+        await (await bus.task(capability(name), retry=True)).result()
+    assert (len(server.requests), len(weighed)) == (5, 1)
 
 
 def parser_of(holding):
