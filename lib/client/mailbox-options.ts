@@ -29,7 +29,7 @@ export interface BreakerOptions {
   window?: number | undefined;
   /**
    * How long the breaker stays open, 100 to 3,600,000 ms. The time grows up to fourfold while the consumer
-   * keeps failing. Default: the broker's setting.
+   * keeps failing beside a healthy one. Default: the broker's setting.
    */
   coolDown?: number | undefined;
   /**

@@ -199,7 +199,7 @@ const SETTINGS = {
   breakerCoolDown: setting(
     kind.duration(100, 60 * MINUTE),
     5 * SECOND,
-    'how long an open breaker withholds messages before it tries one; doubles while the tries fail, up to 4 times this value',
+    'how long an open breaker withholds messages before it tries one; doubles while the tries fail beside a healthy consumer, up to 4 times this value',
   ),
   laneWeights: setting<readonly number[]>(
     kind.weights(1000),

@@ -1,15 +1,34 @@
 /**
- * Old and new code run side by side during a deploy. So a replay that diverges on one worker, or an input that does not
- * fit its schema, fails the task only when all connected workers have refused it. mailbox-queue/refusals.ts routes the job.
+ * Old and new code run side by side during a deploy. So a replay that diverges on one worker, a handler that cannot replay,
+ * or an input that does not fit its schema, fails the task only when all connected workers have refused it.
+ * mailbox-queue/refusals.ts routes the job.
  */
 
 import type { StepCall } from '../../lib/wire/calls/tasks.js';
-import { isStop, isStopAbove } from '../../lib/wire/stops.js';
+import { isStop, isStopAbove, STOP_PREFIX } from '../../lib/wire/stops.js';
+import { isCleanUp } from '../../lib/wire/task.js';
+import type { Mark } from '../marks/mark.js';
 import { dueAt } from './life.js';
 import { jsonBody } from './messages.js';
 import { restartAge } from './settling.js';
 import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
+
+/** Whether a durable handler has stored checkpoints, whose work a plain handler would repeat. */
+export function needsReplay({ steps: { all, freshRetry }, writes }: Task): boolean {
+  const isOfHandler = ({ checkpoint, from = '' }: Pick<Mark, 'checkpoint' | 'from'>): boolean =>
+    checkpoint !== undefined && !isCleanUp({ checkpoint, from });
+  // The job of a retry goes out before that step is safe.
+  const unsafe = writes.findLast(({ mark }) => mark.fresh || isOfHandler(mark));
+  if (unsafe !== undefined) return !unsafe.mark.fresh;
+  return all.some((step) => step.n > freshRetry && isOfHandler(step));
+}
+
+/** The step that follows the `begin` of a plain worker for such a task. */
+export function refusalOfPlainWorker(worker: string, begin: StepCall): StepCall {
+  const message = `${STOP_PREFIX}The task has checkpoints, but the handler of ${worker} is not durable, and would repeat their work. Deploy the durable handler, and retry the task. Or start over with a fresh retry.`;
+  return { ...begin, kind: 'failed', failure: { cause: 'error', message }, final: true };
+}
 
 /** Ends the run with another step than the worker's `failed`, and returns true, if another worker can try the task. */
 export function passesToOtherWorker(

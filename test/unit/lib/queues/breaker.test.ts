@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { Breaker, type BreakerPolicy } from '../../../../lib/queues/breaker.js';
+import { Breaker, type BreakerPolicy, LONG_TRIAL, SHORT_TRIAL } from '../../../../lib/queues/breaker.js';
 import type { BreakerReason } from '../../../../lib/wire/control.js';
 
 const POLICY: BreakerPolicy = { failures: 3, window: 1000, coolDown: 100, slowAck: 0 };
@@ -9,12 +9,15 @@ const POLICY: BreakerPolicy = { failures: 3, window: 1000, coolDown: 100, slowAc
 class Rig {
   now = 0;
   offset = 0;
+  hasHealthyPeer = true;
   readonly said: string[] = [];
   readonly breaker: Breaker;
 
   constructor(policy: Partial<BreakerPolicy> = {}) {
-    this.breaker = new Breaker({ ...POLICY, ...policy }, (reason) =>
-      this.said.push(`${this.breaker.state}: ${reason}`),
+    this.breaker = new Breaker(
+      { ...POLICY, ...policy },
+      (reason) => this.said.push(`${this.breaker.state}: ${reason}`),
+      () => this.hasHealthyPeer,
     );
   }
 
@@ -23,6 +26,30 @@ class Rig {
     if (!this.breaker.admits(this.now)) return null;
     this.breaker.gave(++this.offset);
     return this.offset;
+  }
+
+  /** Waits out the cool-down, and returns the probe. */
+  probe(): number {
+    this.now = this.breaker.until;
+    return this.give()!;
+  }
+
+  /** The probe stores `results`, and runs on. Returns the milliseconds after which it has closed the breaker, or else `most`. */
+  run(probe: number, results = 0, most = 3_600_000): number {
+    for (let i = 0; i < results; i++) this.breaker.advanced(probe);
+    let ms = 0;
+    for (; ms < most && this.breaker.state !== 'closed'; ms += 1000) this.breaker.ran(probe, 1000);
+    return ms;
+  }
+
+  /** A probe stores `results`, and fails after `ms`. Returns whether it had closed the breaker. */
+  failSlowly(results: number, ms: number): boolean {
+    const probe = this.probe();
+    this.breaker.ran(probe, ms - this.run(probe, results, ms));
+    const wasClosed = this.breaker.state === 'closed';
+    this.breaker.failed(probe, 'nack', true, this.now);
+    assert.equal(this.breaker.state, 'open');
+    return wasClosed;
   }
 
   succeed(times = 1): void {
@@ -86,6 +113,68 @@ describe('Breaker', () => {
     rig.succeed();
     rig.fail(3);
     assert.equal(rig.breaker.coolDown, 100);
+  });
+
+  describe('with probes that take long', () => {
+    function opened(hasHealthyPeer: boolean): Rig {
+      const rig = Object.assign(new Rig({ window: 300_000 }), { hasHealthyPeer });
+      rig.fail(3);
+      return rig;
+    }
+
+    for (const [hasHealthyPeer, results, ms] of [
+      [false, 0, SHORT_TRIAL],
+      [true, 0, LONG_TRIAL],
+      [true, 1, LONG_TRIAL],
+      [true, 2, SHORT_TRIAL],
+    ] as const)
+      it(`closes after ${ms} ms and ${results} results, ${hasHealthyPeer ? 'beside a healthy consumer' : 'alone'}`, () => {
+        const rig = opened(hasHealthyPeer);
+        assert.equal(rig.run(rig.probe(), results), ms);
+      });
+
+    it('is back in seconds after a long outage of slow failures, even if another consumer is back first', () => {
+      for (const isSecond of [false, true]) {
+        const rig = opened(false);
+        for (let i = 0; i < 20; i++) rig.failSlowly(5, 60_000);
+        rig.hasHealthyPeer = isSecond;
+        assert.deepEqual([rig.breaker.coolDown, rig.run(rig.probe())], [POLICY.coolDown, LONG_TRIAL]);
+      }
+    });
+
+    it('never closes for probes that store a result and then fail', () => {
+      const rig = opened(true);
+      for (let i = 0; i < 20; i++) assert.ok(!rig.failSlowly(1, 5000));
+    });
+
+    it('is misled only once by probes that get far and then fail, and closes for one that gets further', () => {
+      const rig = opened(true);
+      const closings = [1, 2, 3].map(() => rig.failSlowly(20, 60_000));
+      assert.deepEqual([closings, rig.breaker.coolDown], [[true, false, false], 4 * POLICY.coolDown]);
+      assert.equal(rig.run(rig.probe(), 21), SHORT_TRIAL);
+    });
+
+    it('adds up probes that end without a verdict', () => {
+      const rig = opened(false);
+      for (const state of ['half-open', 'closed']) {
+        const probe = rig.probe();
+        rig.breaker.ran(probe, SHORT_TRIAL / 2);
+        rig.breaker.released(probe);
+        assert.equal(rig.breaker.state, state);
+      }
+    });
+
+    it('counts a failure of the probe like any other after an ack, or after a result beyond the window', () => {
+      for (const isAcked of [true, false]) {
+        const rig = opened(true);
+        const probe = rig.probe();
+        rig.breaker.ran(probe, isAcked ? LONG_TRIAL : 300_001);
+        if (isAcked) rig.succeed();
+        else rig.breaker.advanced(probe);
+        rig.breaker.failed(probe, 'nack', false, rig.now);
+        assert.equal(rig.breaker.state, 'closed');
+      }
+    });
   });
 
   it('takes another probe when the first was taken back', () => {

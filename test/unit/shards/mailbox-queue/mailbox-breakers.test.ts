@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { SHORT_TRIAL } from '../../../../lib/queues/breaker.js';
 import type { Consumer } from '../../../../shards/mailbox-queue/consumer.js';
 import { EntryState, type MailboxEntry } from '../../../../shards/mailbox-queue/mailbox-entry.js';
 import { TICK } from '../../../../shards/queues/timing-wheel.js';
@@ -110,6 +111,27 @@ describe('Mailbox, with circuit breakers', () => {
     const [probe] = [...rig.mailbox.entries()].filter(({ state }) => state === EntryState.leased);
     rig.mailbox.ack(sick, probe.offset, rig.now);
     for (let i = 0; i < 9; i++) assert.equal(rig.feed(), sick);
+  });
+
+  it('resumes while its probe is still being renewed, and takes a peer that keeps failing for no healthy one', () => {
+    const { rig, sick } = breakBy((rig, consumer, offset) =>
+      rig.mailbox.nack(consumer, offset, '', rig.now, rig.wall),
+    );
+    const peer = rig.consumer(1, true);
+    for (const isHealthy of [true, false]) {
+      rig.mailbox.nack(peer, rig.take(peer)!, '', rig.now, rig.wall);
+      assert.deepEqual([peer.breaker.state, rig.mailbox.hasHealthyPeer(sick)], ['closed', isHealthy]);
+    }
+    rig.pass(POLICY.breaker.coolDown);
+    assert.ok(sick.mayTake(rig.now));
+    const probe = rig.take(sick)!;
+    const { dues } = rig;
+    for (const state of ['half-open', 'closed']) {
+      rig.now += SHORT_TRIAL / 2;
+      rig.mailbox.renew(sick, probe, rig.now);
+      assert.equal(sick.breaker.state, state);
+    }
+    assert.equal(rig.dues, dues + 1);
   });
 
   it('probes with a message that has not failed yet', () => {

@@ -91,8 +91,9 @@ export class Rig {
 
   /** `breaks`: its breaker works; otherwise it stays closed. */
   consumer(prefetch = 10, breaks = false, name = 'c'): Consumer {
-    const breaker = breaks ? new Breaker(this.mailbox.policy.breaker) : undefined;
-    const consumer = new Consumer(++this.serial, name, prefetch, breaker);
+    const hasHealthyPeer = (): boolean => this.mailbox.hasHealthyPeer(consumer);
+    const breaker = breaks ? new Breaker(this.mailbox.policy.breaker, undefined, hasHealthyPeer) : undefined;
+    const consumer: Consumer = new Consumer(++this.serial, name, prefetch, breaker);
     this.mailbox.attach(consumer, this.wall);
     return consumer;
   }
