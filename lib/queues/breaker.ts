@@ -43,7 +43,7 @@ export const SHORT_TRIAL = 2000;
 /** A probe without results runs at least this long (ms) beside a healthy consumer, and otherwise at most this long. */
 export const LONG_TRIAL = 6000;
 
-/** What the probes have shown since the consumer's last ack. */
+/** The record of the probes since the consumer's last ack. */
 class Trial {
   /** The offset of the probe, or 0. */
   probe = 0;
@@ -62,7 +62,7 @@ class Trial {
     this.ms = this.results = 0;
   }
 
-  /** What fails in an outage raises no bar for the time after it, when another consumer may recover first. */
+  /** Failures in an outage must not raise the bar, because another consumer may be the first to recover from it. */
   fail(hasHealthyPeer: boolean): void {
     this.failedProbes++;
     this.#failedMs = Math.min(Math.max(this.#failedMs, this.ms), hasHealthyPeer ? Infinity : LONG_TRIAL / 2);

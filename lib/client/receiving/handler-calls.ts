@@ -81,6 +81,11 @@ export class HandlerCalls implements HandlerSlot {
     return true;
   }
 
+  failedTask(name: string, cause: unknown): void {
+    const text = `An attempt of the task ${name} failed: ${masked(describe(cause))}`;
+    this.events.error(new FlowbusError('HANDLER_FAILED', text, { cause }));
+  }
+
   failed({ topic, from }: Message, cause: unknown): void {
     const text = `A message handler threw on a message on ${topic} from ${from}: ${masked(describe(cause))}`;
     this.events.error(new FlowbusError('HANDLER_FAILED', text, { cause }));

@@ -302,8 +302,16 @@ class Attempt(Scope):
             if self._pauses == 0:
                 self._run_clock()
 
+    async def store_checkpoint(self, step: Event, content: Content) -> Event:
+        """The timeout counts anew from its end. The wait, as in a failover, is not the handler's time."""
+        with self.without_clock():
+            answer = await self.writer.step(step, content)
+            self._time_left = self._place.timeout
+        return answer
+
     def _time_out(self) -> None:
-        problem = f"The handler has not ended within its timeout of {self._place.timeout:g} s."
+        what = "neither ended nor stored a checkpoint" if self.durable else "not ended"
+        problem = f"The handler has {what} within its timeout of {self._place.timeout:g} s."
         failure = {"cause": "timeout", "message": problem}
         self.stop(FlowbusError("TIMEOUT", problem), {"kind": "failed", "failure": failure})
 
@@ -513,7 +521,11 @@ class Attempt(Scope):
             self._waits -= 1
 
     def __str__(self) -> str:
-        return f"the task {self.record['id']}" if self.record else f"the job {self.job.event['offset']}"
+        if not self.record:
+            return f"the job {self.job.event['offset']}"
+        # The id of a subtask is unique only below its parent, so an operator needs the address.
+        address = f" ({self.record['address']})" if self.record["parent"] else ""
+        return f"the task {self.record['id']}{address}"
 
 
 def failed_step(error: Exception, keys: Keyring) -> Event:

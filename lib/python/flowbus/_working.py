@@ -148,7 +148,8 @@ def work(
         capability: The agent claims it. Without one, the function gets the tasks for the agent's id.
             If `flowbus.capability` has declared its input, a misfit fails the task without a retry.
         concurrency: How many handlers run at a time. Default 1.
-        timeout: Seconds for each attempt, or None for no limit. Waits for answers and subtasks do not count.
+        timeout: Seconds for each attempt, or None for no limit. For a durable handler they count from its
+            last checkpoint. Waits for answers and subtasks do not count.
         durable: The handler can use `step` and `sleep`, keeps its answers, and leaves the worker while it
             only waits. After a crash or a suspension it runs again from its first line. So put all that is
             slow, random or has effects into steps.
