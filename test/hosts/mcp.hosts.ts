@@ -1,6 +1,7 @@
 /** Gemini CLI, Codex and Claude Code as hosts of `flowbus mcp`. Each has just the settings that `--config` prints. */
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import type { RunningNode } from '../../shards/processes/primary.js';
 import { startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
@@ -33,7 +34,7 @@ describe('Gemini CLI, Codex and Claude Code, as hosts of flowbus mcp', () => {
     name: keyof typeof HOSTS,
     flags: string[],
     script: Script,
-    token?: string,
+    { token, args = [] }: { token?: string; args?: string[] } = {},
   ): Promise<string> {
     const model = await Model.start();
     models.push(model);
@@ -42,7 +43,10 @@ describe('Gemini CLI, Codex and Claude Code, as hosts of flowbus mcp', () => {
     const host = make(model);
     const env = { ...host.env, FLOWBUS_TOKEN: token };
     host.configure(await configOf([name, ...flags], { ...env, FLOWBUS_URL: node.url }));
-    const window = run([...host.command, ...headless, 'Work with the other agent.'], { ...host, env });
+    const window = run([...host.command, ...args, ...headless, 'Work with the other agent.'], {
+      ...host,
+      env,
+    });
     runs.push(window);
     assert.equal(await window.exit(), 0, window.err);
     return window.out.trim();
@@ -77,8 +81,8 @@ describe('Gemini CLI, Codex and Claude Code, as hosts of flowbus mcp', () => {
       turn.say(JSON.stringify(result));
     };
     const [ofAnn, ofBob] = await Promise.all([
-      play('gemini', [], ann, await tokenFor('ann')),
-      play('codex', ['--capability', 'shout'], bob, await tokenFor('bob')),
+      play('gemini', [], ann, { token: await tokenFor('ann') }),
+      play('codex', ['--capability', 'shout'], bob, { token: await tokenFor('bob') }),
     ]);
     assert.equal(ofBob, JSON.stringify({ from: 'ann', text: '36 characters' }));
     assert.deepEqual(JSON.parse(ofAnn), {
@@ -86,6 +90,16 @@ describe('Gemini CLI, Codex and Claude Code, as hosts of flowbus mcp', () => {
       result: { from: 'bob', text: word.toUpperCase() + ending },
       message: { from: 'bob', text: 'Thanks for 36 characters.' },
     });
+  });
+
+  it('keeps Claude Code on a revision of MCP that has channels', async () => {
+    node = await startBroker({ shards: 1, dataDir: tempDir('data') });
+    const log = `${tempDir('log')}/debug`;
+    const args = ['--debug-file', log];
+    const script: Script = async (turn) => turn.say(await turn.call('list_agents'));
+    assert.match(await play('claude', [], script, { args }), /You are "/);
+    // Waking itself cannot be tested: without its vendor's servers, Claude Code turns channels off.
+    assert.match(readFileSync(log, 'utf8'), /"negotiatedProtocolVersion":"2025-/);
   });
 
   for (const coder of ['codex', 'claude'] as const)

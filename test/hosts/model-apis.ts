@@ -11,7 +11,7 @@ export interface Tool {
 export interface Input {
   prompts: string[];
   tools: Tool[];
-  /** The result of a tool, if the request ends with one. */
+  /** The result of a tool, unless a prompt follows it. Items of any other kind are passed over. */
   result: string | undefined;
 }
 
@@ -48,7 +48,10 @@ export const GEMINI: Api = {
   path: ':streamGenerateContent',
   read(body) {
     const { contents, tools = [] } = body as GeminiRequest;
-    const result = contents.at(-1)?.parts.at(-1)?.functionResponse?.response;
+    const last = contents
+      .flatMap(({ parts }) => parts)
+      .findLast((part) => part.functionResponse ?? part.text);
+    const result = last?.functionResponse?.response;
     return {
       prompts: contents
         .flatMap(({ role, parts }) => (role === 'user' ? parts : []))
@@ -83,7 +86,7 @@ export const RESPONSES: Api = {
   read(body) {
     const { model, input, tools } = body as ResponsesRequest;
     if (model !== 'mock') return undefined;
-    const result = input.at(-1)?.output;
+    const result = input.findLast(({ role, output }) => role === 'user' || output !== undefined)?.output;
     return {
       prompts: input.flatMap(({ role, content = [] }) => (role === 'user' ? textOf(content) : [])),
       tools: tools.flatMap(
@@ -126,7 +129,11 @@ export const MESSAGES: Api = {
     const said = messages
       .filter(({ role }) => role === 'user')
       .map(({ content }) => (typeof content === 'string' ? [{ type: 'text', text: content }] : content));
-    const last = said.at(-1)?.findLast(({ text }) => !text?.startsWith('<system-reminder>'));
+    const last = said
+      .flat()
+      .findLast(
+        ({ type, text }) => type === 'tool_result' || text?.startsWith('<system-reminder>') === false,
+      );
     const result = last && 'content' in last ? last.content : undefined;
     return {
       prompts: said.flat().flatMap(({ text }) => (text === undefined || text.startsWith('<') ? [] : text)),

@@ -11,7 +11,7 @@ import { assertIsolated } from './namespace.js';
 export const VERSIONS = {
   '@google/gemini-cli': '0.72.0',
   '@openai/codex': '0.177.3',
-  '@anthropic-ai/claude-code': '2.1.358',
+  '@anthropic-ai/claude-code': '2.1.361',
   '@agentclientprotocol/claude-agent-acp': '0.117.1',
   '@agentclientprotocol/codex-acp': '2.14.1',
   '@modelcontextprotocol/conformance': '0.2.0-alpha.12',

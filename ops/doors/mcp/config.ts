@@ -1,8 +1,9 @@
 /** `flowbus mcp --config`: what a host needs to start this server with the same options. */
-import { resolve } from 'node:path';
+import { isAbsolute, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { DEFAULT_URL } from '../../cli/options.js';
 import { ATTACHED } from '../join.js';
+import { launchOf } from './launch.js';
 import type { McpOptions } from './window.js';
 
 /** The path is relative to `dist/ops/doors/mcp/`, in a checkout as in an install. */
@@ -32,7 +33,7 @@ function argumentsOf(options: McpOptions): string[] {
   };
   const flags = Object.entries(single).flatMap(([name, value]) => (value ? [`--${name}=${value}`] : []));
   if (options.allowPlain) flags.push('--allow-plain');
-  return [PROGRAM, 'mcp', ...capability.map((name) => `--capability=${name}`), ...flags];
+  return ['mcp', ...capability.map((name) => `--capability=${name}`), ...flags];
 }
 
 /** Users often commit a host's settings. So the token passes from the host's environment, unless `printsToken`. */
@@ -41,15 +42,19 @@ export function configOf(
   options: McpOptions,
   printsToken: boolean,
 ): { text: string; advice: string } {
-  // A host's PATH may have another Node, or none.
-  const command = process.execPath;
-  const args = argumentsOf(options);
+  const [command, ...args] = [
+    ...launchOf(PROGRAM, process.execPath, process.env.PATH),
+    ...argumentsOf(options),
+  ];
   const url = options.url?.join(',') || DEFAULT_URL;
   const token = printsToken ? options.token : undefined;
   const aboutToken = token
     ? 'It holds your token: do not commit it'
     : `Set ${TOKEN} where you start the host`;
-  const advice = options.token ? `${WHERE[host]}. ${aboutToken}` : WHERE[host];
+  const aboutPath = `Start the host where "${command}" is on the PATH, with Node.js 26 or later`;
+  const advice = [WHERE[host], options.token && aboutToken, !isAbsolute(command) && aboutPath]
+    .filter(Boolean)
+    .join('. ');
   if (host === 'codex') {
     const lines = [
       // The file that this is appended to may not end its last line.

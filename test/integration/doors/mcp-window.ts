@@ -21,9 +21,9 @@ export class McpWindow {
   readonly client: Client;
   readonly transport: StdioClientTransport;
 
-  constructor({ command = process.execPath, args, env, cwd }: Launch, isModern = false) {
+  constructor({ command = process.execPath, args, env, cwd }: Launch, isModern = false, name = 'test') {
     this.client = new Client(
-      { name: 'test', version: '1' },
+      { name, version: '1' },
       { versionNegotiation: { mode: isModern ? 'auto' : 'legacy' } },
     );
     // `leftovers.ts` finds processes by TEST_RUN_PID.

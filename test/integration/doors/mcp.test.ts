@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Agent, Task } from '../../../lib/client/index.js';
 import { subtaskAsking } from '../../../ops/doors/agent-asking.js';
+import { launchOf } from '../../../ops/doors/mcp/launch.js';
 import { payloadOf } from '../../../ops/doors/tools.js';
 import type { RunningNode } from '../../../shards/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
@@ -16,6 +17,8 @@ import { FLOWBUS, labelled, McpWindow } from './mcp-window.js';
 
 const resultOf = async (task: Task): Promise<string> => (await task.result()).text();
 
+const { PATH } = process.env;
+
 describe('flowbus mcp (long)', () => {
   let node: RunningNode;
   let peer: Agent;
@@ -25,7 +28,7 @@ describe('flowbus mcp (long)', () => {
   const windows: McpWindow[] = [];
 
   async function config(...args: string[]): Promise<string> {
-    const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: 'from-the-shell' };
+    const env = { PATH, FLOWBUS_URL: node.url, FLOWBUS_TOKEN: 'from-the-shell' };
     return (await promisify(execFile)(process.execPath, [FLOWBUS, 'mcp', '--config', ...args], { env }))
       .stdout;
   }
@@ -47,7 +50,7 @@ describe('flowbus mcp (long)', () => {
       config('claude', '--capability', 'review', '--description', 'Reviews a change.'),
       first.open().then(() => first.call('list_agents')),
     ]);
-    second = new McpWindow({ ...JSON.parse(printed).mcpServers.flowbus, cwd });
+    second = new McpWindow({ ...JSON.parse(printed).mcpServers.flowbus, cwd }, true, 'claude-code');
     windows.push(second);
     await second.open();
     await second.call('list_agents');
@@ -64,7 +67,7 @@ describe('flowbus mcp (long)', () => {
     );
   });
 
-  it('offers ten tools in both protocol versions, and marks those that only read', async () => {
+  it('offers ten tools, marks those that only read, and keeps Claude Code on a revision with channels', async () => {
     assert.deepEqual(
       [first, second].map(({ client }) => client.getNegotiatedProtocolVersion()),
       ['2026-07-28', '2025-11-25'],
@@ -292,7 +295,7 @@ describe('flowbus mcp (long)', () => {
       codex,
     );
     assert.deepEqual(JSON.parse(gemini).mcpServers.flowbus, {
-      command: process.execPath,
+      command: launchOf(FLOWBUS, process.execPath, PATH)[0],
       args: [FLOWBUS, 'mcp', '--agent-id=tester'],
       env: { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: `\${FLOWBUS_TOKEN:-}` },
     });
