@@ -8,6 +8,8 @@
  *
  * Those parts look as in A2A 1.0: `{ text }`, `{ data }`, `{ url }` or `{ raw }` with base64. Each may have a
  * `filename`, a `mediaType` and `metadata`. So a worker reads and returns files without a library.
+ *
+ * With `role: 'ROLE_AGENT'` beside its parts, a worker's result is a message, which may stand in place of the task.
  */
 import type { Part } from '@a2a-js/sdk';
 import { z } from 'zod';
@@ -25,6 +27,7 @@ export interface Content {
 }
 
 const ANY_BYTES = 'application/octet-stream';
+const AGENT = 'ROLE_AGENT';
 
 const about = {
   filename: z.string().optional(),
@@ -33,6 +36,7 @@ const about = {
 };
 /** Strict, so that other data with a field `parts` stays data. */
 const Wrapped = z.strictObject({
+  role: z.literal(AGENT).optional(),
   parts: z.array(
     z.union([
       z.strictObject({ text: z.string(), ...about }),
@@ -64,20 +68,31 @@ export function payloadOfParts(parts: readonly Part[]): EncodedPayload {
 /** The empty result of a handler that returned nothing has no parts. */
 export function partsOfPayload({ encoding, payload }: Content): Part[] {
   const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.length);
-  if (encoding === 'text' || (encoding === 'json' && exceedsJsonLimits(bytes)))
-    return [textPart(bytes.toString())];
+  if (encoding === 'text') return [textPart(bytes.toString())];
   if (encoding !== 'json') {
     const content = { $case: 'raw', value: bytes } as const;
     return bytes.length === 0 ? [] : [{ content, filename: '', mediaType: ANY_BYTES, metadata: undefined }];
   }
-  let data: unknown;
-  try {
-    data = JSON.parse(bytes.toString());
-  } catch {
-    // The broker does not check that a payload fits its encoding.
-    return [textPart(bytes.toString())];
-  }
+  const data = dataIn(bytes);
+  if (data === undefined) return [textPart(bytes.toString())];
   return (Wrapped.safeParse(data).data?.parts ?? [{ data }]).map(partOf);
+}
+
+/** Whether a worker's result has the form of a message. */
+export function isMessage({ encoding, payload }: Content): boolean {
+  const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.length);
+  return (
+    encoding === 'json' && bytes.includes(AGENT) && Wrapped.safeParse(dataIn(bytes)).data?.role === AGENT
+  );
+}
+
+/** Undefined for JSON that is too deep or broken. The broker does not check that a payload fits its encoding. */
+function dataIn(bytes: Buffer): unknown {
+  try {
+    return exceedsJsonLimits(bytes) ? undefined : JSON.parse(bytes.toString());
+  } catch {
+    return undefined;
+  }
 }
 
 function json(value: unknown): EncodedPayload {

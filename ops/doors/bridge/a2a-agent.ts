@@ -24,6 +24,7 @@ import {
   type TaskRecord,
 } from '../../../lib/wire/task.js';
 import { payloadOfParts, QUESTION_KEY } from '../a2a-parts.js';
+import { checkMediaTypes } from './a2a-card.js';
 import { latestChanges } from './a2a-order.js';
 import { contextOf, type HistoryOptions, STATES, TaskView } from './a2a-view.js';
 import type { Caller, Standing } from './caller.js';
@@ -57,11 +58,15 @@ export class A2aAgent {
     this.#capability = capability;
   }
 
-  async send(request: SendMessageRequest): Promise<Task> {
+  async send(request: SendMessageRequest): Promise<Task | Message> {
     const history = historyOptionsOf(request.configuration, request.message);
     const taken = await this.#take(request);
     const waits = taken.step === null && !request.configuration?.returnImmediately;
-    return this.#whole(waits ? await this.#caller.wait(taken.task.address) : taken, history);
+    const { task, step } = waits ? await this.#caller.wait(taken.task.address) : taken;
+    const view = new TaskView(this.#caller, task);
+    // A caller that knows the task expects to see it end.
+    const reply = request.message?.taskId ? null : await view.reply(step);
+    return reply ?? view.whole(step, history);
   }
 
   async *stream(request: SendMessageRequest): AsyncGenerator<StreamResponse, void, undefined> {
@@ -131,6 +136,7 @@ export class A2aAgent {
       const isNote = task.question === null && question === undefined;
       task = await this.#caller.change(task, isNote ? 'note' : 'answer', { id, question }, payload);
     } else {
+      await checkMediaTypes(this.#caller, this.#capability, message.parts);
       const give = (conversation: string | null): Promise<TaskRecord> =>
         this.#caller.give({ capability: this.#capability, id, conversation }, payload);
       // The caller will send the contextId that it gets. So the first task must have that conversation too.

@@ -1,5 +1,6 @@
-/** Makes the A2A card of a capability from the directory. */
-import { AgentCard } from '@a2a-js/sdk';
+/** Makes the A2A card of a capability from the directory, and holds messages to the media types that it names. */
+import { AgentCard, type Part } from '@a2a-js/sdk';
+import { ContentTypeNotSupportedError } from '@a2a-js/sdk/errors';
 import { FlowbusError } from '../../../lib/errors.js';
 import { capabilityAddress } from '../../../lib/topics/topic.js';
 import type { Offer } from '../../../lib/wire/offers.js';
@@ -8,6 +9,8 @@ import type { Caller } from './caller.js';
 
 export const VERSIONS: readonly string[] = ['1.0', '0.3'];
 const MODES: readonly string[] = ['text/plain', 'application/json', '*/*'];
+/** Every capability takes these. Many clients can send JSON only as text. */
+const ALWAYS_TAKEN = /^\s*(text\/plain|application\/([\w.-]+\+)?json)?\s*(;|$)/i;
 
 export function unknownCapability(capability: string): FlowbusError {
   const message = `No worker has served the capability ${JSON.stringify(capability)}. Check the name, or start a worker.`;
@@ -29,6 +32,26 @@ export async function offerOf(caller: Caller, capability: string): Promise<Offer
   return {};
 }
 
+/** Files reach a worker in the field `parts`. A schema without that field has no place for them. */
+function takesFiles({ input }: Offer): boolean {
+  return (
+    input === undefined || (input as { properties?: { parts?: unknown } }).properties?.parts !== undefined
+  );
+}
+
+/** Only a message with another type than text or JSON costs a look at the directory. */
+export async function checkMediaTypes(
+  caller: Caller,
+  capability: string,
+  parts: readonly Part[],
+): Promise<void> {
+  const other = parts.find(({ mediaType }) => !ALWAYS_TAKEN.test(mediaType));
+  if (other === undefined || takesFiles(await offerOf(caller, capability))) return;
+  throw new ContentTypeNotSupportedError(
+    `This agent takes no ${other.mediaType.slice(0, 100)}. Send a data part that fits the JSON Schema in its card.`,
+  );
+}
+
 export function cardOf(capability: string, url: string, needsToken: boolean, offer: Offer = {}): AgentCard {
   const { description = `Runs tasks of the capability ${capability} on a flowbus message bus.`, input } =
     offer;
@@ -45,7 +68,7 @@ export function cardOf(capability: string, url: string, needsToken: boolean, off
       protocolVersion,
     })),
     capabilities: { streaming: true, pushNotifications: false, extendedAgentCard: true },
-    defaultInputModes: input === undefined ? MODES : ['application/json'],
+    defaultInputModes: takesFiles(offer) ? MODES : ['application/json'],
     defaultOutputModes: MODES,
     skills: [{ id: capability, name: capability, description: description + schema, tags: [capability] }],
     ...(needsToken && {

@@ -19,7 +19,7 @@ import {
 } from '@a2a-js/sdk';
 import type { JsonContent } from '../../../lib/wire/json.js';
 import type { TaskState as State, StepKind, TaskFailure, TaskRecord } from '../../../lib/wire/task.js';
-import { partsOfPayload, payloadOfParts, QUESTION_KEY, textPart } from '../a2a-parts.js';
+import { isMessage, partsOfPayload, payloadOfParts, QUESTION_KEY, textPart } from '../a2a-parts.js';
 import type { Caller, HttpStep } from './caller.js';
 
 export const STATES: Readonly<Record<State, TaskState>> = {
@@ -106,6 +106,17 @@ export class TaskView {
     }
     const artifacts = [...(text === '' ? [] : [this.#text(text)]), ...(await this.#result(step))];
     return { ...(await this.brief(step)), artifacts, history };
+  }
+
+  /** The result, if the worker has made it a message. */
+  async reply(step: HttpStep | null): Promise<Message | null> {
+    // A large result would be downloaded twice only to find that it is no message.
+    if (step?.kind !== 'done' || step.payload !== undefined) return null;
+    const content = await this.#caller.contentOf(step);
+    const parts = isMessage(content) ? partsOfPayload(content) : [];
+    return parts.length === 0
+      ? null
+      : this.#message(`${this.#task.address}#${step.n}`, Role.ROLE_AGENT, parts);
   }
 
   /** The updates that follow `whole`, up to a question or the end. */

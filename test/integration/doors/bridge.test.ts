@@ -136,6 +136,35 @@ describe('flowbus bridge (long)', () => {
     assert.equal((await fetchWith(ann)(url + CARD, { headers })).status, 200);
   });
 
+  it('refuses a media type that the card does not name, and makes no task of it', async () => {
+    const file = { raw: 'AP8=', mediaType: 'image/png' };
+    const { capability, client } = await serve(() => 'fine');
+    const refused = await (await post(`/a2a/${capability}/`, ann, sending([{ text: 'See' }, file]))).json();
+    assert.deepEqual([refused.error.code, (await list(client)).totalSize], [-32005, 0]);
+    for (const mediaType of ['application/json', 'Text/Plain; charset=utf-8'])
+      assert.ok((await send(client, [{ text: '{}', mediaType }])).id);
+    for (const input of [undefined, { properties: { parts: { type: 'array' } } }]) {
+      const name = `files-${++serial}`;
+      await worker.work(name, () => 'fine', { input });
+      const taker = await bridge.a2a(name, ann);
+      assert.ok((await taker.getAgentCard()).defaultInputModes.includes('*/*'));
+      assert.ok((await send(taker, [file])).id);
+    }
+  });
+
+  it('answers with a message in place of the task, if the worker returns one', async () => {
+    const parts = [{ text: 'Hello.' }];
+    const { capability, client } = await serve(() => ({ role: 'ROLE_AGENT', parts }));
+    const request = sending([{ text: 'Hi' }]);
+    const reply = async () => (await (await post(`/a2a/${capability}/`, ann, request)).json()).result;
+    const first = await reply();
+    const { role, messageId, contextId, taskId } = first.message;
+    assert.deepEqual([role, first.message.parts, first.task], ['ROLE_AGENT', parts, undefined]);
+    assert.ok(messageId && contextId);
+    assert.deepEqual(await reply(), first);
+    assert.equal((await client.getTask(named(taskId))).artifacts[0].parts[0].content?.value, 'Hello.');
+  });
+
   it('declares the extended card, also on a bus without tokens', () => {
     assert.equal(cardOf('review', bridge.url, false).capabilities?.extendedAgentCard, true);
   });

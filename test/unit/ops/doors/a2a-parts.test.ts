@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { Part } from '@a2a-js/sdk';
 import { ENCODING_NAMES } from '../../../../lib/wire/frame.js';
-import { type Content, partsOfPayload, payloadOfParts } from '../../../../ops/doors/a2a-parts.js';
+import { type Content, isMessage, partsOfPayload, payloadOfParts } from '../../../../ops/doors/a2a-parts.js';
 
 function contentOf(parts: Part[]): Content {
   const { bytes, encoding } = payloadOfParts(parts);
@@ -30,6 +30,15 @@ describe('A2A parts as a payload', () => {
       assert.deepEqual(partsOfPayload(content), parts);
     });
   }
+
+  it('takes only parts with the role of an agent for a message', () => {
+    const parts = [{ text: 'ROLE_AGENT' }];
+    const results = [{ role: 'ROLE_AGENT', parts }, { parts }, { role: 'ROLE_AGENT', parts, score: 1 }];
+    assert.deepEqual(
+      results.map((result) => isMessage({ encoding: 'json', payload: Buffer.from(JSON.stringify(result)) })),
+      [true, false, false],
+    );
+  });
 
   it('gives broken JSON as text', () => {
     assert.deepEqual(partsOfPayload({ encoding: 'json', payload: Buffer.from('{') }), [
