@@ -33,10 +33,19 @@ const LINGER = 500;
 const SHOWN = 500;
 const MAX_SHOWN = 100;
 
+/** An "always" would outlast the task, and the decision. */
+function isForOneCall(option: acp.PermissionOption | null): boolean {
+  return option?.kind === 'allow_once' || option?.kind === 'reject_once';
+}
+
 function messageIn(line: string): acp.AnyMessage | undefined {
   try {
     const message = JSON.parse(line);
-    return message.jsonrpc === '2.0' ? message : undefined;
+    if (message.jsonrpc !== '2.0') return undefined;
+    // The library would refuse a whole request for permission because of one option that it does not know.
+    if (message.method === 'session/request_permission' && Array.isArray(message.params?.options))
+      message.params.options = message.params.options.filter(isForOneCall);
+    return message;
   } catch {
     return undefined;
   }

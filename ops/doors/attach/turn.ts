@@ -131,7 +131,6 @@ export class Turn implements Listener {
     const { id, from, signal } = this.#work.task;
     const whole = this.#whole(toolCall);
     const call = withTrueKind({ ...whole, _meta: { ..._meta, ...whole._meta } });
-    // An "always" would outlast the task, and the decision.
     const [allow, reject] = ['allow_once', 'reject_once'].map((kind) =>
       options.find((one) => one.kind === kind),
     );

@@ -68,6 +68,16 @@ describe('flowbus attach (long)', () => {
     assert.equal(text, 'Let me look.\n\nAll well.');
   });
 
+  it('goes on after an update, a content and an option of an unknown kind', async () => {
+    const steps = [
+      { update: { sessionUpdate: 'hologram' } },
+      { update: { sessionUpdate: 'agent_message_chunk', content: { type: 'video' } } },
+      { permit: { kind: 'read' }, offers: ['allow_today', 'allow_once', 'reject_once'] },
+      { permit: { kind: 'teleport' } },
+    ];
+    assert.deepEqual((await reportOf(give(steps as Step[]))).outcomes, ['allow_once', 'reject_once']);
+  });
+
   it('leaves out of the result an answer that the model has begun anew', async () => {
     assert.equal(
       (await resultOf(give([{ say: 'All w' }, { say: 'All well.', reset: true }]))).text,
