@@ -12,25 +12,45 @@ import { describe } from '../../../lib/errors.js';
 import { bareToken } from '../../../lib/security/token-text.js';
 import { textOfFile } from '../../../lib/wire/text.js';
 import { CommandError, Exit } from '../../cli/exit.js';
-import { keepingAppend } from './a2a-append.js';
+import { mended } from './a2a-replies.js';
+import { useProxyFor } from './proxy.js';
 import type { AttachOptions } from './worker.js';
 
-/** The agent can serve no task now. That is not the fault of the task. */
-export class Away extends Error {}
+export interface Remote {
+  readonly client: Client;
+  readonly card: AgentCard;
+  /** Rejects with `Away` unless the agent answers a harmless call. */
+  knock(): Promise<void>;
+}
 
-const BUSY = [408, 429, 502, 503, 504];
+/** The agent has not taken the call, and may take it later. That is not the fault of the task. */
+export class Away extends Error {}
+/** A gateway has no answer from the agent, which may have acted on the call. */
+class CutOff extends Error {}
+
+const BUSY = [407, 408, 429, 503];
 const REFUSED = [401, 403];
+const CUT_OFF = [502, 504];
+const NOT_CONNECTED = ['ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN', 'UND_ERR_CONNECT_TIMEOUT'];
 const CARD_TIMEOUT = 10_000;
 
-/** Whether the same call may succeed later. `fetch` reports a broken connection as a TypeError with a cause. */
+/** `fetch` reports a failed connection as a TypeError with a cause. */
+function causeOf(error: unknown): NodeJS.ErrnoException | undefined {
+  return error instanceof TypeError ? (error.cause as NodeJS.ErrnoException | undefined) : undefined;
+}
+
+/** Whether the agent has certainly not acted on the call. Only then may a message be sent again. */
 export function isAway(error: unknown): boolean {
-  if (!(error instanceof TypeError) || error.cause === undefined) return error instanceof Away;
-  // An agent that is silent for five minutes has the task. It would be as slow the next time.
-  return (error.cause as NodeJS.ErrnoException).code !== 'UND_ERR_HEADERS_TIMEOUT';
+  return error instanceof Away || NOT_CONNECTED.includes(causeOf(error)?.code ?? '');
+}
+
+/** Whether the call got no verdict from the agent, which may or may not have acted on it. */
+export function isOutOfReach(error: unknown): boolean {
+  return error instanceof Away || error instanceof CutOff || causeOf(error) !== undefined;
 }
 
 export function reasonOf(error: unknown): string {
-  const cause = error instanceof TypeError ? (error.cause as NodeJS.ErrnoException | undefined) : undefined;
+  const cause = causeOf(error);
   return cause?.message || cause?.code || describe(error);
 }
 
@@ -61,25 +81,35 @@ function fetchFor(url: URL, options: AttachOptions): typeof fetch {
     const signal = init?.signal ?? AbortSignal.timeout(CARD_TIMEOUT);
     const response = await fetch(target, { ...init, headers, redirect, signal });
     const { status } = response;
-    if (!BUSY.includes(status) && !REFUSED.includes(status)) return response;
+    if (![...BUSY, ...REFUSED, ...CUT_OFF].includes(status)) return mended(response);
     await response.body?.cancel();
+    if (CUT_OFF.includes(status)) throw new CutOff(`${origin} answered ${status}`);
     const hint = `: it needs a valid credential in A2A_TOKEN or --a2a-token-file, which goes only to ${url.origin}`;
     throw new Away(`${origin} answered ${status}${REFUSED.includes(status) ? hint : ''}`);
   };
 }
 
 /** `url` is that of the card, or the one below which the card lies. Rejects with a CommandError. */
-export async function reach(url: URL, options: AttachOptions): Promise<{ client: Client; card: AgentCard }> {
+export async function reach(url: URL, options: AttachOptions): Promise<Remote> {
   const cardUrl = new URL(url);
   if (!url.pathname.endsWith('.json'))
     cardUrl.pathname = `${url.pathname.replace(/\/$/, '')}/.well-known/agent-card.json`;
   const settings = { fetchImpl: fetchFor(url, options), legacyCompat: { enabled: true } };
   const cardResolver = new DefaultAgentCardResolver(settings);
-  const rest = new RestTransportFactory({ ...settings, fetchImpl: keepingAppend(settings.fetchImpl) });
-  const transports = [new JsonRpcTransportFactory(settings), rest];
+  const transports = [new JsonRpcTransportFactory(settings), new RestTransportFactory(settings)];
+  const readCard = (): Promise<AgentCard> => cardResolver.resolve(cardUrl.href, cardUrl.href);
+  const knock = async (): Promise<void> => {
+    await readCard().catch((error: unknown) => {
+      // A DOMException is the time-out.
+      if (isOutOfReach(error) || error instanceof DOMException) throw new Away(reasonOf(error));
+    });
+  };
   try {
-    const card = await cardResolver.resolve(cardUrl.href, cardUrl.href);
-    return { card, client: await new ClientFactory({ transports }).createFromAgentCard(card) };
+    useProxyFor([url]);
+    const card = await readCard();
+    const client = await new ClientFactory({ transports }).createFromAgentCard(card);
+    useProxyFor([url, ...card.supportedInterfaces.flatMap((one) => URL.parse(one.url) ?? [])]);
+    return { card, client, knock };
   } catch (error) {
     throw new CommandError(
       Exit.failed,

@@ -1,4 +1,9 @@
-/** One attempt at a task, which an A2A agent carries out as a task of its own. */
+/**
+ * One attempt at a task, which an A2A agent carries out as a task of its own.
+ *
+ * An agent need not recognize a repeated messageId, and may forget a task that it has finished. So a message is sent
+ * again only if the agent has certainly not taken it. In doubt the attempt fails, and the asker's `retry` decides.
+ */
 import { createHash, randomUUID } from 'node:crypto';
 import {
   type Artifact,
@@ -10,7 +15,6 @@ import {
   TaskState,
   type TaskStatus,
 } from '@a2a-js/sdk';
-import type { Client } from '@a2a-js/sdk/client';
 import { RequestMalformedError, TaskNotFoundError, UnsupportedOperationError } from '@a2a-js/sdk/errors';
 import type { RunningTask } from '../../../lib/client/index.js';
 import { type EncodedPayload, encodePayload, type Payload } from '../../../lib/client/payload.js';
@@ -18,21 +22,26 @@ import { describe } from '../../../lib/errors.js';
 import { backoff, sleep } from '../../../lib/repeating.js';
 import { ENCODING_NAMES } from '../../../lib/wire/frame.js';
 import { partsOfPayload, payloadOfParts, QUESTION_KEY, textPart } from '../a2a-parts.js';
-import { isAppended } from './a2a-append.js';
 import { Artifacts, textOf } from './a2a-artifacts.js';
-import { Away, isAway } from './a2a-client.js';
+import { isAway, isOutOfReach, type Remote, reasonOf } from './a2a-client.js';
+import { isAppended } from './a2a-replies.js';
 import type { SessionIds } from './session-ids.js';
 import type { Worker } from './worker.js';
 
 /** The pause between two looks at a task doubles from the first value to the second (ms). */
 const FIRST_POLL = 50;
 const LAST_POLL = 2000;
-/** An agent that has the task may be away, or fail each poll, for this long (ms). */
+/** The pause before a refused answer is sent again doubles in the same way (ms). */
+const FIRST_RESEND = 500;
+const LAST_RESEND = 30_000;
+/** An agent may fail each poll, or show no sign of an answer that broke off, for this long (ms). */
 const PATIENCE = 30_000;
 /** How long a cancel waits for the agent to name its task, and then for its answer (ms). */
 const CANCEL_TIMEOUT = 5000;
 
+/** A state that we do not know may be followed by one that we do. */
 const RUNNING = [
+  TaskState.UNRECOGNIZED,
   TaskState.TASK_STATE_UNSPECIFIED,
   TaskState.TASK_STATE_SUBMITTED,
   TaskState.TASK_STATE_WORKING,
@@ -56,8 +65,14 @@ function isRefusal(error: unknown): boolean {
   );
 }
 
+function inDoubt(what: string): Error {
+  return new Error(
+    `The A2A agent ${what}. It may have done the work, so check that before you retry the task.`,
+  );
+}
+
 export class RemoteTask {
-  readonly #client: Client;
+  readonly #remote: Remote;
   readonly #task: RunningTask;
   readonly #worker: Worker;
   readonly #artifacts: Artifacts;
@@ -78,11 +93,13 @@ export class RemoteTask {
   #lastWords: Part[] = [];
   /** Tells the latest status from its repeats. An agent shows an answered question until it goes on. */
   #seen = '';
+  /** Why this task last had to wait for the agent. The log shows no repeats. */
+  #awaited = '';
 
-  constructor(client: Client, task: RunningTask, worker: Worker, contexts: SessionIds) {
+  constructor(remote: Remote, task: RunningTask, worker: Worker, contexts: SessionIds) {
     this.#worker = worker;
     this.#contexts = contexts;
-    this.#client = client;
+    this.#remote = remote;
     this.#task = task;
     this.#artifacts = new Artifacts(worker.agent.maxMessage);
     const tenant = task.tenant === null ? [] : [task.tenant];
@@ -93,26 +110,33 @@ export class RemoteTask {
     });
   }
 
-  /** Resolves with the result. If the task should come again, `isAway` holds for the rejection. */
-  async run(streams: boolean): Promise<EncodedPayload> {
+  /** Resolves with the result. If the agent has not taken the task, `isAway` holds for the rejection. */
+  async run(): Promise<EncodedPayload> {
     const task = this.#task;
     try {
-      // A task that was put off keeps its attempt. So the agent can tell that it has this message already.
-      await this.#send(idOf(task.address ?? randomUUID(), task.attempt), partsOfPayload(task), streams);
+      // An agent that does recognize a messageId can tell a task that comes again within its attempt.
+      await this.#send(idOf(task.address ?? randomUUID(), task.attempt), partsOfPayload(task));
       while (this.#state === TaskState.TASK_STATE_INPUT_REQUIRED) {
         const question = this.#said.length > 0 ? payloadOfParts(this.#said) : 'The agent needs more input.';
         const { encoding, bytes } = encodePayload(await task.ask<Payload>(question));
         const answer = partsOfPayload({ encoding: ENCODING_NAMES[encoding], payload: bytes });
-        await this.#send(randomUUID(), answer, streams);
+        await this.#answer(answer);
       }
       return this.#result();
     } catch (error) {
-      if (task.signal.aborted || !isAway(error)) await this.#cancel();
+      await this.#cancel();
       throw error;
     } finally {
       this.#stop.abort();
       this.#rememberContext();
     }
+  }
+
+  #noteWait(error: unknown): void {
+    const [{ id }, reason] = [this.#task, reasonOf(error)];
+    if (reason !== this.#awaited)
+      this.#worker.note('away', { id, reason }, `task ${id} waits for the A2A agent: ${reason}`);
+    this.#awaited = reason;
   }
 
   #noteLoss(refusal: unknown): void {
@@ -131,11 +155,32 @@ export class RemoteTask {
       this.#contexts.remember(offered, chosen, this.#worker);
   }
 
+  /** Putting the task off would begin a second one at the agent. So this attempt waits until the agent is back. */
+  async #answer(parts: Part[]): Promise<void> {
+    const { signal } = this.#task;
+    const messageId = randomUUID();
+    for (let failures = 0; ; failures++) {
+      try {
+        return await this.#send(messageId, parts);
+      } catch (error) {
+        if (!isAway(error)) throw error;
+        this.#noteWait(error);
+      }
+      await sleep(backoff(failures, FIRST_RESEND, LAST_RESEND), { signal });
+    }
+  }
+
   /** Resolves when the agent has ended the task, or asks. */
-  async #send(messageId: string, parts: Part[], streams: boolean): Promise<void> {
+  async #send(messageId: string, parts: Part[]): Promise<void> {
+    const { client, card, knock } = this.#remote;
+    // A gateway answers alike for an agent that is down, and for one that has died over this very message.
+    await knock();
+    this.#task.signal.throwIfAborted();
     const ids = { messageId, taskId: this.#taskId, contextId: this.#contextId };
     const metadata = { 'flowbus.from': this.#task.from, ...this.#question };
-    const request = SendMessageRequest.fromJSON({ configuration: { returnImmediately: !streams } });
+    const request = SendMessageRequest.fromJSON({
+      configuration: { returnImmediately: !card.capabilities?.streaming },
+    });
     request.message = Message.fromJSON({ ...ids, role: Role.ROLE_USER, metadata });
     request.message.parts = parts.length > 0 ? parts : [textPart('')];
     this.#state = TaskState.TASK_STATE_SUBMITTED;
@@ -143,7 +188,7 @@ export class RemoteTask {
     let hasArrived = false;
     try {
       // Without streaming, the client makes one plain call and yields its answer.
-      for await (const event of this.#client.sendMessageStream(request, { signal: this.#stop.signal })) {
+      for await (const event of client.sendMessageStream(request, { signal: this.#stop.signal })) {
         hasArrived = true;
         await this.#apply(event);
         if (!RUNNING.includes(this.#state)) return;
@@ -153,16 +198,18 @@ export class RemoteTask {
       if (!hasArrived && ids.taskId === '' && ids.contextId !== '' && isRefusal(error)) {
         if (ids.contextId !== this.#conversation) this.#noteLoss(error);
         this.#contextId = '';
-        return this.#send(messageId, parts, streams);
+        return this.#send(messageId, parts);
       }
-      // The agent goes on after a broken stream.
-      if (!hasArrived || this.#task.signal.aborted) throw error;
+      if (this.#task.signal.aborted || (!hasArrived && (isAway(error) || !isOutOfReach(error)))) throw error;
+      // The agent goes on after a broken connection. Only a task that it has named can be followed.
+      if (this.#taskId === '') throw inDoubt(`gave no answer: ${reasonOf(error)}`);
     }
-    if (!hasArrived) throw new Error('The A2A agent ended its stream without an answer.');
-    await this.#poll();
+    if (this.#taskId === '') throw inDoubt('ended its stream without an answer');
+    await this.#poll(hasArrived ? undefined : this.#seen);
   }
 
-  async #poll(): Promise<void> {
+  /** `doubted` is the status of a question whose answer may not have arrived. Never rejects with `Away`. */
+  async #poll(doubted: string | undefined): Promise<void> {
     const { signal } = this.#task;
     // The last message of the history may be the agent's answer.
     const request = { tenant: '', id: this.#taskId, historyLength: 1 };
@@ -170,13 +217,19 @@ export class RemoteTask {
     for (let wait = FIRST_POLL; RUNNING.includes(this.#state); wait = backoff(1, wait, LAST_POLL)) {
       await sleep(wait, { signal });
       // A failed poll says nothing about the task, which the agent may still be working on.
-      const value = await this.#client.getTask(request, { signal }).catch((error: unknown) => {
-        if (error instanceof TaskNotFoundError) throw new Away('the agent has lost the task');
-        if (performance.now() - heardAt > PATIENCE) throw error;
+      const value = await this.#remote.client.getTask(request, { signal }).catch((error: unknown) => {
+        if (error instanceof TaskNotFoundError) throw inDoubt('has forgotten the task');
+        if (isOutOfReach(error)) {
+          // The task's timeout ends the wait for an agent that stays away.
+          heardAt = performance.now();
+          this.#noteWait(error);
+        } else if (performance.now() - heardAt > PATIENCE) throw error;
       });
       if (value === undefined) continue;
       await this.#apply({ payload: { $case: 'task', value } });
-      heardAt = performance.now();
+      if (this.#seen !== doubted) heardAt = performance.now();
+      if (performance.now() - heardAt > PATIENCE)
+        throw inDoubt('has not confirmed the answer to its question');
     }
   }
 
@@ -236,6 +289,8 @@ export class RemoteTask {
   async #cancel(): Promise<void> {
     if (this.#taskId === '') return;
     const request = { tenant: '', id: this.#taskId, metadata: undefined };
-    await this.#client.cancelTask(request, { signal: AbortSignal.timeout(CANCEL_TIMEOUT) }).catch(() => {});
+    await this.#remote.client
+      .cancelTask(request, { signal: AbortSignal.timeout(CANCEL_TIMEOUT) })
+      .catch(() => {});
   }
 }

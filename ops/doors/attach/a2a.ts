@@ -1,8 +1,7 @@
 /** An A2A agent of version 1.0 or 0.3 behind `attach`. */
-import type { Client } from '@a2a-js/sdk/client';
 import type { RunningTask } from '../../../lib/client/index.js';
 import { backoff } from '../../../lib/repeating.js';
-import { isAway, reach, reasonOf } from './a2a-client.js';
+import { isAway, type Remote, reach, reasonOf } from './a2a-client.js';
 import { RemoteTask } from './a2a-task.js';
 import { SessionIds } from './session-ids.js';
 import type { Attached, AttachOptions, Worker } from './worker.js';
@@ -18,8 +17,7 @@ export class RemoteAgent implements Attached {
   readonly #options: AttachOptions;
   readonly #worker: Worker;
   readonly #contexts: SessionIds;
-  #client!: Client;
-  #streams = false;
+  #remote!: Remote;
   #delay = FIRST_DELAY;
 
   constructor(url: URL, options: AttachOptions, worker: Worker) {
@@ -30,17 +28,13 @@ export class RemoteAgent implements Attached {
   }
 
   async start(): Promise<{ description: string | undefined }> {
-    const { client, card } = await reach(this.#url, this.#options);
-    this.#client = client;
-    this.#streams = Boolean(card.capabilities?.streaming);
-    return { description: card.description?.slice(0, MAX_DESCRIPTION) || undefined };
+    this.#remote = await reach(this.#url, this.#options);
+    return { description: this.#remote.card.description?.slice(0, MAX_DESCRIPTION) || undefined };
   }
 
   async take(task: RunningTask): Promise<unknown> {
     try {
-      const result = await new RemoteTask(this.#client, task, this.#worker, this.#contexts).run(
-        this.#streams,
-      );
+      const result = await new RemoteTask(this.#remote, task, this.#worker, this.#contexts).run();
       this.#delay = FIRST_DELAY;
       return result;
     } catch (error) {

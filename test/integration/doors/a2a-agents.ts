@@ -40,7 +40,7 @@ export class A2aAgents {
   script: (turn: Turn) => unknown = () => {};
   readonly cancelled: string[] = [];
   readonly requests: { headers: IncomingHttpHeaders; body: string }[] = [];
-  /** Each of these answers one call, in place of an agent. 0 breaks the connection. */
+  /** Each of these answers one call, in place of an agent. Requests for a card are spared. */
   readonly refusals: number[] = [];
   /** If set, the agents refuse a message with any other context. */
   contexts: Set<string> | null = null;
@@ -180,8 +180,7 @@ export class A2aAgents {
     const served = this.#served.get(name);
     const body = await text(request);
     this.requests.push({ headers: request.headers, body });
-    const refusal = served === undefined ? 404 : this.refusals.shift();
-    if (refusal === 0) return response.destroy();
+    const refusal = served === undefined ? 404 : body ? this.refusals.shift() : undefined;
     if (refusal !== undefined) return response.writeHead(refusal).end();
     const { id, params } = JSON.parse(body || '{}');
     if (params?.message?.contextId && this.contexts?.has(params.message.contextId) === false)

@@ -1,6 +1,9 @@
 /** `flowbus attach --a2a`, in front of agents that are made with the official libraries. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
+import { createServer, request } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import type { Agent } from '../../../lib/client/index.js';
 import type { Payload } from '../../../lib/client/payload.js';
 import type { TaskOptions } from '../../../lib/client/tasks/asker.js';
@@ -32,6 +35,7 @@ describe('flowbus attach --a2a', () => {
   const ask = (capability: string, payload: Payload = 'work', options: TaskOptions = {}): Promise<Task> =>
     asker.task({ capability }, payload, options);
   const textOf = async (task: Promise<Task> | Task): Promise<string> => (await (await task).result()).text();
+  const calls = (): A2aAgents['requests'] => remote.requests.filter(({ body }) => body !== '');
 
   /** The agent works until the test goes on with the turn. */
   function holding(): Promise<Turn> {
@@ -184,10 +188,10 @@ describe('flowbus attach --a2a', () => {
     assert.equal(await textOf(task), 'No disk.');
   });
 
-  it('puts a task off while the agent is away or busy, and sends the same message again', async () => {
+  it('puts a task off while the agent is busy, and sends the same message again', async () => {
     remote.script = (turn) => turn.reply('Back.');
     remote.requests.length = 0;
-    remote.refusals.push(0, 503);
+    remote.refusals.push(429, 503);
     const results = await Promise.all(
       [ask('new-streams'), ask('old-plain')].map(async (task) => (await task).result()),
     );
@@ -195,23 +199,23 @@ describe('flowbus attach --a2a', () => {
       results.map((result) => `${result.attempt} ${result.text()}`),
       ['1 Back.', '1 Back.'],
     );
-    const ids = remote.requests.map(({ body }) => JSON.parse(body).params.message.messageId);
+    const ids = calls().map(({ body }) => JSON.parse(body).params.message.messageId);
     assert.deepEqual([ids.length, new Set(ids).size], [4, 2]);
   });
 
-  it('follows its task after a broken stream, and begins anew if the agent has lost it', async () => {
+  it('follows its task after a broken stream, and fails if the agent has forgotten it', async () => {
     for (const isLost of [false, true]) {
       const held = holding();
       const task = await ask('new-streams');
       const turn = await held;
-      remote.script = (again) => again.reply('Anew.');
       turn.artifact('One, ');
       for await (const step of task) if (step.kind === 'text') break;
       if (isLost) remote.start('new-streams', '1.0', true);
       remote.cut();
       turn.artifact('two.', true);
       turn.status('completed');
-      assert.equal(await textOf(task), isLost ? 'Anew.' : 'One, two.');
+      if (isLost) await assert.rejects(task.result(), /has forgotten the task\. It may have done the work/);
+      else assert.equal(await textOf(task), 'One, two.');
     }
   });
 
@@ -241,7 +245,7 @@ describe('flowbus attach --a2a', () => {
     writeFileSync(tokenFile, 'second\n');
     for (const name of ['new-streams', 'new-plain', 'old-plain']) await textOf(ask(name));
     assert.deepEqual(
-      remote.requests.map(({ headers }) => [headers.authorization, headers['x-key']]),
+      calls().map(({ headers }) => [headers.authorization, headers['x-key']]),
       [
         ['Bearer secret', undefined],
         [undefined, 'second'],
@@ -261,6 +265,34 @@ describe('flowbus attach --a2a', () => {
       other.requests.map(({ headers }) => headers.authorization),
       [undefined],
     );
+  });
+
+  it('reaches an agent through the proxy, and loopback without it', async () => {
+    const hosts: string[] = [];
+    const proxy = createServer((asked, response) => {
+      const { host, pathname } = new URL(asked.url!);
+      const { method, headers } = asked;
+      hosts.push(host);
+      const passed = request(remote.urlOf(pathname.slice(1)), { method, headers, agent: false }, (answer) =>
+        answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+      );
+      asked.pipe(passed);
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    // The card is on loopback, and names a host that only the proxy knows.
+    remote.start('far', '1.0', true, 'http://agent.test/far');
+    remote.script = (turn) => turn.reply('From afar.');
+    const at = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: token, XDG_STATE_HOME: tempDir('a2a-state') };
+    const proxies = { https_proxy: at, no_proxy: 'other.test' };
+    const run = new Run(['attach', 'far', '--a2a', remote.urlOf('far')], { ...env, ...proxies });
+    try {
+      await run.until('the start', () => run.err.includes('working on'));
+      assert.deepEqual([await textOf(ask('far')), hosts], ['From afar.', ['agent.test']]);
+    } finally {
+      await endAll([run]);
+      proxy.close().closeAllConnections();
+    }
   });
 
   it("shows the card's description in the directory", async () => {
