@@ -38,7 +38,15 @@ describe('Gemini CLI, Codex and Claude Code, as hosts of flowbus mcp', () => {
   ): Promise<string> {
     const model = await Model.start();
     models.push(model);
-    model.script = script;
+    model.script = async (turn) => {
+      // On a busy machine, Claude Code begins the turn before the server is up.
+      while (
+        turn.tools.includes('WaitForMcpServers') &&
+        !turn.tools.some((tool) => tool.endsWith('list_agents'))
+      )
+        await turn.call('WaitForMcpServers');
+      await script(turn);
+    };
     const { make, headless } = HOSTS[name];
     const host = make(model);
     const env = { ...host.env, FLOWBUS_TOKEN: token };
