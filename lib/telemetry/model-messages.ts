@@ -46,11 +46,24 @@ function partsOf(value: Json): Part[] {
     return [
       { kind: 'tool call', name: textOf(call.name), text: textOf(call.arguments ?? call.args ?? call.input) },
     ];
+  // The gateway of the AI SDK.
+  if (type === 'tool-call')
+    return [{ kind: 'tool call', name: textOf(value.toolName), text: textOf(value.input) }];
+  if (type === 'tool-result')
+    return [{ kind: 'tool result', text: textOf(value.output?.value ?? value.result) }];
   const result =
-    value.functionResponse ?? value.toolResult ?? (/(_call_output|^tool_result)$/.test(type) && value);
+    value.functionResponse ??
+    value.toolResult ??
+    (/(_call_output|^(tool|function)_result)$/.test(type) && value);
   if (result)
-    return [{ kind: 'tool result', text: plainTextOf(result.output ?? result.content ?? result.response) }];
-  if (type === 'reasoning') return thinking(plainTextOf([value.summary, value.content]));
+    return [
+      {
+        kind: 'tool result',
+        text: plainTextOf(result.output ?? result.content ?? result.response ?? result.result),
+      },
+    ];
+  if (type === 'reasoning' || type === 'thought')
+    return thinking(plainTextOf([value.summary, value.content, value.text]));
   if (type === 'thinking' || value.thought) return thinking(value.thinking ?? value.text);
   if (value.reasoningContent) return thinking(value.reasoningContent.reasoningText?.text);
   if (typeof value.text === 'string') return partsOf(value.text);
@@ -78,18 +91,27 @@ function partsOfChoices(choices: Json[]): Part[] {
   return [...parts, ...partsOf(Array.from(calls.values(), (call) => ({ function: call })))];
 }
 
-/** Anthropic's stream. */
+/** Anthropic's stream of blocks, and Gemini's of the steps of an interaction. */
 function partsOfBlocks(events: Json[]): Part[] {
   const blocks = new Map<unknown, Json>();
-  for (const { index, content_block: start, delta } of events) {
-    if (start) blocks.set(index, start);
+  for (const { index, content_block, step, delta } of events) {
+    if (content_block) blocks.set(index, content_block);
+    else if (step) blocks.set(index, { ...step, arguments: undefined });
     const block = blocks.get(index);
     if (!block || !delta) continue;
-    if (delta.partial_json) block.arguments = (block.arguments ?? '') + delta.partial_json;
+    const piece = delta.partial_json ?? delta.arguments;
+    if (piece) block.arguments = (block.arguments ?? '') + piece;
     for (const field of ['text', 'thinking'])
       if (delta[field]) block[field] = (block[field] ?? '') + delta[field];
   }
   return partsOf([...blocks.values()]);
+}
+
+/** A plain answer of the AI SDK's gateway, or an event of its stream. */
+function contentOfGateway(event: Json): Json {
+  if (event.type === 'text-delta') return event.delta;
+  if (event.type === 'reasoning-delta') return { type: 'reasoning', text: event.delta };
+  return event.type === 'tool-call' ? event : event.finishReason && event.content;
 }
 
 /** A plain answer is a single event. */
@@ -108,7 +130,9 @@ function partsOfEvents(events: Json[]): Part[] {
     // Anthropic, streamed and plain.
     () => partsOfBlocks(events),
     () => partsOf(all((event) => (event.type === 'message' ? event.content : null))),
+    () => joined(partsOf(all(contentOfGateway))),
     // Gemini, and Ollama.
+    () => partsOf(all((event) => event.steps)),
     () =>
       [...groupsOf(all((event) => event.candidates))].flatMap((some) =>
         joined(partsOf(some.map(({ content }) => content))),

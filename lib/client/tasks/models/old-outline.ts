@@ -9,20 +9,11 @@ import { itemsOf, schemaOf } from './identity.js';
 import type { Json } from './json.js';
 import { repeatFailure } from './refusals.js';
 import type { PaidRequest } from './request.js';
+import type { Outline } from './stored-answer.js';
 
 /** What was masked before the stored digests were made, so it must not change. */
 const SECRETS =
   /(:\/\/[^\s/:@]*:)[^\s/@]+(?=@)|([?&][\w-]*(?:key|token|secret|password|sig|signature)=)[^\s&"']+|(\bBearer (?=[a-z]*[\d_.-]+\w)|\bauthorization: ?Basic |\bapi-key: ?)[\w.~+/=-]+|((?:api.?key|authorization|password|secret|_token)["']?(?:: ?|=)["'])[^"']+/gi;
-
-export interface Outline {
-  readonly step: string;
-  readonly format: string;
-  readonly turn: number;
-  readonly model: string;
-  readonly userWithDates: string;
-  readonly user: string;
-  readonly system: string;
-}
 
 const PACKAGING = /^(type|role|cache_control|cachePoint|detail|annotations|status)$/;
 const MONTH = '(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*';
