@@ -1,4 +1,4 @@
-import httpx
+import httpx2
 from langchain_openai import ChatOpenAI
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
@@ -19,7 +19,7 @@ with flowbus.sync.connect() as bus:
 
     @bus.work("research", concurrency=8, durable=True)
     async def research(task: flowbus.Task) -> str:
-        client = task.http_client(httpx, name="research", quota=quota)
+        client = task.http_client(httpx2, name="research", quota=quota)
         model = ChatOpenAI(model="gpt-5-mini", http_async_client=client).bind_tools([search])
 
         async def think(state: MessagesState):

@@ -2,7 +2,7 @@ import asyncio
 import os
 from pathlib import Path
 
-import httpx
+import httpx2
 from openai import AsyncOpenAI
 
 import flowbus
@@ -12,7 +12,7 @@ QUOTA = flowbus.Quota("llm", requests=60, concurrency=2)  # for all workers toge
 
 
 async def llm(task: flowbus.Task, name: str, prompt: str) -> str:
-    http = task.http_client(httpx, name=name, quota=QUOTA)
+    http = task.http_client(httpx2, name=name, quota=QUOTA)
     openai = AsyncOpenAI(base_url=MODEL_URL, api_key=os.getenv("MODEL_KEY", "mock"), http_client=http)
     completion = await openai.chat.completions.create(
         model="gpt-5-mini", messages=[{"role": "user", "content": prompt}]

@@ -19,6 +19,8 @@ from typing import Any
 
 CHECKOUT = Path(__file__).resolve().parents[3]
 PATIENCE = 30.0
+#: The PYTHONPATH of an example that passes httpx2 to OpenAI's client.
+WITH_HTTPX2 = f"{CHECKOUT}/lib/python:{CHECKOUT}/lib/python/tests/with_httpx2"
 
 
 async def until(condition: Callable[[], Any], timeout: float = PATIENCE) -> Any:

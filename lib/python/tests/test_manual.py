@@ -6,7 +6,7 @@ import subprocess
 import textwrap
 
 import pytest
-from support import CHECKOUT
+from support import CHECKOUT, WITH_HTTPX2
 
 EXAMPLES = CHECKOUT / "docs/examples/python"
 SECTIONS = dict(
@@ -72,6 +72,7 @@ async def test_the_snippet_for_tokens_and_tls_connects(tmp_path, monkeypatch, st
 
 async def test_the_snippet_for_model_calls_counts_its_call(url, run_python, model):
     code = snippet("Model calls")
-    script = run_python(in_a_bus(code), url, OPENAI_BASE_URL=f"{model.url}/v1", OPENAI_API_KEY="unused")
+    variables = {"OPENAI_BASE_URL": f"{model.url}/v1", "OPENAI_API_KEY": "unused", "PYTHONPATH": WITH_HTTPX2}
+    script = run_python(in_a_bus(code), url, **variables)
     assert await script.exit_code() == 0
     assert (script.lines, script.errors) == (promised(code), [])

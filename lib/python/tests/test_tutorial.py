@@ -9,7 +9,7 @@ import signal
 import sys
 from contextlib import closing
 
-from support import CHECKOUT, Child, until_sync
+from support import CHECKOUT, WITH_HTTPX2, Child, until_sync
 
 PAGE = (CHECKOUT / "docs/guides/tutorial.md").read_text()
 PROGRAMS = {
@@ -46,7 +46,7 @@ def test_the_briefing_survives_a_kill_and_a_restart_and_repeats_no_finished_call
         "FLOWBUS_URL": broker.url,
         "MODEL_PORT": "0",
         "MODEL_DELAY": "1500",
-        "PYTHONPATH": str(CHECKOUT / "lib/python"),
+        "PYTHONPATH": WITH_HTTPX2,
         "no_proxy": "*",
     }
 

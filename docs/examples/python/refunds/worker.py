@@ -5,7 +5,7 @@ Kill it at any time. The next worker repeats no finished model call, question or
 
 import asyncio
 
-import httpx
+import httpx2
 from agents import Agent, OpenAIResponsesModel, Runner, function_tool
 from capabilities import Claim, Order, Outcome, look_up, settle
 from openai import AsyncOpenAI
@@ -50,7 +50,7 @@ async def settle_claim(task: flowbus.Task[Claim]) -> Outcome:
         return "The refund is paid."
 
     # This client stores each answer of the model. With a name, they outlast an edit of the instructions.
-    http = task.http_client(httpx, name="refunds")
+    http = task.http_client(httpx2, name="refunds")
     agent = Agent(
         name="Refunds",
         instructions="Refund the orders that the complaint justifies. Then write a reply to the customer.",

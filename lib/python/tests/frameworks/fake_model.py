@@ -1,12 +1,13 @@
-"""Runs an example of the manual as it is, with a fake of OpenAI's API in place of the network."""
+"""Runs a program with a real LLM client as it is, with a fake of the API in place of the network."""
 
 import json
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
-from support import CHECKOUT, Child
+from support import CHECKOUT, WITH_HTTPX2, Child
 
 EXAMPLES = CHECKOUT / "docs/examples/python"
 
@@ -18,11 +19,13 @@ ON_LOOPBACK_ONLY = """
         if event == "socket.getaddrinfo" or event == "socket.connect":
             host = arguments[0] if event == "socket.getaddrinfo" else arguments[1][0]
             if host not in ("127.0.0.1", b"127.0.0.1"):
-                print("The example tried to reach", host, file=sys.stderr)
+                print("The program tried to reach", host, file=sys.stderr)
                 os._exit(99)
 
     sys.addaudithook(guard)
-    runpy.run_path(sys.argv[1], run_name="__main__")
+    del sys.argv[0]
+    sys.path.insert(0, os.path.dirname(sys.argv[0]))
+    runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
 
@@ -48,15 +51,25 @@ def fake_model(respond: Callable[[dict], dict]) -> Iterator[str]:
             server.shutdown()
 
 
-def run_example(run_python: Callable[..., Child], file: str, url: str, model_url: str) -> Child:
+def run_offline(
+    run_python: Callable[..., Child], file: Path, url: str, *arguments: str, **variables: str
+) -> Child:
+    """Runs a program with keys that a mock ignores, and without the clients' telemetry."""
     return run_python(
         ON_LOOPBACK_ONLY,
         url,
-        str(EXAMPLES / file),
-        OPENAI_BASE_URL=model_url,
-        OPENAI_API_BASE=model_url,
+        str(file),
+        *arguments,
         OPENAI_API_KEY="unused",
+        ANTHROPIC_API_KEY="unused",
+        GEMINI_API_KEY="unused",
         OPENAI_AGENTS_DISABLE_TRACING="1",
         LANGSMITH_TRACING="false",
         no_proxy="*",
+        **variables,
     )
+
+
+def run_example(run_python: Callable[..., Child], file: str, url: str, model_url: str) -> Child:
+    variables = {"OPENAI_BASE_URL": model_url, "OPENAI_API_BASE": model_url, "PYTHONPATH": WITH_HTTPX2}
+    return run_offline(run_python, EXAMPLES / file, url, **variables)

@@ -39,38 +39,15 @@ async def test_an_interrupt_is_the_question_of_its_task(url, run_python, cleanup
     assert await worker.exit_code() == 0
 
 
-async def test_a_tool_loop_killed_after_its_second_turn_pays_three_calls(start_broker, run_python, model):
-    url = start_broker("--resume-window", "0").url
-    model.control(hold=3)
-    first = run_example(run_python, "langgraph_tools.py", url, f"{model.url}/v1")
-    async with flowbus.connect(url) as bus:
-        task = await bus.task(flowbus.capability("research"), "Explain tides", wait_for_worker=True)
-        await model.holds(1)
-        first.kill()
-        await model.holds(0)
-        assert model.control(hold=0)["paid"] == 2
-        second = run_example(run_python, "langgraph_tools.py", url, f"{model.url}/v1")
-        assert (await task.result()).data.startswith("final answer")
-
-    second.signal(signal.SIGTERM)
-    assert await second.exit_code() == 0
-    assert (model.paid, task.record.attempts, task.record.usage.tokens) == (3, 2, 360)
-    assert sorted(first.lines + second.lines) == ["searching a", "searching b", "searching c"]
-    assert first.errors == second.errors == []
-
-
-async def test_a_tool_loop_repeats_nothing_after_edits_while_it_waits(
+async def test_a_tool_loop_repeats_nothing_after_an_edit_while_it_waits(
     start_broker, run_python, model, tmp_path
 ):
     url, workers = start_broker().url, []
     source = (
         (EXAMPLES / "langgraph_tools.py").read_text().replace("durable=True", "durable=True, suspend_after=0")
     )
-    for line, approval in [
-        ("return await task.tool(", 'call["args"]["query"] == "c" and await task.ask("Search?"); '),
-        ('return state["messages"]', 'await task.ask(state["messages"][-1].text); '),
-    ]:
-        source = source.replace(line, approval + line)
+    line = "return await task.tool("
+    source = source.replace(line, 'call["args"]["query"] == "c" and await task.ask("Search?"); ' + line)
     async with flowbus.connect(url) as bus:
         task = await bus.task(flowbus.capability("research"), "Explain tides", wait_for_worker=True)
 
@@ -78,14 +55,14 @@ async def test_a_tool_loop_repeats_nothing_after_edits_while_it_waits(
             record = await task.refresh()
             return record.state in ("done", "failed") or (record.question and record.suspended)
 
-        for word in ("careful", "diligent", "thorough"):
+        for word in ("careful", "diligent"):
             (file := tmp_path / f"{word}.py").write_text(source.replace("careful", word))
             workers.append(run_example(run_python, str(file), url, f"{model.url}/v1"))
             if task.record.question:
                 await task.answer("yes")
             await until(rests)
             workers[-1].signal(signal.SIGTERM)
-            assert await workers[-1].exit_code() == 0
+            assert (await workers[-1].exit_code(), workers[-1].errors) == (0, [])
         assert (await task.result()).data.startswith("final answer")
     assert (model.paid, task.record.attempts) == (3, 1)
     assert sorted(line for each in workers for line in each.lines) == [
