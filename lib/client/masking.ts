@@ -37,11 +37,21 @@ export function rememberCredentials(headers: Iterable<readonly [string, string]>
   }
 }
 
+/** A driver decodes the password of a URL, and may then quote it. A stray `%` stays as it is. */
+function decoded(password: string): string {
+  return password.replace(/(?:%[\da-f]{2})+/gi, (escapes) =>
+    new TextDecoder().decode(Uint8Array.from(escapes.split('%').slice(1), (hex) => Number.parseInt(hex, 16))),
+  );
+}
+
+function secretsOf([name, value = '']: [string, string | undefined]): string[] {
+  const password = URL_PASSWORD.exec(value)?.[1] ?? '';
+  return [SECRET_VARIABLE.test(name) && !PATH.test(value) ? value : '', password, decoded(password)];
+}
+
 /** Longest first, so that no secret is cut by one that it contains. */
 function knownSecrets(): string[] {
-  const ofVariables = Object.entries(globalThis.process?.env ?? {}).map(([name, value = '']) =>
-    SECRET_VARIABLE.test(name) && !PATH.test(value) ? value : (URL_PASSWORD.exec(value)?.[1] ?? ''),
-  );
+  const ofVariables = Object.entries(globalThis.process?.env ?? {}).flatMap(secretsOf);
   // A pasted key may be followed by a comment, and an error may quote it without that.
   return [...ofVariables, ...remembered]
     .flatMap((value) => value.split('\n').map((line) => line.trim()))
