@@ -26,6 +26,8 @@ export class TreeDeletion {
   readonly missing = new Set<string>();
   /** The time has run out before a call of `delete` was through. */
   isCutShort = false;
+  /** Names a right that the admin lacks for a task below those that it wanted to delete. */
+  refusal: string | undefined;
   readonly #context: ConnectionContext;
   readonly #admin: AdminRights;
   readonly #end: number;
@@ -89,7 +91,9 @@ export class TreeDeletion {
   }
 
   #mayDelete(task: TaskRecord): boolean {
-    return hasEnded(task) && this.#admin.changeRefusal(topicOfTarget(task.to)) === null;
+    const refusal = this.#admin.changeRefusal(topicOfTarget(task.to));
+    if (refusal !== null) this.refusal ??= `A subtask or clean-up cannot be deleted: ${refusal}`;
+    return hasEnded(task) && refusal === null;
   }
 
   async #withChildren(tasks: readonly TaskRecord[], isExact: boolean): Promise<Set<string | null>> {

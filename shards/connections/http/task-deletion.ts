@@ -44,14 +44,17 @@ export async function deleteTask(call: RouteCall, { context }: HttpApi): Served 
     throw new FlowbusError('TASK_OPEN', `The task is still ${state}. Cancel it, or wait for its end.`);
   if (isDryRun) return { matched: 1, missing: [] };
   const deletion = new TreeDeletion(context, call.admin);
-  if ((await deletion.delete([task], false)) > 0) throw new FlowbusError('TASK_OPEN', whyKept(task));
+  if ((await deletion.delete([task], false)) > 0) {
+    checkRight(deletion.refusal ?? null);
+    throw new FlowbusError('TASK_OPEN', whyKept(task));
+  }
   return { deleted: deletion.deleted, kept: 0, cursor: null, missing: [] };
 }
 
 function whyKept(task: TaskRecord): string {
   if (isStopped(task)) return 'The task has stopped, and waits for a retry. Cancel it first.';
   const parent = task.parent === null ? '' : `its parent ${task.parent} is open or has stopped, or `;
-  return `The task stays, because ${parent}one of its subtasks or clean-ups is open, beyond your rights, or on a node that is away.`;
+  return `The task stays, because ${parent}one of its subtasks or clean-ups is open, or on a node that is away.`;
 }
 
 export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served {

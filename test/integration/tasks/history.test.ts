@@ -432,6 +432,9 @@ describe('the history of tasks', () => {
       const red = await curlOf('red', { admin: ['_capability.red'] });
       const { deleted, kept } = JSON.parse((await red.call('DELETE ?id=tree')).text);
       assert.deepEqual([deleted, kept], [0, 1]);
+      const refused = await red.call('DELETE /tree');
+      assert.equal(refused.code, 'FORBIDDEN');
+      assert.match(refused.text, /subtask.*_capability\.echo.*admin for _capability\.red/);
       assert.equal((await cli('root', 'rm --id tree --capability red --yes')).out, '2 tasks deleted\n');
     });
 
