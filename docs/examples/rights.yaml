@@ -15,6 +15,7 @@ agents:
     publish: ['blue.**', 'lobby.${agentId}']
     subscribe: ['blue.**', 'lobby.*']
     send: { agents: ['blue-*'], capabilities: ['blue-*'] }
+  'blue-worker*':
     groups: ['blue-*']
     capabilities: ['blue-*']
 

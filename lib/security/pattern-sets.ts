@@ -66,36 +66,40 @@ export class NameSet extends PatternSet {
   }
 }
 
-/** The subjects that patterns without a wildcard name, each by the end of its derived names. */
-function subjectsIn(patterns: readonly string[]): Set<string> {
-  return new Set(patterns.filter((pattern) => !pattern.includes('*')).map(subjectOf));
-}
+type Test = (text: string) => boolean;
 
 function subjectOf(name: string): string {
   return suffixIn(name) ?? suffixOf(name);
 }
 
-/** Denying one name of a subject denies its other names too. Otherwise the agent would only have to take another. */
+/**
+ * Denying one name of a subject denies its other names too. Otherwise the agent would only have to take another.
+ * Returns the test for that. In `denied` and in the tested text, the name of an agent follows `prefix`.
+ */
+function denialBySubject(denied: readonly string[], prefix = ''): Test {
+  const subjectIn = (text: string): string => subjectOf(text.slice(prefix.length));
+  const subjects = new Set(
+    denied.filter((one) => one.startsWith(prefix) && !one.includes('*')).map(subjectIn),
+  );
+  return (text) => subjects.size > 0 && text.startsWith(prefix) && subjects.has(subjectIn(text));
+}
+
 export class AgentSet extends NameSet {
-  #subjects: Set<string> | undefined;
+  #deniesSubject: Test | undefined;
 
   override denies(name: string): boolean {
-    this.#subjects ??= subjectsIn(this.denied);
-    return super.denies(name) || (this.#subjects.size > 0 && this.#subjects.has(subjectOf(name)));
+    this.#deniesSubject ??= denialBySubject(this.denied);
+    return super.denies(name) || this.#deniesSubject(name);
   }
 }
 
 /** Topics. In the address of an agent or a capability, `*` works as in a name: `_agent.worker-*`. */
 export class TopicSet extends PatternSet {
-  #subjects: Set<string> | undefined;
+  #deniesSubject: Test | undefined;
 
-  /** For the address of an agent, see `AgentSet`. */
   override denies(topic: string): boolean {
-    if (super.denies(topic)) return true;
-    if (!topic.startsWith(AGENT_PREFIX)) return false;
-    const nameIn = (address: string): string => address.slice(AGENT_PREFIX.length);
-    this.#subjects ??= subjectsIn(this.denied.filter((one) => one.startsWith(AGENT_PREFIX)).map(nameIn));
-    return this.#subjects.size > 0 && this.#subjects.has(subjectOf(nameIn(topic)));
+    this.#deniesSubject ??= denialBySubject(this.denied, AGENT_PREFIX);
+    return super.denies(topic) || this.#deniesSubject(topic);
   }
 
   protected fits(pattern: string, topic: string): boolean {

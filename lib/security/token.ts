@@ -137,13 +137,12 @@ export function namesUnknownKey(token: string | null | undefined, trust: PublicT
  * the token, as `azp` always does. That client also holds tokens for other services.
  */
 function checkAudience({ aud, client_id }: JWTPayload, { audience, otherAudiences = [] }: PublicTrust): void {
-  const named = aud === undefined ? [client_id] : [aud].flat();
-  if (audience === undefined) {
-    if (named[0] === undefined) return;
+  // Only a broker without public keys may lack an audience.
+  if (audience === undefined)
     throw refusal(
-      'the token names an audience (aud or client_id), and this broker has none; if the token is meant for it, set tokenAudience',
+      'the token names an audience (aud), and this broker has none; if the token is meant for it, set tokenAudience',
     );
-  }
+  const named = aud === undefined ? [client_id] : [aud].flat();
   const wanted: unknown[] = [audience, ...otherAudiences];
   if (named.some((name) => wanted.includes(name))) return;
   const problem =

@@ -1,6 +1,6 @@
 /** Where commands write: results to standard output, notices and errors to standard error. */
 import { styleText } from 'node:util';
-import { columns, escapeControl } from './text.js';
+import { columns, escapeControl, escapeLines } from './text.js';
 
 /**
  * The lines of one turn are written together, up to this size (UTF-16 units). A pipe frees one page of this
@@ -52,9 +52,9 @@ export class Output {
     this.write(`${this.#escaped(text)}\n`);
   }
 
-  /** JSON allows these control characters in a string, but a terminal would obey them. */
+  /** JSON allows some control characters in a string, but a terminal would obey them. */
   #escaped(line: string): string {
-    return this.isJson ? line.replace(/[\x7f-\x9f\u2028-\u202e\u2066-\u2069]/g, escapeControl) : line;
+    return this.isJson ? escapeLines(line) : line;
   }
 
   /** Like `line`, for a result that comes in pieces. */

@@ -124,7 +124,7 @@ function signing(config: BrokerConfig, secretFile: string | undefined): { flags?
     return { flags: '', given: ', with the secret in FLOWBUS_AUTH_SECRET' };
   if (config.issuer !== undefined) return { given: ', with a token of the issuer in FLOWBUS_TOKEN' };
   const { tokenAudience, tokenIssuer } = config;
-  const audience = tokenAudience === undefined ? '' : ` --token-audience ${shellWord(tokenAudience)}`;
+  const audience = ` --token-audience ${shellWord(tokenAudience!)}`;
   const issuer = tokenIssuer === undefined ? '' : ` --token-issuer ${shellWord(tokenIssuer)}`;
   return {
     flags: ` --signing-key-file "$SIGNING_KEY"${audience}${issuer}`,

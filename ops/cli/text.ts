@@ -8,9 +8,7 @@ export { escapeControl };
 
 /** Like `escapeControl`, for text of several lines. It keeps line ends and tabs. */
 export function escapeLines(text: string): string {
-  return text.replace(/\r?\n|\t|([\p{Cc}\u2028-\u202e\u2066-\u2069])/gu, (kept, control) =>
-    control ? escapeControl(control) : kept,
-  );
+  return text.replace(/\r?\n|\t|(\r|[^\r\n\t]+)/g, (kept, rest) => (rest ? escapeControl(rest) : kept));
 }
 
 /** Formats a payload as one line of text, or as `base64:…` if it is binary. */

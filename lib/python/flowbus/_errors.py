@@ -49,7 +49,9 @@ class FlowbusError(Exception):
 
     def __str__(self) -> str:
         remedy = "" if "agentIds" in self.details else _REMEDIES.get(self.code, "")
-        return f"{self.code}: {self.message} {remedy}".rstrip()
+        # Some messages of the broker are clauses without a full stop.
+        message = f"{self.message.rstrip('.')}. {remedy}" if remedy else self.message
+        return f"{self.code}: {message}".rstrip()
 
     def copy(self) -> FlowbusError:
         """Each raise adds to an exception's traceback, so an error that is kept is raised as a copy."""

@@ -5,6 +5,7 @@ import { parsePublicKeys } from '../../../../lib/security/public-keys.js';
 import { issueToken, type PublicTrust, verifyToken } from '../../../../lib/security/token.js';
 
 const SECRET = 'a secret of thirty-two bytes ....';
+const aud = 'bus';
 const PAIRS = {
   EdDSA: generateKeyPairSync('ed25519'),
   ES256: generateKeyPairSync('ec', { namedCurve: 'P-256' }),
@@ -37,10 +38,16 @@ async function refused(
 describe('public keys', () => {
   it('verify tokens of each kind of key, with a kid and without', async () => {
     for (const [alg, { privateKey }] of Object.entries(PAIRS)) {
-      for (const token of [signed({ alg, kid: alg }, privateKey), issueToken(privateKey, 'a')])
-        assert.equal((await verifyToken([], await token, { keys })).sub, 'a');
+      for (const token of [
+        signed({ alg, kid: alg }, privateKey, { aud }),
+        issueToken(privateKey, 'a', { audience: aud }),
+      ])
+        assert.equal((await verifyToken([], await token, { keys, audience: aud })).sub, 'a');
     }
-    await verifyToken([], await signed({ alg: 'Ed25519' }, PAIRS.EdDSA.privateKey), { keys });
+    await verifyToken([], await signed({ alg: 'Ed25519' }, PAIRS.EdDSA.privateKey, { aud }), {
+      keys,
+      audience: aud,
+    });
   });
 
   it('work beside the secret, whose tokens need no audience', async () => {
@@ -66,7 +73,10 @@ describe('public keys', () => {
     const many = parsePublicKeys(
       setOf(...Array.from({ length: 200 }, (_, i) => jwkOf(publicKey, { kid: `k${i}` }))),
     );
-    await verifyToken([], await signed({ alg: 'EdDSA', kid: 'k199' }, privateKey), { keys: many });
+    await verifyToken([], await signed({ alg: 'EdDSA', kid: 'k199' }, privateKey, { aud }), {
+      keys: many,
+      audience: aud,
+    });
     await refused(await signed({ alg: 'EdDSA' }, privateKey), /more than 64 keys fit.*kid/, { keys: many });
   });
 
@@ -89,8 +99,8 @@ describe('public keys', () => {
     for (let end = 1; end < token.length; end += 7) await refused(token.slice(0, end), /malformed|signature/);
   });
 
-  it('refuse a token with an audience if the broker has none', async () => {
-    for (const claims of [{ aud: 'mail' }, { aud: ['mail'] }, { client_id: 'mail' }])
+  it('refuse every token if the broker has no audience', async () => {
+    for (const claims of [{ aud: 'mail' }, {}])
       await refused(await signed({ alg: 'EdDSA' }, PAIRS.EdDSA.privateKey, claims), /set tokenAudience$/, {
         keys,
       });
