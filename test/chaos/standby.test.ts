@@ -84,20 +84,14 @@ describe('A large mailbox on three nodes', function () {
   it('finishes filling its new copy before its home stops', async () => {
     // A crowded machine may need more than the default time.
     await start(320, '--shards=1', '--failover-after=30s', '--drain-timeout=1min');
+    const agent = (await join(home.url, { reconnect: false })).on('disconnect', () => {});
     const frozen = descendantsOf(witness.pid);
     signalAll(frozen, 'SIGSTOP');
     copy.run!.child.kill('SIGTERM');
     await until('the missing copy', async () => (await home.nodes())[0].uncopied === 1, PATIENT);
     home.run!.child.kill('SIGTERM');
-    await until(
-      'the end of its agents',
-      () =>
-        home.nodes().then(
-          () => false,
-          () => true,
-        ),
-      PATIENT,
-    );
+    // HTTP would not show the drain, because an open connection is served until the end. By then the witness is suspect.
+    await until('the end of its agents', () => !agent.connected, PATIENT);
     signalAll(frozen, 'SIGCONT');
     await Promise.all([home.run!.exit(), copy.run!.exit()]);
     await copy.start();
