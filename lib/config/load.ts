@@ -251,8 +251,12 @@ function readSecret(
   if (!isOld(name) || text !== '') values.set(name, parseSecret(name, text, `${spelled} ${show(path)}`));
 }
 
-/** A line of a .env or YAML file. The `=` that pads base64 is no assignment. */
-const ASSIGNMENT = /^\s*(?:export )?[A-Z][A-Z\d_]*\s*[=:]\s*[^=\s]/;
+/**
+ * A line of a .env or YAML file. The `=` that pads base64 is no assignment. A generated secret may have a `=` or `:` behind
+ * letters, so a name with small letters must be a likely one.
+ */
+const ASSIGNMENT =
+  /^\s*(?:export )?(?:[A-Z][A-Z\d_]*|(?i:[\w.-]*(?:secret|key|token|password)))\s*[=:]\s*[^=\s]/;
 const QUOTED = /^\s*["'].*["']\s*$/s;
 
 /**
@@ -267,22 +271,22 @@ export function parseSecret(name: SecretName, text: string, spelled: string): st
   return parseValue({ key, value: text.replace(/\r?\n$/, ''), spelled }) as string;
 }
 
-/** An old secret is accepted only together with the current one. */
+/** An old secret is accepted only together with what replaces it. */
 function refuseOldAlone(
-  [name, former]: readonly [SecretName, SecretName],
+  [former, name, ...others]: readonly [SecretName, SecretName, ...ConfigName[]],
   values: ReadonlyMap<ConfigName, unknown>,
   origins: ReadonlyMap<ConfigName, string>,
 ): void {
-  if (values.has(name) || !values.has(former)) return;
+  if (!values.has(former) || [name, ...others].some((one) => values.has(one))) return;
   const flag = KEYS_BY_NAME.get(`${name}File`)?.flag;
   const spelled = origins.get(former) ?? origins.get(`${former}File`);
   throw bad(`${spelled}: must be given together with the new secret; set ${flag}`);
 }
 
-/** Each current secret, paired with its old one. */
+/** Each old secret, followed by the settings that can replace it. */
 const REPLACED = [
-  ['authSecret', 'oldAuthSecret'],
-  ['meshSecret', 'oldMeshSecret'],
+  ['oldAuthSecret', 'authSecret', 'issuer', 'jwksFile', 'jwksUrl'],
+  ['oldMeshSecret', 'meshSecret'],
 ] as const;
 /** The settings that decide whether listening is safe. If one of them is invalid, that check is skipped. */
 const SAFETY: readonly ConfigName[] = [

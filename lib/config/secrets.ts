@@ -38,7 +38,12 @@ export function isOwnUserOnly(config: BrokerConfig): boolean {
   return !needsTokens(config) && !config.allowUnauthenticated;
 }
 
-/** The secrets that verify tokens. The first one signs new tokens. */
+/** A node that moves to public keys has only an old secret, which signs nothing. */
+export function signingSecretOf({ authSecret }: Pick<Secrets, 'authSecret'>): string | undefined {
+  return accepted(authSecret).at(0);
+}
+
+/** The secrets that verify tokens. */
 export function authSecretsOf({ authSecret, oldAuthSecret }: Secrets): string[] {
   return accepted(authSecret, oldAuthSecret);
 }

@@ -1,6 +1,7 @@
 /** The options and help of `flowbus deploy`. Its work is in ops/deploy/, which only these commands load. */
 import { Argument, type Command } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
+import type { Application } from '../deploy/apply.js';
 import type { Deployment } from '../deploy/deployment.js';
 import type { Removal } from '../deploy/remove.js';
 import type { Rotatable } from '../deploy/rotate.js';
@@ -29,6 +30,7 @@ It is safe to repeat and to interrupt.`;
 const REMOVE = `The node first moves its mailboxes to the others. Its data directory stays, and its secrets are deleted.
 --lost is for a host that will never return. That cannot be undone.`;
 const ROTATE = `No node restarts. Tokens of the old secret work until you run the command with --finish.
+--stolen ends the connections, schedules and links of the present secret and the old one. With --finish, only of the old one.
 Certificates keep their authority. Replace the files of your own certificates, and run "flowbus deploy apply".`;
 const BACKUP = `The backup has all that was confirmed before the command began. The nodes pause together for a moment, at most a second.
 Each host needs room for a copy of its data. The backup has neither cluster.yaml nor secrets/.`;
@@ -85,10 +87,11 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
     .summary('make the hosts match cluster.yaml')
     .description('Make the hosts match cluster.yaml: install, upgrade, add a node, or change a setting.')
     .option('--dry-run', 'show the plan, and change nothing')
+    .option('--yes', 'upgrade from 0.5.0 although the rights of some schedules cannot be checked')
     .addHelpText('after', help(APPLY, 'apply --dry-run', 'apply'))
-    .action(async (options: Options & { dryRun?: boolean }) => {
+    .action(async (options: Options & Application) => {
       const { apply } = await import('../deploy/apply.js');
-      await apply(await open(options, output), options.dryRun === true);
+      await apply(await open(options, output), options);
     });
   onHosts('remove')
     .summary('take a host out of the cluster')
@@ -125,13 +128,21 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
     .description('Replace the secrets and certificates of a running cluster.')
     .addArgument(new Argument('[part...]', 'what to replace (default: all)').choices(ROTATABLE))
     .option('--finish', 'refuse the tokens of the old secret from now on')
-    .addHelpText('after', help(ROTATE, 'rotate', 'rotate --finish', 'rotate certificates'))
-    .action(async (parts: Rotatable[], options: Options & { finish?: boolean }) => {
-      if (options.finish && parts.some((part) => part !== 'tokens'))
+    .option('--stolen', 'revoke the secret for tokens at once')
+    .addHelpText('after', help(ROTATE, 'rotate', 'rotate --finish', 'rotate --stolen', 'rotate certificates'))
+    .action(async (given: Rotatable[], options: Options & { finish?: boolean; stolen?: boolean }) => {
+      const parts = given.length > 0 ? given : ROTATABLE;
+      const isStolen = options.stolen === true;
+      if (isStolen && !parts.includes('tokens'))
+        throw new FlowbusError(
+          'BAD_OPTION',
+          '--stolen revokes the secret for tokens, so add the part tokens',
+        );
+      if (options.finish && given.some((part) => part !== 'tokens'))
         throw new FlowbusError('BAD_OPTION', '--finish is only for tokens');
       const { finishRotation, rotate } = await import('../deploy/rotate.js');
       const deployment = await open(options, output);
-      if (options.finish) await finishRotation(deployment);
-      else await rotate(deployment, parts.length > 0 ? parts : ROTATABLE);
+      if (options.finish) await finishRotation(deployment, isStolen);
+      else await rotate(deployment, parts, isStolen);
     });
 }

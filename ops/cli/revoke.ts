@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { signingSecretOf } from '../../lib/config/secrets.js';
 import { FlowbusError } from '../../lib/errors.js';
 import {
   type RevocationPage,
@@ -6,6 +7,7 @@ import {
   type RevocationSummary,
   revokedNameProblem,
 } from '../../lib/security/revocations.js';
+import { isSignerName, signerNameOf } from '../../lib/security/signer-names.js';
 import { DEFAULT_LIMIT, type ListOptions, list, timeOf } from './cluster-query.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -15,6 +17,7 @@ import { escapeControl } from './text.js';
 
 interface RevokeOptions extends ListOptions {
   readonly list?: boolean;
+  readonly secretFile?: string;
 }
 
 const PATH = '/v1/revocations';
@@ -22,11 +25,13 @@ const PATH = '/v1/revocations';
 const EXAMPLES = `
 All nodes close the agent's connections. They refuse its tokens that were issued until now, or that do not say
 when (iat). A token that flowbus token makes afterwards is valid, and a provider's a minute later.
+--secret-file ends the connections, schedules and links of a stolen secret. Give all nodes a new secret first.
 Revoking needs a token with full admin rights.
 
 Examples:
   flowbus revoke worker-7
   flowbus revoke system:serviceaccount:shop:worker
+  flowbus revoke --secret-file secret.old
   flowbus revoke --list
 ${EXIT_HELP}`;
 
@@ -36,6 +41,14 @@ function isUnlisted(client: HttpClient, name: string): Promise<boolean> {
     ({ records }) => records.length === 0,
     () => false,
   );
+}
+
+/** Only the name of the secret leaves this machine. Rejects with BAD_CONFIG. */
+async function signerIn(path: string): Promise<string> {
+  const { readAs } = await import('../../lib/config/file-watcher.js');
+  const { parseSecret } = await import('../../lib/config/load.js');
+  const parse = (text: string): string => parseSecret('authSecret', text, '--secret-file');
+  return signerNameOf(signingSecretOf({ authSecret: await readAs(path, { holds: 'secret', parse }) })!);
 }
 
 async function revoke(name: string, options: RevokeOptions, output: Output): Promise<Exit> {
@@ -48,8 +61,12 @@ async function revoke(name: string, options: RevokeOptions, output: Output): Pro
     return Exit.ok;
   }
   const { issuedBefore, stored, missing } = result;
-  output.line(`revoked the tokens of ${escapeControl(name)} from before ${timeOf(issuedBefore)} UTC`);
-  if (await isUnlisted(client, name))
+  output.line(
+    isSignerName(name)
+      ? 'revoked the secret, with the connections, schedules and links of its tokens'
+      : `revoked the tokens of ${escapeControl(name)} from before ${timeOf(issuedBefore)} UTC`,
+  );
+  if (!isSignerName(name) && (await isUnlisted(client, name)))
     output.notice(
       'flowbus: the directory has no such agent; check the name, unless it is the sub of other agents, uses only HTTP, or is long gone',
     );
@@ -80,6 +97,7 @@ export function addRevoke(program: Command, output: Output, done: (exit: Exit) =
     .summary('revoke the tokens of an agent')
     .description('Disconnect an agent, and refuse the tokens that it has now.')
     .argument('[agent]', 'an agentId, or a sub with all its agents')
+    .option('--secret-file <path>', 'revoke all tokens that the secret in this file has signed')
     .option('--list', 'list the revocations instead')
     .addOption(
       new Option('--limit <number>', `list at most this many (default: ${DEFAULT_LIMIT})`).argParser(
@@ -87,15 +105,17 @@ export function addRevoke(program: Command, output: Output, done: (exit: Exit) =
       ),
     )
     .addHelpText('after', EXAMPLES)
-    .action(async (name: string | undefined, _options: unknown, command: Command) => {
+    .action(async (agent: string | undefined, _options: unknown, command: Command) => {
       const options = command.optsWithGlobals<RevokeOptions>();
       if (program.getOptionValueSource('agentId') === 'cli')
         throw new FlowbusError('BAD_OPTION', '--agent-id has no meaning here: write flowbus revoke <agent>');
-      if ((name === undefined) !== (options.list === true))
+      const { secretFile } = options;
+      if ([agent, secretFile, options.list].filter((given) => given !== undefined).length !== 1)
         throw new FlowbusError(
           'BAD_OPTION',
-          'give either an agent, as in flowbus revoke worker-7, or --list',
+          'give either an agent, as in flowbus revoke worker-7, or --list, or --secret-file',
         );
+      const name = secretFile === undefined ? agent : await signerIn(secretFile);
       done(await (name === undefined ? listAll(options, output) : revoke(name, options, output)));
     });
 }

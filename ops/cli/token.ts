@@ -175,8 +175,8 @@ async function sign(
   options: TokenCommandOptions,
 ): Promise<string> {
   // Loaded lazily, because other commands do not need these modules.
-  const [{ authSecretsOf }, { readAs }, { issueToken }] = await Promise.all([
-    import('../../lib/config/index.js'),
+  const [{ signingSecretOf }, { readAs }, { issueToken }] = await Promise.all([
+    import('../../lib/config/secrets.js'),
     import('../../lib/config/file-watcher.js'),
     import('../../lib/security/token.js'),
   ]);
@@ -184,7 +184,7 @@ async function sign(
   const config = await settingsOf(options);
   const key =
     signingKeyFile === undefined
-      ? authSecretsOf(config).at(0)
+      ? signingSecretOf(config)
       : await readAs(signingKeyFile, { holds: 'signing key', parse: parsePrivateKey });
   if (key === undefined) {
     throw new FlowbusError(

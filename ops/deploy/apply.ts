@@ -10,7 +10,16 @@ import { restartSafely } from './rolling.js';
 import { checkComplete, checkCopies, Lack, lackAfter, viewOf } from './safe-stop.js';
 import { onHost } from './ssh.js';
 
-export async function apply(deployment: Deployment, isDryRun: boolean): Promise<void> {
+export interface Application {
+  readonly dryRun?: boolean;
+  /** The schedules whose rights cannot be checked were declared with rights. */
+  readonly yes?: boolean;
+}
+
+export async function apply(
+  deployment: Deployment,
+  { dryRun: isDryRun, yes = false }: Application,
+): Promise<void> {
   const { folder, say } = deployment;
   const { hosts } = folder.file;
   const facts = await deployment.survey();
@@ -22,7 +31,7 @@ export async function apply(deployment: Deployment, isDryRun: boolean): Promise<
   const plans = hosts.map((host, i) => planFor(folder, release, host, facts[i], deployment.ports, clusterId));
   for (const plan of plans) say(`${plan.host.name}: ${describePlan(plan)}`);
   const upgraded = plans.find(({ action, needsRelease }) => action === 'restart' && needsRelease);
-  if (upgraded) await refuseLockouts(deployment, (await deployment.nodes([upgraded.host]))[0]);
+  if (upgraded) await refuseLockouts(deployment, (await deployment.nodes([upgraded.host]))[0], yes);
   if (isDryRun) return say('This was a dry run, so nothing has changed');
   if (plans.some(({ needsRelease }) => needsRelease)) say(`packing ${release.name} with npm`);
 

@@ -138,11 +138,16 @@ export class Folder {
    * false, because agents may still use the old secret.
    */
   changeSecret(secret: Secret): boolean {
-    const current = this.secret(secret);
-    if ((this.findSecret(`old-${secret}`) ?? current) !== current) return false;
-    this.#writeSecret(`old-${secret}`, current);
+    if (this.isChanging(secret)) return false;
+    this.#writeSecret(`old-${secret}`, this.secret(secret));
     this.#writeSecret(secret, newSecret());
     return true;
+  }
+
+  /** Whether a rotation of the secret is unfinished. */
+  isChanging(secret: Secret): boolean {
+    const old = this.findSecret(`old-${secret}`);
+    return old !== null && old !== this.secret(secret);
   }
 
   dropOld(secret: Secret): void {

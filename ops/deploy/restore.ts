@@ -57,7 +57,7 @@ export async function restoreCluster(
   });
   for (const host of hosts) folder.setLost(host, false);
   say(`restored the data of ${backup.begunAt}. If the nodes do not start, go on with "flowbus deploy apply"`);
-  await apply(deployment, false);
+  await apply(deployment, {});
 }
 
 /** The mailboxes of a backup know their nodes by name. */

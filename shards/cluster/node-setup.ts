@@ -7,7 +7,7 @@ import { isIP } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { type Contradiction, contradictionsOf, hostOf } from '../../lib/config/contradictions.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigName } from '../../lib/config/keys.js';
-import { authSecretsOf, meshSecretsOf } from '../../lib/config/secrets.js';
+import { meshSecretsOf, signingSecretOf } from '../../lib/config/secrets.js';
 import { formatSize } from '../../lib/config/units.js';
 import type { NodeSetup } from '../../lib/mesh.js';
 import type { PublicKey } from '../../lib/security/public-keys.js';
@@ -116,7 +116,7 @@ export function setupOf(sources: SetupSources): ToldSetup {
   return {
     settings: settingsOf(sources),
     secrets: {
-      authSecret: digestOfSecret(authSecretsOf(config)[0]),
+      authSecret: digestOfSecret(signingSecretOf(config)),
       meshSecret: digestOfSecret(meshSecretsOf(config)[0]),
       jwksUrl: digestOfSecret(config.jwksUrl),
     },

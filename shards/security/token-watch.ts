@@ -19,7 +19,7 @@ import type { Steps } from '../queues/chores.js';
 import type { Exchange } from '../routing/exchange.js';
 import { Session } from '../routing/session.js';
 import type { Sink } from '../routing/sink.js';
-import { isRetired, Signers } from './signers.js';
+import { isRetired, isRevoked, Signers } from './signers.js';
 
 /** The warning comes this long before the expiry (ms). */
 const WARNING = 60_000;
@@ -36,7 +36,7 @@ interface Expiry {
 
 type ExpirySettings = Pick<BrokerConfig, 'expiryGrace'> & Secrets;
 
-const SECRET_GONE = 'The secret that has signed the token was removed.';
+const SECRET_GONE = 'The secret that has signed the token was removed or revoked.';
 
 export class TokenWatch {
   readonly revocations = new RevocationTable();
@@ -63,7 +63,8 @@ export class TokenWatch {
   accepted(identity: Identity): Identity {
     const refusal = this.revocations.refusal(identity);
     if (refusal !== null) throw new FlowbusError('TOKEN_REVOKED', refusal);
-    if (this.signers.hasLost(identity.signer)) throw new FlowbusError('UNAUTHORIZED', SECRET_GONE);
+    if (this.signers.hasLost(identity.signer) || isRevoked(identity.signer, this.revocations))
+      throw new FlowbusError('UNAUTHORIZED', SECRET_GONE);
     // The verifier tolerates a few seconds of clock skew, which may be more than the grace.
     if (Date.now() >= endOf(identity) + this.#settings.expiryGrace)
       throw new FlowbusError('UNAUTHORIZED', 'the token has expired');
@@ -118,7 +119,7 @@ export class TokenWatch {
     if (identity === null || identity.expiresAt === null) return null;
     const { signer } = identity;
     const isGone = this.signers.hasLost(signer) && !isRetired(signer, this.revocations);
-    return isGone ? SECRET_GONE : this.revocations.refusal(identity);
+    return isGone || isRevoked(signer, this.revocations) ? SECRET_GONE : this.revocations.refusal(identity);
   }
 
   /** Called periodically. */

@@ -337,8 +337,31 @@ exec /usr/bin/ssh "$@" < <(read -r first; sleep 3; echo "$first"; cat)
     assert.deepEqual(await nodes('node'), ['bus-1', 'bus-3', 'bus-4']);
   });
 
-  it('removes a stopped node without copies only if the loss is accepted', async () => {
+  it('ends the connections and schedules of stolen secrets, also in an unfinished rotation', async () => {
     await endLoad();
+    async function open(name: string): Promise<Run> {
+      await operate(`flowbus token ${name} --send-capability mail --subscribe news > ${name}.token`);
+      const as = `. flowbus-cluster/agents.env; export FLOWBUS_TOKEN_FILE=${name}.token`;
+      await desk(`${as}; flowbus schedule set ${name} mail x --every 1d --wait-for-worker --overlap`);
+      const run = start(`${as}; exec flowbus sub news`);
+      await until('the connection', async () =>
+        new RegExp(`^${name}.* online`, 'm').test(await operate('flowbus agents')),
+      );
+      return run;
+    }
+    const ofOld = await open('of-old');
+    await desk('flowbus deploy rotate tokens');
+    const ofPresent = await open('of-present');
+    await operate('flowbus schedule run of-old');
+    await desk('flowbus deploy rotate tokens --stolen');
+    assert.deepEqual([await ofOld.ended, await ofPresent.ended], [3, 3]);
+    for (const name of ['of-old', 'of-present'])
+      assert.match(await operate(`flowbus schedule run ${name}`, 1), /secret .* revoked/);
+    assert.doesNotMatch(machines.shell('bus-1', 'ls /etc/flowbus'), /old-/);
+    assert.match(await desk('flowbus deploy rotate --finish --stolen', 2), /no old secret/);
+  });
+
+  it('removes a stopped node without copies only if the loss is accepted', async () => {
     editCluster('replicas: 2', 'replicas: 1');
     await desk('flowbus deploy apply');
     machines.shell('bus-4', '/usr/local/bin/systemctl stop');

@@ -60,8 +60,12 @@ describe('a cluster that the last release has deployed', function () {
       old,
       "echo '  shards: 1' >> flowbus-cluster/cluster.yaml; flowbus deploy apply --timeout 5min",
     );
-    for (const name of ['worker', 'asker'])
+    for (const name of ['worker', 'asker', 'nightly'])
       await desk(old, `. flowbus-cluster/env; flowbus token ${name} --expires 90d > ${name}.token`);
+    await desk(
+      old,
+      '. flowbus-cluster/agents.env; FLOWBUS_TOKEN_FILE=nightly.token flowbus schedule set report mail x --every 1d --wait-for-worker',
+    );
     assert.deepEqual(await versions(), Array(3).fill(LAST_VERSION));
     const program = `${ROOT}dist/test/package/deploy-load.js ${release.sdk} worker.token asker.token`;
     const load = start(old, `. flowbus-cluster/agents.env; exec node ${program}`);
@@ -83,7 +87,16 @@ describe('a cluster that the last release has deployed', function () {
       current,
       `cd flowbus-cluster; echo '${rights}' > rights.yaml; echo '  rightsFile: rights.yaml' >> cluster.yaml`,
     );
+    const unchecked = start(current, 'flowbus deploy apply');
+    assert.equal(await unchecked.ended, 1);
+    assert.match(unchecked.err, /offline owners: nightly.*--yes/s);
+    assert.match(await desk(current, 'flowbus deploy apply --dry-run --yes'), /^warning: .* subject/m);
+    await desk(
+      current,
+      `echo 'subjects: { nightly: { send: { capabilities: [mail] } } }' >> flowbus-cluster/rights.yaml`,
+    );
     await desk(current, 'flowbus deploy apply --timeout 5min');
+    await desk(current, '. flowbus-cluster/env; flowbus schedule run report');
 
     assert.deepEqual(await versions(), Array(3).fill(version));
     await moreTasks();

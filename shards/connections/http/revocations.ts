@@ -29,6 +29,11 @@ export async function revoke({ query, rest }: HttpCall, { context }: HttpApi): P
       'CANNOT_REVOKE',
       'This node admits agents without a token, so it has none to revoke.',
     );
+  if (name === context.tokens.signers.current)
+    throw new FlowbusError(
+      'CANNOT_REVOKE',
+      'This secret is the authSecret of the node, so nobody could connect any more. Give all nodes a new one first.',
+    );
   // A token's `iat` has whole seconds. So the revocation covers all of this second, and the answer waits for the
   // next one. A token that is made after the answer is then valid.
   const before = Math.floor(Date.now() / SECOND) + 1;

@@ -1,6 +1,7 @@
 /** What a key, a denial or a revocation is meant to keep out stays out. */
 import assert from 'node:assert/strict';
-import { generateKeyPairSync, randomBytes } from 'node:crypto';
+import { generateKeyPairSync, type KeyObject, randomBytes } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
 import { parseGrant } from '../../../lib/security/grant.js';
 import { issueToken } from '../../../lib/security/token.js';
 import { escapeControl } from '../../../lib/telemetry/format.js';
@@ -8,8 +9,9 @@ import type { RunningNode } from '../../../shards/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
-import { closeAgents, join } from '../broker/node.js';
+import { closeAgents, join, startBroker } from '../broker/node.js';
 import { Command } from '../cli/run.js';
+import { FLOWBUS, labelled, McpWindow } from '../doors/mcp-window.js';
 import { ADMIN, call, joinWith, SECRET, startSecured, tokenFor } from './secured.js';
 
 describe('a broker with manyAgents', () => {
@@ -45,6 +47,28 @@ describe('a broker with manyAgents', () => {
       await until('the second task', () => ran.length === 2);
       assert.deepEqual(ran, ['strict for friend', 'open for stranger']);
     });
+
+  it('gives a model with a key a plain task only with mcp --allow-plain', async () => {
+    const keyFile = `${tempDir('key')}/key`;
+    writeFileSync(keyFile, encryptionKey.toString('base64'));
+    const stranger = await joinWith(node, 'stranger');
+    async function open(name: string, ...flags: string[]): Promise<McpWindow> {
+      const env = { FLOWBUS_URL: node.url, FLOWBUS_TOKEN: await tokenFor(name) };
+      const args = [FLOWBUS, 'mcp', '--capability', name, '--encryption-key-file', keyFile, ...flags];
+      return new McpWindow({ args, env }).open();
+    }
+    const [strict, lenient] = await Promise.all([open('strict'), open('lenient', '--allow-plain')]);
+    try {
+      const submit = (capability: string) => stranger.task({ capability }, 'pay', { waitForWorker: true });
+      const refused = await submit('strict');
+      strict.call('take_task').catch(() => {});
+      await assert.rejects(refused.result(), { code: 'TASK_FAILED', message: /not encrypted/ });
+      await submit('lenient');
+      assert.deepEqual(labelled(await lenient.call('take_task')), [['stranger', 'pay']]);
+    } finally {
+      await Promise.all([strict.client.close(), lenient.client.close()]);
+    }
+  });
 
   for (const whose of ['own', 'subtask'])
     it(`refuses to store a step's result that has a link: ${whose}`, async () => {
@@ -115,8 +139,7 @@ describe('a secret that is removed', () => {
     const before = tokens;
     secret = second;
     useSecrets(second, first);
-    const probe = await issueToken(second, 'probe', { grant: ADMIN });
-    await until('the second secret', async () => (await call(node, probe, 'GET /v1/whoami')).status === 200);
+    await until('the second secret', () => isAccepted(second));
     useSecrets(second);
     await until('the renewal', () => tokens > before);
     await agent.agents();
@@ -132,28 +155,84 @@ describe('a secret that is removed', () => {
     await tap.text();
   });
 
+  const tokenOf = (key: string | KeyObject, name: string) =>
+    issueToken(key, name, { grant: ADMIN, audience: typeof key === 'string' ? undefined : 'bus' });
+
+  async function open(secret: string, name: string) {
+    const agent = await join(node.url, { token: await tokenOf(secret, name), reconnect: false });
+    await agent
+      .on('disconnect', () => {})
+      .schedule(name, to, '', { every: 86_400_000, overlap: true, waitForWorker: true });
+    const link = new URL(await (await agent.task(to, '', { waitForWorker: true })).share()).pathname;
+    return { agent, name, link };
+  }
+
+  /** Whether its schedule runs, and whether its link opens. `key` signs the operator's token. */
+  async function worksFor({ name, link }: { name: string; link: string }, key: string | KeyObject = third) {
+    const token = await tokenOf(key, 'operator');
+    const run = await call(node, token, `POST /v1/schedules/${name}/run?capability=mail&owner=${name}`);
+    return [run.status < 300, (await call(node, token, `GET ${link}/events?poll=true`)).status === 200];
+  }
+
+  const isAccepted = async (secret: string) =>
+    (await call(node, await tokenOf(secret, 'probe'), 'GET /v1/whoami')).status === 200;
+
+  it('ends all that it has opened once it is revoked, although it is the old secret', async () => {
+    const dataDir = tempDir('secrets');
+    const secretFile = `${dataDir}/stolen`;
+    writeFileSync(secretFile, `${first}\n`);
+    const revokeWith = async (secret: string) =>
+      new Command(
+        ['revoke', '--secret-file', secretFile, '--token', await tokenOf(secret, 'operator')],
+        node.url,
+      );
+    node = await startSecured({ shards: 2, dataDir, authSecret: first });
+    const thief = await open(first, 'thief');
+    const early = await revokeWith(first);
+    assert.equal(await early.exit(), 1);
+    assert.match(early.err, /a new one first/);
+
+    useSecrets(third, first);
+    await until('the new secret', () => isAccepted(third));
+    const honest = await open(third, 'honest');
+    const revoke = await revokeWith(third);
+    assert.equal(await revoke.exit(), 0, revoke.err);
+    await until('the end of the connection', () => !thief.agent.connected);
+    assert.ok(honest.agent.connected);
+    assert.equal(await isAccepted(first), false);
+    // A start with the old secret retires it again.
+    await node.stop();
+    node = await startSecured({ shards: 2, dataDir, authSecret: third, oldAuthSecret: first });
+    assert.deepEqual(await worksFor(honest), [true, true]);
+    assert.deepEqual(await worksFor(thief), [false, false]);
+  });
+
+  it('leaves its schedules and links, if it has served as the old secret beside public keys', async () => {
+    const dataDir = tempDir('secrets');
+    const { privateKey, publicKey } = generateKeyPairSync('ed25519');
+    const jwksFile = `${dataDir}/keys.pem`;
+    writeFileSync(jwksFile, publicKey.export({ type: 'spki', format: 'pem' }));
+    const restart = async (oldAuthSecret?: string) => {
+      await node.stop();
+      node = await startBroker({ shards: 1, dataDir, jwksFile, tokenAudience: 'bus', oldAuthSecret });
+    };
+    node = await startSecured({ shards: 1, dataDir, authSecret: first });
+    const honest = await open(first, 'honest');
+    await restart();
+    assert.deepEqual(await worksFor(honest, privateKey), [false, false]);
+    await restart(first);
+    assert.ok(await isAccepted(first));
+    await restart();
+    assert.equal(await isAccepted(first), false);
+    assert.deepEqual(await worksFor(honest, privateKey), [true, true]);
+  });
+
   it('ends its connections, and its schedules and links unless it has served as the old secret', async () => {
     const dataDir = tempDir('secrets');
     node = await startSecured({ shards: 1, dataDir, authSecret: first, expiryGrace: 0 });
-    const tokenOf = (secret: string, name: string) => issueToken(secret, name, { grant: ADMIN });
-    const open = async (secret: string, name: string) => {
-      const agent = await join(node.url, { token: await tokenOf(secret, name), reconnect: false });
-      await agent
-        .on('disconnect', () => {})
-        .schedule(name, to, '', { every: 86_400_000, overlap: true, waitForWorker: true });
-      const link = new URL(await (await agent.task(to, '', { waitForWorker: true })).share()).pathname;
-      return { agent, name, link };
-    };
-    const worksFor = async ({ name, link }: { name: string; link: string }) => {
-      const token = await tokenOf(third, 'operator');
-      const run = await call(node, token, `POST /v1/schedules/${name}/run?capability=mail&owner=${name}`);
-      return [run.status < 300, (await call(node, token, `GET ${link}/events?poll=true`)).status === 200];
-    };
     const honest = await open(first, 'honest');
     useSecrets(second, first);
-    const isKnown = async () =>
-      (await call(node, await tokenOf(second, 'thief'), 'GET /v1/whoami')).status === 200;
-    await until('the second secret', isKnown);
+    await until('the second secret', () => isAccepted(second));
     const thief = await open(second, 'thief');
     assert.ok(honest.agent.connected);
 

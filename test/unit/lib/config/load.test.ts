@@ -19,6 +19,7 @@ import {
   nearest,
   secretFilesOf,
 } from '../../../../lib/config/index.js';
+import { signingSecretOf } from '../../../../lib/config/secrets.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { tempDir } from '../../../support/temp-dir.js';
 
@@ -61,6 +62,8 @@ describe('configuration', () => {
       `"${SECRET}"\n`,
       `'${SECRET}'`,
       `SECRET=${SECRET}`,
+      `secret=${SECRET}`,
+      `authSecret: ${SECRET}`,
       `export AUTH_SECRET="${SECRET}"`,
     ]) {
       writeFileSync(path, saved);
@@ -459,6 +462,12 @@ describe('configuration', () => {
       refused({ flags: { authSecretFile: path }, env: { FLOWBUS_AUTH_SECRET: SECRET } }),
       /^--auth-secret-file ".*": must not be given together with FLOWBUS_AUTH_SECRET$/,
     );
+  });
+
+  it('accepts an old secret beside public keys, and signs nothing with it', () => {
+    const flags = { oldAuthSecret: SECRET, jwksFile: 'keys.pem', tokenAudience: 'bus' };
+    assert.deepEqual(authSecretsOf(loadConfig({ flags })), [SECRET]);
+    assert.equal(signingSecretOf(loadConfig({ flags })), undefined);
   });
 
   it('accepts an old secret together with the current one', () => {
