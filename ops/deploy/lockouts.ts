@@ -1,7 +1,7 @@
 /**
  * Finds the tokens that a node of 0.5.0 accepts, and this release refuses.
  *
- * Such a node tells only of the tokens of connected agents. And for an agent that has chosen its agentId, it gives the
+ * The old API shows only the tokens of connected agents. And for an agent that has chosen its agentId, it gives the
  * same answer whether the token's `sub` is that name or is missing.
  */
 import { resolve } from 'node:path';
@@ -84,7 +84,7 @@ function listOf(names: readonly string[]): string {
   );
 }
 
-/** What the node knows of each connected agent's token, by agentId. */
+/** The facts about each connected agent's token, by agentId. */
 async function tokensOfConnected({ client }: DeployedNode): Promise<Map<string, Explanation>> {
   const tokens = new Map<string, Explanation>();
   for (const query = new URLSearchParams({ online: 'true' }); ;) {

@@ -201,7 +201,7 @@ describe('the events of the bus', function () {
     const filed = (await joinWith(a, 'filed', null)).on('error', ({ code }) => errors.push(code));
     const heard = await listen(filed, FAILED);
     const witness = await listen(await client(a, READER), FAILED);
-    file.write({ agents: { other: READER } });
+    file.write({ agents: { filed: { subscribe: ['news'] } } });
     await until('the withdrawal', () => errors.includes('RIGHT_WITHDRAWN'), PATIENT);
     await fail('late');
     await untilAll([witness], 1);

@@ -89,6 +89,7 @@ describe('A large mailbox on three nodes', function () {
     signalAll(frozen, 'SIGSTOP');
     copy.run!.child.kill('SIGTERM');
     await until('the missing copy', async () => (await home.nodes())[0].uncopied === 1, PATIENT);
+    assert.ok(agent.connected);
     home.run!.child.kill('SIGTERM');
     // HTTP would not show the drain, because an open connection is served until the end. By then the witness is suspect.
     await until('the end of its agents', () => !agent.connected, PATIENT);
