@@ -223,17 +223,13 @@ function gateway({ tool: toolName, calls, text }: Turn): Answer {
   };
 }
 
-/** By the end of the path. The dashboard shows the text and the tool calls of these. */
+/** By the end of the path. */
 export const FORMATS: Record<string, (turn: Turn) => Answer> = {
   '/chat/completions': chat,
   '/responses': responses,
   '/messages': anthropic,
   ':generateContent': gemini,
   ':streamGenerateContent': gemini,
-};
-
-export const ALL_FORMATS: typeof FORMATS = {
-  ...FORMATS,
   '/interactions': interactions,
   '/language-model': gateway,
 };

@@ -15,7 +15,7 @@ import type { AddressInfo } from 'node:net';
 import { text as textOf } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
-import { ALL_FORMATS, type Answer } from './model-answers.js';
+import { type Answer, FORMATS } from './model-answers.js';
 
 /**
  * - `cut`, `reset`, `error`: the answer ends early, loses its connection, or ends with an error event.
@@ -121,7 +121,7 @@ export class ModelServer {
         .writeHead(200, JSON_TYPE)
         .end(JSON.stringify({ object: 'list', data, usage: { prompt_tokens: 2 } }));
     }
-    const format = Object.keys(ALL_FORMATS).find((end) => path.endsWith(end));
+    const format = Object.keys(FORMATS).find((end) => path.endsWith(end));
     if (format === undefined) return res.writeHead(404).end();
 
     const earlier = this.#threads.get(
@@ -139,7 +139,7 @@ export class ModelServer {
     account.paid++;
     if (fault === 'unknown') return res.writeHead(200, JSON_TYPE).end('{"unknown":"format"}');
     const calls = tool ? [['a', 'b'], ['c'], []][turn - 1].map((value) => ({ [tool.parameter]: value })) : [];
-    const answer = ALL_FORMATS[format]({
+    const answer = FORMATS[format]({
       model: request.model ?? /([^/]+):\w+$/.exec(path)?.[1],
       tool: tool?.name ?? '',
       calls,

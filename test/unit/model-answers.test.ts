@@ -3,7 +3,7 @@ import { providerOf } from '../../lib/client/providers.js';
 import { AnswerParser } from '../../lib/client/tasks/models/answer-parser.js';
 import { pauseAfter } from '../../lib/client/tasks/models/refusals.js';
 import type { PaidRequest } from '../../lib/client/tasks/models/request.js';
-import { ALL_FORMATS } from '../support/model-answers.js';
+import { FORMATS } from '../support/model-answers.js';
 
 const TEXT = { type: 'response.output_text.delta', delta: 'Text.' };
 
@@ -21,7 +21,7 @@ function parse(events: readonly unknown[]): AnswerParser {
 }
 
 describe("A model's answer", () => {
-  for (const [path, format] of Object.entries(ALL_FORMATS))
+  for (const [path, format] of Object.entries(FORMATS))
     it(`to ${path} is whole only with its last event, whatever its text says`, () => {
       const text = 'é [DONE] message_stop "tool_calls" finishReason';
       const { head, tail } = format({ model: 'm', tool: '', calls: [], text, includesUsage: true });

@@ -13,7 +13,7 @@ import {
 import { messagesOf, type Part, partsOfAnswer } from '../../../../lib/telemetry/model-messages.js';
 import type { TaskApi } from '../../../../lib/telemetry/task-api.js';
 import { showThrown } from '../../../../lib/telemetry/thrown.js';
-import { ALL_FORMATS } from '../../../support/model-answers.js';
+import { FORMATS } from '../../../support/model-answers.js';
 
 const shown = (parts: readonly Part[]): string[] =>
   parts.map(({ kind, name, text }) => `${kind}${name ? ` ${name}` : ''}: ${text}`);
@@ -24,7 +24,7 @@ const streamOf = (events: readonly (object | string)[]): string =>
 const linesOf = (...events: object[]): string => events.map((one) => JSON.stringify(one)).join('\n');
 
 describe("a model's answer", () => {
-  for (const [path, format] of Object.entries(ALL_FORMATS))
+  for (const [path, format] of Object.entries(FORMATS))
     it(`of ${path} is read plain and streamed`, () => {
       const calls = ['tool call find: {"id":1}', 'tool call find: {"id":2}'];
       for (const text of ['Two\nlines of text', null]) {
