@@ -1,4 +1,4 @@
-/** `task.fetch` and its relatives, with a real broker and a mock model. manual/model-recipes.test.ts kills workers. */
+/** `task.fetch` and its relatives, with a real broker and a mock model. integration/clients/ kills workers. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';

@@ -1,5 +1,4 @@
-import { createOpenAI } from '@ai-sdk/openai';
-import { stepCountIs, streamText, tool } from 'ai';
+import { createGateway, stepCountIs, streamText, tool } from 'ai';
 import { connect } from 'flowbus';
 import { z } from 'zod';
 
@@ -11,8 +10,10 @@ async function search(query) {
 }
 
 async function research(task) {
+  // A plain string as the model would use the default gateway, and bypass the task's fetch.
+  const gateway = createGateway({ fetch: task.fetchWith({ name: 'research' }) });
   const result = streamText({
-    model: createOpenAI({ fetch: task.fetchWith({ name: 'research' }) })('gpt-5'),
+    model: gateway('openai/gpt-5'), // any other provider takes `fetch` too, such as createOpenAI()
     system: instructions,
     prompt: task.text(),
     stopWhen: stepCountIs(10),
