@@ -233,6 +233,7 @@ paths:
       description: >-
         Permanently deletes the task, its subtasks and clean-ups, and earlier tasks with the same address. It needs an
         admin, and is refused with `TASK_OPEN` while the task, its parent or a task below it is open or stopped.
+        A task below it that is beyond the admin's rights gives `FORBIDDEN`.
       parameters:
         - $ref: '#/components/parameters/dryRun'
       responses:
@@ -2609,7 +2610,8 @@ components:
       required: [deleted, kept, cursor, missing]
       properties:
         deleted: { type: integer, description: 'The number of tasks that this request deleted, with subtasks and clean-ups.' }
-        kept: { type: integer, description: 'The number of matching tasks that remain because they, their parents or tasks below them are open or stopped. The deletion is complete only if it is 0.' }
+        kept: { type: integer, description: 'The number of matching tasks that remain because they, their parents or tasks below them are open, stopped or beyond the admin''s rights. The deletion is complete only if it is 0.' }
+        refusal: { type: string, description: Names a right whose lack has kept a task. }
         budgets: { type: integer, description: "On the last page of a deletion that covers a tenant's named budgets, their number." }
         values: { type: integer, description: The same for the values of its promises. }
         schedules: { type: array, items: { type: string }, description: "On that page, the names of up to ten of the tenant's schedules. They stay, so remove them." }

@@ -1,4 +1,5 @@
 /** `flowbus task rm`: deletes finished tasks for good. */
+import { FlowbusError } from '../../lib/errors.js';
 import type { DeletionPage, DeletionPreview } from '../../lib/wire/task.js';
 import { noteMissing } from './cluster-query.js';
 import { confirm } from './confirm.js';
@@ -72,7 +73,7 @@ export async function removeTasks(
     if (!isConfirmed) return Exit.interrupted;
     if (countedAt !== undefined) query.set('endedBy', String(countedAt));
   }
-  const { missing, schedules = [], ...total } = await deleteAll(client, path, query);
+  const { missing, schedules = [], refusal, ...total } = await deleteAll(client, path, query);
   const others = (['budgets', 'values'] as const).flatMap((kind) =>
     total[kind] === undefined ? [] : counted(total[kind], ...OTHERS[kind]),
   );
@@ -86,23 +87,27 @@ export async function removeTasks(
       'remove each with "flowbus schedule rm", and run the command again',
     );
   if (total.kept === 0) return exit;
+  const left = `${counted(total.kept, 'task is', 'tasks are')} left`;
+  if (refusal !== undefined) throw new FlowbusError('FORBIDDEN', `${left}. ${refusal}`);
   throw new CommandError(
     Exit.failed,
     'TASK_OPEN',
-    `${counted(total.kept, 'task is', 'tasks are')} left. A task stays while it, its parent or a task below it is open, stopped or beyond your rights`,
+    `${left}. A task stays while it, its parent or a task below it is open or stopped`,
     'cancel those or wait for their end, and run the command again',
   );
 }
 
 async function deleteAll(client: HttpClient, path: string, query: URLSearchParams) {
   const total = { deleted: 0, kept: 0, missing: new Set<string>() };
+  let refusal: string | undefined;
   for (;;) {
     const page = await client.ask<DeletionPage>('DELETE', path, query);
     total.deleted += page.deleted;
     total.kept += page.kept;
+    refusal ??= page.refusal;
     for (const name of page.missing) total.missing.add(name);
     if (page.cursor === null)
-      return { ...total, budgets: page.budgets, values: page.values, schedules: page.schedules };
+      return { ...total, refusal, budgets: page.budgets, values: page.values, schedules: page.schedules };
     query.set('cursor', page.cursor);
   }
 }

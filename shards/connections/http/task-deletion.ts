@@ -85,7 +85,7 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
     // A page that was cut short begins again at its first task.
     cursor = deletion.isCutShort ? cursorOf({ ...tasks[0], createdAt: tasks[0].createdAt + 1 }) : page.cursor;
   } while (cursor !== null && performance.now() < end && !call.res.destroyed);
-  const total = { deleted: deletion.deleted, kept, cursor };
+  const total = { deleted: deletion.deleted, kept, refusal: deletion.refusal, cursor };
   if (cursor !== null) return { ...total, missing: [...missing] };
   const budgets = others.includes('budgets') ? await eraseBudgets(context, list.filter.tenant!) : undefined;
   const values = others.includes('values') ? await deleteValues(call, context, list) : undefined;

@@ -432,6 +432,10 @@ describe('the history of tasks', () => {
       const red = await curlOf('red', { admin: ['_capability.red'] });
       const { deleted, kept } = JSON.parse((await red.call('DELETE ?id=tree')).text);
       assert.deepEqual([deleted, kept], [0, 1]);
+      const token = await tokenFor('red', { admin: ['_capability.red'] });
+      const command = new Command(['task', 'rm', '--id', 'tree', '--yes', '--token', token], node.url);
+      assert.equal(await command.exit(), 1);
+      assert.match(command.err, /1 task is left.*_capability\.echo.*FORBIDDEN/);
       const refused = await red.call('DELETE /tree');
       assert.equal(refused.code, 'FORBIDDEN');
       assert.match(refused.text, /subtask.*_capability\.echo.*admin for _capability\.red/);
