@@ -41,7 +41,8 @@ export interface ReplayReport {
  * Replays the open tasks of a capability with a durable handler that is not deployed yet. It leases and writes nothing,
  * and calls no step, tool or model. The handler's code outside steps runs, as in any replay.
  *
- * The agent needs the workers' encryption key, and a token with `admin: "read"`. Rejects with FORBIDDEN or BAD_OPTION.
+ * The agent needs the workers' encryption key, and a token with `admin: "read"`. Rejects with FORBIDDEN, BAD_OPTION, or
+ * NO_MAILBOX if the capability has never had a worker.
  *
  * @example
  * const { problems } = await checkReplay(agent, 'refund', refund);

@@ -7,8 +7,10 @@ import { AdminRights } from '../../lib/security/admin-rights.js';
 import type { ReadCall } from '../../lib/wire/calls/tasks.js';
 import type { OnBehalf } from '../../lib/wire/client-call.js';
 import { type ListCall, mailboxOfTask, topicOfTarget } from '../../lib/wire/task.js';
+import { unavailable } from '../mailboxes/errors.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
+import { mayExist } from './empty-mailboxes.js';
 import { adminOf, type TaskClient } from './task-calls.js';
 
 /** Throws BAD_OPTION or FORBIDDEN. */
@@ -28,6 +30,16 @@ export function inspectorOf(
   throw new FlowbusError(
     'FORBIDDEN',
     `${client.name} may not read the checkpoints of the tasks for ${to}. Its token needs admin: "read", and the right to subscribe to ${topic} or to claim that capability.`,
+  );
+}
+
+/** A misspelt name has no tasks either. Rejects with NO_MAILBOX or MAILBOX_UNAVAILABLE. */
+export async function checkInspectedMailbox(context: ConnectionContext, to: string): Promise<void> {
+  if (context.table.named(to) !== undefined) return;
+  if (await mayExist(context, to)) throw unavailable(`The mailbox ${to} may be on a node that is away.`);
+  throw new FlowbusError(
+    'NO_MAILBOX',
+    `No agent has ever worked for ${to}, so there is nothing to check. Check the name.`,
   );
 }
 

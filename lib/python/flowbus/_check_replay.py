@@ -55,6 +55,7 @@ async def check_replay(
 
     It leases and writes nothing, and calls no step, tool or model. The handler's code outside steps runs, as
     in any replay. The bus needs the workers' encryption key, and a token with `admin: "read"` (FORBIDDEN).
+    Raises NO_MAILBOX if the capability has never had a worker.
 
     Args:
         stopped: Also checks whether a retry would continue the tasks that have stopped already.

@@ -185,6 +185,12 @@ async def test_only_the_input_of_a_task_that_has_not_begun_is_checked(url, name,
         assert calls == []
 
 
+async def test_it_refuses_a_capability_that_has_never_had_a_worker(url, name, refund):
+    async with flowbus.connect(url) as bus:
+        with pytest.raises(flowbus.FlowbusError, match="NO_MAILBOX"):
+            await check_replay(bus, name, refund())
+
+
 async def test_it_tells_whether_a_retry_would_continue_a_stopped_task(url, name, refund, calls):
     async with flowbus.connect(url, encryption_key=KEY) as bus:
         task = await suspend(url, bus, name, refund(), calls)

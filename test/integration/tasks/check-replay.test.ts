@@ -168,6 +168,10 @@ describe('checkReplay()', function () {
     assert.match(problems[0].reason, /input\.amount/);
   });
 
+  it('refuses a capability that has never had a worker', async () => {
+    await assert.rejects(checkReplay(checker, 'misspelt', refund()), { code: 'NO_MAILBOX' });
+  });
+
   it('tells whether a retry would continue a stopped task', async () => {
     const task = await open(refund());
     await worker.work(name, refund({ amount: 6 }), DURABLE);
