@@ -31,7 +31,7 @@ class Bookkeeping:
 
     async def store(self, name: str, value: object) -> None:
         step = {"kind": "checkpoint", "checkpoint": {"name": name, "midText": True}}
-        await self._durable.attempt.writer.step(step, encode_value(name, value))
+        await self._durable.attempt.store_checkpoint(step, encode_value(name, value))
 
     async def store_quietly(self, name: str, value: object) -> None:
         """No task fails for want of room for such a checkpoint."""

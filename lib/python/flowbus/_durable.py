@@ -331,4 +331,4 @@ class Durable:
         step = {"kind": "checkpoint", "checkpoint": checkpoint, **fields}
         if checkpoint["name"].startswith(AWAITED):  # The broker reads it.
             value = Unencrypted(value.encoding, value.payload)
-        return int((await shielded(self.attempt.writer.step(step, value)))["n"])
+        return int((await shielded(self.attempt.store_checkpoint(step, value)))["n"])

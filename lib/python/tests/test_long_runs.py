@@ -1,4 +1,4 @@
-"""Workers whose tasks take long: after an outage, in a deploy, and at their own end."""
+"""Workers whose tasks take long: after an outage, under a timeout, in a deploy, and at their own end."""
 
 import asyncio
 
@@ -22,6 +22,21 @@ async def test_a_worker_fills_its_places_after_an_outage_although_no_task_ends(s
 
         await asyncio.gather(*(bus.task(capability(name), retry=True) for _ in range(8)))
         await until(lambda: len(running) == 8)
+
+
+async def test_the_timeout_of_a_durable_handler_counts_from_its_last_checkpoint(url, name):
+    turns = []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True, timeout=1.5)
+        async def research(task):
+            for turn in range(10):
+                turns.append(await task.step(f"turn {turn}", asyncio.sleep, 0.2, turn))
+            await asyncio.Future()
+
+        with pytest.raises(flowbus.FlowbusError, match="neither ended nor stored a checkpoint"):
+            await (await bus.task(capability(name))).result()
+    assert len(turns) == 10
 
 
 async def test_a_plain_handler_does_not_repeat_the_steps_of_a_durable_one(url, name):
