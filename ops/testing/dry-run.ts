@@ -88,6 +88,7 @@ class DryRun {
         share: changeLink,
         unshare: changeLink,
       } as never),
+      handlerTimers: session.handlerTimers,
       quotas: { take: () => this.#park('a call under a quota') },
       events: { warning: ignore },
       line: { timeUnderWay: () => 0 },
@@ -183,7 +184,7 @@ class DryRun {
     task.fetchWith = (options) => fetchWith({ ...options, fetch: () => this.#park('a new request') });
     // The attempt would wait for the parked calls before its last step.
     try {
-      await handler(task);
+      await parts.handlerTimers.watch(attempt, () => handler(task));
       this.#outcome.resolve(null);
     } catch (error) {
       this.#outcome.resolve(this.#outcomeOf(attempt.failure('error', error)));

@@ -2,6 +2,7 @@
 import Anthropic from '@anthropic-ai/sdk';
 import OpenAI from 'openai';
 import { connect, type RunningTask } from '../../../lib/client/index.js';
+import { checkReplay } from '../../../ops/testing/index.js';
 import { until } from '../../support/until.js';
 
 const [url, way] = process.argv.slice(2);
@@ -27,7 +28,7 @@ async function callAll(task: RunningTask): Promise<void> {
   await Promise.all(calls.map((call) => call.then(wentOn, wentOn))).finally(() => clearInterval(ticker));
 }
 
-if (way === 'suspension') {
+if (way === 'checkReplay') {
   const ask = async (task: RunningTask): Promise<unknown> => {
     const timer = setTimeout(wentOn, HOUR);
     return task.ask('Go on?').finally(() => clearTimeout(timer));
@@ -35,7 +36,13 @@ if (way === 'suspension') {
   await agent.work(way, ask, { durable: true, suspendAfter: 0 });
   const task = await agent.task({ capability: way }, '');
   await until('the suspension', async () => (await task.refresh()).suspended !== undefined);
-} else if (way === 'drain') {
+  const stuck = Promise.withResolvers<void>();
+  const hang = (): Promise<void> => new Promise(() => stuck.resolve());
+  await agent.work(`${way}-stuck`, (one) => one.step('hang', hang, { timeout: HOUR }), { durable: true });
+  await agent.task({ capability: `${way}-stuck` }, '');
+  await stuck.promise;
+  await checkReplay(agent, way, callAll);
+} else {
   const begun = Promise.withResolvers<void>();
   const call = async (task: RunningTask): Promise<void> => {
     await task.step('last', () => begun.resolve());

@@ -154,8 +154,8 @@ describe('A worker of long tasks', function () {
     });
   });
 
-  for (const way of ['suspension', 'drain'])
-    it(`lets its process end after a ${way}, and no handler or client goes on`, async () => {
+  for (const way of ['checkReplay', 'drain'])
+    it(`lets its process end after a suspension by ${way}(), and no handler or client goes on`, async () => {
       const { stdout } = await promisify(execFile)(process.execPath, [PROGRAM, node.url, way], {
         timeout: 50_000,
       });

@@ -208,6 +208,8 @@ export class Steps {
       reject(error);
       limit.abort(error);
     }, timeout);
+    // A function that ignores its signal must not keep the process of a closed agent through this timer.
+    timer.unref?.();
     const signal = AbortSignal.any([limit.signal, this.#attempt.end.signal, scopes.limit ?? []].flat());
     try {
       return await scopes.run(scope, () => Promise.race([expired, fn(signal)]), signal);
