@@ -2483,6 +2483,8 @@ components:
             from: { type: string, description: 'The agent that caused the event, or `flowbus` for the broker.' }
             attempt: { type: integer, description: 'The attempt that it belongs to, or 0 before the first.' }
             checkpoint: { $ref: '#/components/schemas/Checkpoint' }
+            gap: { type: boolean, description: 'For `text`, true if some text before it is missing.' }
+            anew: { type: boolean, description: 'For `begin`, true if the same attempt goes on, and repeats its text without that of a failed try.' }
             usage: { $ref: '#/components/schemas/CallUsage' }
     StepKind:
       type: string
@@ -2491,7 +2493,7 @@ components:
 
         | kind | meaning | `data` |
         | --- | --- | --- |
-        | `begin` | An attempt begins. Discard the text of earlier attempts. | |
+        | `begin` | An attempt begins, or its text begins anew. Discard the text so far. | |
         | `progress`, `text`, `question` | The worker reports progress, writes text or asks a question. | its payload |
         | `answer`, `note` | The asker answers or sends a note. An empty answer from `flowbus` is a timeout. | its payload |
         | `checkpoint` | A step has stored its result. | see `Checkpoint` |
@@ -2819,6 +2821,8 @@ components:
         at: { $ref: '#/components/schemas/Time' }
         data: { description: 'A JSON value, text, or bytes in base64.' }
         encoding: { type: string, enum: [base64], description: Present if `data` is base64. }
+        gap: { type: boolean, description: 'For `text`, true if some text before it is missing.' }
+        anew: { type: boolean, description: 'For `begin`, true if the same attempt goes on, and repeats its text without that of a failed try.' }
         omitted: { type: string, enum: [encrypted, too large], description: Why `data` is left out. }
     LinkAnswer:
       type: object

@@ -4,6 +4,9 @@
  */
 import type { Step } from './task.js';
 
+/** Pages and commands show this before text with `gap`. */
+export const MISSING_TEXT = '[Some text is missing here.]\n';
+
 export class TextCursor {
   /** The bytes of the attempt's text that the follower has. */
   given: number;

@@ -121,10 +121,10 @@ export class TaskFollower {
   }
 
   /** Output with a hole must not pass for the whole. A `retry` takes the place of the `failed` before it. */
-  #noteGap(after: number, { n, kind }: JsonStep): void {
+  #noteGap(after: number, { n, kind, gap }: JsonStep): void {
     const steps = n - after - (kind === 'retry' ? 2 : 1);
-    if (steps <= 0) return;
-    const why = `a task keeps only its last ${MAX_STREAM_BYTES / 1024 ** 2} MiB of text and progress`;
+    if (steps <= 0 && !gap) return;
+    const why = `a task keeps only its last ${MAX_STREAM_BYTES / 1024 ** 2} MiB of text, and as much progress`;
     this.note('gap', { after, steps }, `the output is incomplete before event ${n}: ${why}`);
   }
 

@@ -14,6 +14,7 @@ import {
   type TaskRecord,
   topicOfTarget,
 } from '../../lib/wire/task.js';
+import { MISSING_TEXT } from '../../lib/wire/text-cursor.js';
 import { noteMissing, timeOf } from './cluster-query.js';
 import { decrypted, encryptionOf } from './encryption.js';
 import { Exit } from './exit.js';
@@ -115,7 +116,8 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
     ]);
   section('timeline (UTC)', tableOf([[timeOf(task.createdAt), 'asked', task.asker, ''], ...timeline]));
   const attempt = steps.slice(steps.map(({ kind }) => kind).lastIndexOf('begin') + 1);
-  section('text', attempt.map(({ kind, json }) => (kind === 'text' ? payloadIn(json) : '')).join(''));
+  const written = attempt.filter(({ kind }) => kind === 'text');
+  section('text', written.map(({ gap, json }) => (gap ? MISSING_TEXT : '') + payloadIn(json)).join(''));
   const limit = options.all ? Infinity : undefined;
   // The tree is found by addresses, which name the newest tasks.
   if (createdAt === undefined) {

@@ -68,7 +68,11 @@ function valueIn(json: string): string {
 }
 
 /** Describes a step for a notice or a timeline. `json` is the step before parsing. */
-export function summaryOf({ kind, attempt, data, from, checkpoint, usage }: JsonStep, json: string): string {
+export function summaryOf(
+  { kind, attempt, data, from, checkpoint, usage, anew }: JsonStep,
+  json: string,
+): string {
+  if (anew) return 'a step tries again, so the text begins anew';
   if (kind === 'begin') return `attempt ${attempt}`;
   if (isUnanswered({ kind, from })) return 'nobody has answered in time';
   if (isCleanUp({ checkpoint, from })) return showCleanUp(data as ChildLink);

@@ -49,6 +49,8 @@ export class FollowedStep implements TaskStep {
   declare readonly verified: boolean;
   declare readonly checkpoint?: Checkpoint;
   declare readonly usage?: CallUsage;
+  declare readonly gap?: true;
+  declare readonly anew?: true;
   readonly kind: StepKind;
   readonly from: string;
   readonly at: number;
@@ -75,9 +77,15 @@ export class FollowedStep implements TaskStep {
     this.text = textOfPiece(this.payload);
     if (content.checkpoint !== undefined) this.checkpoint = content.checkpoint;
     if (content.usage !== undefined) this.usage = content.usage;
+    if (content.gap) this.gap = true;
+    if (content.anew) this.anew = true;
     Object.defineProperty(this, 'n', FollowedStep.#N);
     if (content.isSigned) Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
     else this.verified = false;
+  }
+
+  get payloadSize(): number {
+    return this.payload.length;
   }
 
   /** It is no field, or `JSON.stringify` would write the payload once more. So a spread leaves it out. */

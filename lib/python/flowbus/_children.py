@@ -106,7 +106,7 @@ class Children:
         if durable.steps:
             self._in_steps[child.id], effect = child, effect_of_child("subtask", child._record["to"])
             action = Action(key, durable.order.between(), time.time() * 1000, effect, child.address)
-            self._history.actions.setdefault(key, action)
+            self._history.late.apply_own(self._history.actions.setdefault(key, action))
 
     async def before_wait(self, child: TaskHandle) -> None:
         """The first wait for a subtask that has failed decides whether it runs again."""

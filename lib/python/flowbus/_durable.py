@@ -8,15 +8,14 @@ import datetime
 import math
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING
 
-from ._actions import digest_of
 from ._bookkeeping import Bookkeeping
-from ._checkpoint_names import AWAITED, NOW, TEXT, USED
+from ._checkpoint_names import AWAITED, REWRITE, TEXT, USED
 from ._checkpoints import decode_value, encode_value
 from ._children import Children
-from ._content import Content, encode
+from ._content import Content
 from ._encryption import Unencrypted
 from ._errors import FlowbusError
 from ._failures import Failures
@@ -28,7 +27,9 @@ from ._order import NEW, UNPLACED, Order
 from ._races import Races
 from ._scopes import Scope, Try, entered_scopes, entered_tries, is_in_handler
 from ._step_run import StepRun
+from ._step_text import Cut, RunText, StepText, without_cuts
 from ._threads import R, caller_loop, shielded
+from ._times import Times
 
 if TYPE_CHECKING:
     from ._attempt import Attempt
@@ -65,6 +66,7 @@ class Durable:
         """The steps inside other steps, which their next try calls again."""
         # Text can overtake a checkpoint in the writer, which would make its `midText` wrong.
         self.turn = asyncio.Lock()
+        self._text, self._times = RunText(), Times(self)
         self._counts: Counter[str] = Counter()
         self._is_first_run = True
         self._has_raised = False
@@ -80,7 +82,9 @@ class Durable:
             ]
             self.order.stored = sorted([*numbers, *history.ends.places.values()])
             kept = {*numbers, *self.guard.unmet}
-            self.races.restore([late for late in history.late.stored.values() if late[1].n in kept])
+            late = history.late
+            late.stored = {key: each for key, each in late.stored.items() if each.action.n in kept}
+            self.races.restore([each for each in late.stored.values() if each.step is None])
 
     def stop(self) -> None:
         for part in (self.idleness, self.order, self.failures):
@@ -190,6 +194,8 @@ class Durable:
                 await self.result_turn(ends.places.get(name, UNPLACED + at), late.place_of_wait(name))
                 if name not in ends.places and self.has_other_work(own_count=1):
                     ends.add(name, self.order.last)
+        elif self.steps:
+            await self.races.let_pass_in_steps(late.place_of_wait(name))
         late.note_wait_end(name)
         self.history.passed(wait)
 
@@ -227,22 +233,41 @@ class Durable:
         """Waits for the end of this run. The next one goes on at `name`."""
         await self.idleness.wait(Wait("worker", name), asyncio.Event().wait())
 
-    async def write(self, text: str) -> None:
-        """Writes the text of a step that runs."""
+    async def write(self, text: str, finished: Scope | None = None) -> None:
+        """Writes the text of a step that runs, or that of the step `finished`, which does not."""
         async with self.turn:
-            await self.attempt.writer.write(text)
-            self._wrote(text)
+            writer, texts = self.attempt.writer, []
+            text = await writer.write(text)
+            self.writing.update(steps := self.steps)
+            for scope in steps if finished is None else [*steps, finished]:
+                scope.text = scope.text or StepText()
+                texts.append(scope.text)
+            self._text.wrote(text, writer.written, texts)
+            if finished is not None:
+                self.history.missing_text.pop(finished.step or "", None)
 
-    async def write_again(self, name: str) -> None:
-        """Writes the missing text of a step that is replayed."""
-        async with self.turn:
-            await self.attempt.writer.write(self.history.missing_text[name])
-            self._wrote(self.history.missing_text.pop(name))
+    async def take_text_back(self, failed: Scope) -> None:
+        """Another try follows a failed one. Followers clear their text, and get all but that try's again."""
+        if (own := failed.text) is None:
+            return
+        writer, around = self.attempt.writer, [failed, *self.steps]
 
-    def _wrote(self, text: str) -> None:
-        for scope in self.steps:
-            self.writing.add(scope)
-            scope.wrote(text)
+        async def read_without(cuts: list[Cut]) -> tuple[str, bool]:
+            text, has_gap = await self.history.read_text()
+            return without_cuts(text, cuts), has_gap
+
+        def begin() -> Awaitable[tuple[str, bool]] | None:
+            running = _texts_of(scope for scope in self.running if scope.step in failed.inner)
+            cuts = self._text.take_back(own, writer.written, running, _texts_of(self.unfinished))
+            for text in _texts_of(around):
+                text.remove_taken_back()
+            return read_without(cuts) if cuts else None
+
+        step = {"kind": "checkpoint", "checkpoint": {"name": REWRITE, "ms": 0, "midText": True}}
+        # A task without room for this checkpoint has none for the step's either.
+        with contextlib.suppress(FlowbusError):
+            async with self.turn:
+                await shielded(writer.rewrite(step, encode_value(REWRITE, True), begin))
 
     def _before_suspension(self) -> None:
         self.bookkeeping.mark_rules()
@@ -296,13 +321,12 @@ class Durable:
         await self.ended(wait, name, round((wait.until + self.attempt.broker_ahead) * 1000))
 
     async def now(self) -> datetime.datetime:
-        """Calls are counted in each step by itself, because a replay skips finished steps."""
         self.check_caller("task.now()")
-        self.has_read_clock, stem = True, NOW + digest_of(self.step_name)
+        self.has_read_clock = True
         now = datetime.datetime.now(datetime.timezone.utc)
         if any(scope.step is None for scope in self.around[-1:]):  # `on_question` is never replayed.
             return now
-        return await self.step(f"{stem}-{self.count(stem)}", lambda: asyncio.sleep(0, now))
+        return await self._times.read(now)
 
     async def store_step(self, scope: Scope, checkpoint: Event, value: Content) -> int:
         if "threw" in checkpoint:
@@ -317,9 +341,8 @@ class Durable:
             if scope.has_used:
                 await self.store_used(scope)
             # The stream mixes this text with some that a new attempt must drop.
-            if scope.text.tell() and checkpoint.keys() & {"threw", "midText"}:
-                copy = {"text": encode(scope.text.getvalue()).text(), "inner": scope.inner}
-                await self.bookkeeping.store_quietly(TEXT, copy)
+            if scope.text and checkpoint.keys() & {"threw", "midText"} and (text := scope.text.whole):
+                await self.bookkeeping.store_quietly(TEXT, {"text": text, "inner": scope.inner})
             return await self.store(checkpoint, value)
 
     async def store_used(self, scope: Scope) -> None:
@@ -332,3 +355,7 @@ class Durable:
         if checkpoint["name"].startswith(AWAITED):  # The broker reads it.
             value = Unencrypted(value.encoding, value.payload)
         return int((await shielded(self.attempt.store_checkpoint(step, value)))["n"])
+
+
+def _texts_of(scopes: Iterable[Scope]) -> list[StepText]:
+    return [scope.text for scope in scopes if scope.text is not None]

@@ -51,7 +51,10 @@ class ReplayGuard:
 
     def took_until(self, n: float, at: float) -> float:
         """No timer of the handler can have taken longer (s) than its run had by this event."""
-        return max(at - self.runs[self.run_of(n)]["at"], 0) / 1000 if self.runs else 0
+        began: float = (
+            self.runs[self.run_of(n)]["at"] if self.runs else self._attempt.record["startedAt"] or at
+        )
+        return max(at - began, 0) / 1000
 
     def action_behind(self, n: float, counts: Callable[[Action], bool] = bool) -> Action | None:
         """An action that followed the event `n`, and that this run has not come to."""

@@ -95,6 +95,10 @@ class Step(Content[Data]):
         """For the kind `checkpoint`: its `name`, and the `ms` that it took. Followers get no value."""
         self.usage = parse(CallUsage, event.get("usage"))
         """For the kind `usage`, and for a checkpoint that holds a model's answer."""
+        self.gap: bool = event.get("gap", False)
+        """For the kind `text`: some text before it is missing, as when the broker has evicted that."""
+        self.anew: bool = event.get("anew", False)
+        """For the kind `begin`: the same attempt goes on, and repeats its text without a failed try's."""
 
     @property
     def n(self) -> int:
@@ -378,7 +382,7 @@ class TaskHandle(Generic[Data]):
                         if step.kind == "question":
                             self._shown = event["n"], self._record["question"] == event["n"]
                             self._last_read = event["n"]
-                        elif step.kind in ("answer", "begin"):
+                        elif step.kind in ("answer", "begin") and not step.anew:
                             self._shown = None
                         yield step._for_loop(known, on_number)
         finally:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
@@ -34,6 +35,7 @@ from ._checkpoint_names import (
     RESOLVED,
     RETHROWN,
     REUSED,
+    REWRITE,
     RULES,
     TEXT,
     TIMED_OUT,
@@ -41,9 +43,9 @@ from ._checkpoint_names import (
 )
 from ._handles import Step, step_of
 from ._idleness import HOP, Wait
+from ._late_actions import LateActions
 from ._line import Event
 from ._old_events import OldEvents
-from ._races import LateActions
 from ._stops import is_stop
 from ._wait_ends import WaitEnds
 
@@ -153,7 +155,11 @@ class History:
         if self._is_resumed:
             return
         if self.is_behind:
-            await self._write_text_again()
+            # Followers drop their text at a `begin`, and the steps that wrote it will not run again.
+            written, has_gap = await self.read_text(self._catch_up_at)
+            if has_gap:
+                self._attempt.writer.skip()
+            await self._attempt.writer.write(written)
         await self._load_missing_text(texts)
 
     async def _apply_bookkeeping(self, name: str, event: Event) -> bool:
@@ -184,7 +190,7 @@ class History:
         elif name.startswith(REUSED):
             self.answers.reuses.update(await self._value_of(event))
         else:
-            return name in (RULES, DIVERGED) or self.note_promise_end(event) is not None
+            return name in (RULES, DIVERGED, REWRITE) or self.note_promise_end(event) is not None
         return True
 
     def note_promise_end(self, event: Event) -> str | None:
@@ -273,7 +279,7 @@ class History:
         inner = self._listed_in([*keys, *unstored]).union(unstored)
         self.skipped |= inner
         for key in inner & self.late.stored.keys():
-            self._guard.reach(self.late.stored[key][1].n)
+            self._guard.reach(self.late.stored[key].action.n)
         for action in filter(None, map(self.actions.get, [*keys, *inner, *self._timed_in(keys)])):
             self._guard.reach(action.n)
 
@@ -303,15 +309,18 @@ class History:
         actions, is_inside = self.actions.values(), self.old.is_inside
         return [one.key for step in old for one in actions if is_inside(one, step, self.entered.get(step))]
 
-    async def _write_text_again(self) -> None:
-        """Followers drop their text at a `begin`, and the steps that wrote it will not run again."""
+    async def read_text(self, last: float = math.inf) -> tuple[str, bool]:
+        """The text that followers have after the event `last`, behind its last gap, and if it has one."""
         texts: list[str] = []
-        async for event in self._events(["begin", "text"], self._catch_up_at):
-            if event["n"] <= self._catch_up_at and event["kind"] == "text":
+        has_gap = True
+        async for event in self._events(["begin", "text"], last):
+            if event["n"] > last:
+                continue
+            if event["kind"] != "text" or "gap" in event:
+                texts, has_gap = [], "gap" in event
+            if event["kind"] == "text":
                 texts.append((await self.content_of(event)).text())
-            elif event["n"] <= self._catch_up_at:
-                texts = []
-        await self._attempt.writer.write("".join(texts))
+        return "".join(texts), has_gap
 
     async def _load_missing_text(self, texts: list[tuple[Event, Event]]) -> None:
         """Takes pairs of a checkpoint and its `TEXT`."""
@@ -324,12 +333,12 @@ class History:
                     self.missing_text.pop(included, None)
                 self.missing_text[name] = stored["text"]
 
-    async def _events(self, kinds: list[str], last: int) -> AsyncIterator[Event]:
+    async def _events(self, kinds: list[str], last: float) -> AsyncIterator[Event]:
         after = 0
         while after < last:
             op = {"op": "read", **(self._attempt.parent or {}), "after": after, "only": kinds}
             page = await self._attempt.calls.call(op)
-            after = page["after"]
+            after, last = page["after"], min(last, page["task"]["steps"])
             for event in page["steps"]:
                 yield event
 

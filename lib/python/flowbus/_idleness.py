@@ -77,11 +77,17 @@ class Idleness:
 
         A loop over a subtask's steps cannot be resumed in its middle, so it prevents a suspension.
         """
+        steps = self._durable.steps[-1:] if what == "working" else []
+        for scope in steps:
+            scope.working += 1
         self.counts[what] += 1
         self.changed()
         try:
-            yield
+            with self._durable.races.call_of_branch():
+                yield
         finally:
+            for scope in steps:
+                scope.working -= 1
             self.counts[what] -= 1
             self.changed()
 
@@ -97,7 +103,8 @@ class Idleness:
         self._waits.add(what)
         self.changed()
         try:
-            value = await self._attempt.act(work)
+            with self._durable.races.call_of_branch():
+                value = await self._attempt.act(work)
         finally:
             for scope in steps:
                 scope.waits -= 1

@@ -9,61 +9,78 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
+import contextvars
+import dataclasses
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from ._actions import Action
 from ._errors import FlowbusError
 from ._idleness import HOP
+from ._late_actions import LateAction
 from ._order import NEW
+from ._scopes import Scope
 
 if TYPE_CHECKING:
     from ._durable import Durable
 
-# A task has fewer late actions than this. So the places of those between two checkpoints are fractions.
-_MOST_STARTS = 2**16
 # Silence for this long (s) makes an action late at once. After a stall, a timer overtakes the ticks.
 _STALL = 0.1
 
 
-class LateActions:
-    """The items of `LATE`: an action's key, the last checkpoint before it, and the waits not listed yet."""
+@dataclasses.dataclass
+class _Branch:
+    """The code behind one step's result up to the next, with the tasks and threads that it has started."""
 
-    def __init__(self) -> None:
-        self.stored: dict[str, tuple[float, Action]] = {}
-        """By their keys. Each has overtaken the results behind its place."""
-        self.unstored: list[tuple[str, int, list[str]]] = []
-        self.starts: dict[str, float] = {}
-        """By key: the places of the starts in one run whose actions have not come yet."""
-        # By the name of a wait: the place of the first start behind its end.
-        self._waits: dict[str, float] = {}
-        self._unlisted_waits: list[str] = []
-        self._count = 0
+    active_at: float = dataclasses.field(default_factory=time.monotonic)
+    """When it got its last result."""
+    calls: int = 0
+    """The open calls that it has made right after a result."""
 
-    def restore(self, key: str, after: int, waits: list[str]) -> None:
-        self._count += 1
-        self.starts[key] = place = after + self._count / _MOST_STARTS
-        for wait in waits:
-            self._waits.setdefault(wait, place)
 
-    def apply(self, action: Action, key: str) -> None:
-        """Takes each stored action. `key` is that of its start."""
-        if key in self.starts:
-            self.stored[action.key] = self.starts.pop(key), action
-        else:
-            self.stored.pop(action.key, None)
+_branch = contextvars.ContextVar[_Branch | None]("flowbus_branch", default=None)
 
-    def place_of_wait(self, name: str) -> float:
-        return self._waits.get(name, math.inf)
 
-    def note_wait_end(self, name: str) -> None:
-        if name not in self._waits:
-            self._unlisted_waits.append(name)
+def begin_branch() -> None:
+    """The handler calls this when it has the result of a step."""
+    _branch.set(_Branch())
 
-    def add(self, key: str, after: float) -> None:
-        self.unstored.append((key, int(after), self._unlisted_waits))
-        self._unlisted_waits = []
+
+class _Barriers:
+    """Holds back the results that late actions have overtaken, until the handler begins those again."""
+
+    def __init__(self, durable: Durable, late: list[LateAction]) -> None:
+        """A call, a failed step or `now` counts as an action too."""
+        self._guard, self._attempt = durable.guard, durable.attempt
+        # The earliest comes last.
+        self._barriers = sorted(late, key=lambda each: -each.place)
+        self._passing: asyncio.Task[None] | None = None
+        self._guard.unmet_late.update({each.action.n: each.action for each in reversed(self._barriers)})
+
+    def lift(self) -> None:
+        for each in self._barriers:
+            self._guard.unmet_late.pop(each.action.n, None)
+
+    def holds(self, place: float) -> bool:
+        barriers = self._barriers
+        while self._passing is None and barriers and barriers[-1].action.n not in self._guard.unmet_late:
+            barriers.pop()
+        return bool(barriers) and barriers[-1].place < place
+
+    async def let_pass(self, place: float) -> None:
+        """All results wait for one task, so that `Order` gets them together."""
+        while self.holds(place):
+            self._passing = self._passing or self._attempt.calls.line.spawn(self._pass_barrier())
+            await self._attempt.act(asyncio.wait([self._passing]))
+
+    async def _pass_barrier(self) -> None:
+        with contextlib.suppress(FlowbusError):
+            await self._guard.hold(
+                lambda: self._guard.unmet_late.get(self._barriers[-1].action.n),
+                "An earlier run went on after a timer or other work of its own, and this run does not.",
+                "To limit the time of a step, use its option timeout.",
+            )
+        self._passing = None
 
 
 class Races:
@@ -71,9 +88,10 @@ class Races:
         self.has_cancelled = False
         """The handler has cancelled a call, and has begun no action since."""
         self._durable, self._guard, self._attempt = durable, durable.guard, durable.attempt
-        # The earliest comes last.
-        self._barriers: list[tuple[float, Action]] = []
-        self._passing: asyncio.Task[None] | None = None
+        # For the late actions outside steps, and for those in each running step that has some.
+        self._barriers = _Barriers(durable, [])
+        self._inner_barriers: dict[Scope, _Barriers] = {}
+        self._first_branch = _Branch()
         self._ticks_left = 0
         self._active_at = 0.0
         """When the handler got its last result, or began the last action that followed from it."""
@@ -82,7 +100,29 @@ class Races:
         """The handler gets a result, on which it may act."""
         if self._ticks_left == 0:
             self._tick()
-        self._ticks_left, self._active_at = 2, time.monotonic()
+        self._ticks_left = 2
+        self._active_at = self._own_branch.active_at = time.monotonic()
+
+    @property
+    def _own_branch(self) -> _Branch:
+        return _branch.get() or self._first_branch
+
+    @contextlib.contextmanager
+    def call_of_branch(self) -> Iterator[None]:
+        branch = self._own_branch
+        counts = time.monotonic() - branch.active_at < _STALL
+        branch.calls += counts
+        try:
+            yield
+        finally:
+            branch.calls -= counts
+
+    @property
+    def is_prompt(self) -> bool:
+        """Whether a result has woken the caller. If it leaves a call open, only its own results count."""
+        branch, now = self._own_branch, time.monotonic()
+        has_left_call = branch.calls > 0 and now - branch.active_at >= _STALL
+        return self._ticks_left > 0 and now - self._active_at < _STALL and not has_left_call
 
     def _tick(self) -> None:
         """A clock alone would also count the time for which the handler computes."""
@@ -104,44 +144,50 @@ class Races:
         if durable.is_left_behind:
             return
         has_cancelled, self.has_cancelled = self.has_cancelled, False
-        is_alone = not durable.has_other_work(own_count=0)
-        is_prompt = self._ticks_left > 0 and time.monotonic() - self._active_at < _STALL
-        if is_new and (has_cancelled or not (is_alone or is_prompt or durable.around)):
-            durable.history.late.add(key, durable.order.furthest)
-            for scope in durable.around:  # A replay that skips the step must not wait for this.
-                scope.actions.append(key)
+        scope = next(reversed(durable.around), None)
+        if scope and scope.step is None:  # `on_question` is never replayed.
+            return
+        is_alone = scope.working + scope.waits == 0 if scope else not durable.has_other_work(own_count=0)
+        is_prompt = self.is_prompt
+        if is_new and (has_cancelled or not (is_alone or is_prompt)):
+            durable.history.late.add(key, durable.order.furthest, scope.step if scope else None)
         elif is_alone:
             self.note_result()
-        elif is_prompt and not durable.around:
+        elif is_prompt:
             self._active_at = time.monotonic()
 
-    def restore(self, late: list[tuple[float, Action]]) -> None:
-        """Takes the late actions of earlier runs. A call, a failed step or `now` counts as one too."""
-        self._barriers = sorted(late, reverse=True)
-        self._guard.unmet_late = {action.n: action for _, action in reversed(self._barriers)}
+    def restore(self, late: list[LateAction]) -> None:
+        """Takes the late actions that earlier runs have begun outside steps."""
+        self._barriers = _Barriers(self._durable, late)
         self._guard.unmet.update(self._guard.unmet_late)
+        self._first_branch = _Branch()
+
+    def expect_in(self, scope: Scope) -> None:
+        """A try of this step begins."""
+        if late := self._durable.history.late.in_step(scope.step or ""):
+            self._inner_barriers[scope] = _Barriers(self._durable, late)
+
+    def lift_in(self, scope: Scope) -> None:
+        """The try has ended."""
+        if barriers := self._inner_barriers.pop(scope, None):
+            barriers.lift()
+
+    @property
+    def _barriers_in_steps(self) -> list[_Barriers]:
+        inner = self._inner_barriers
+        return [inner[scope] for scope in self._durable.steps if scope in inner] if inner else []
 
     def holds(self, place: float) -> bool:
-        """Whether a result with this place must wait for `let_pass`."""
-        barriers = self._barriers
-        while self._passing is None and barriers and barriers[-1][1].n not in self._guard.unmet_late:
-            barriers.pop()
-        return bool(barriers) and barriers[-1][0] < place
+        """Whether the caller's result with this place must wait for `let_pass`."""
+        return self._barriers.holds(place) or any(each.holds(place) for each in self._barriers_in_steps)
 
     async def let_pass(self, place: float) -> None:
-        """All results wait for one task, so that `Order` gets them together."""
-        while self.holds(place):
-            self._passing = self._passing or self._attempt.calls.line.spawn(self._pass_barrier())
-            await self._attempt.act(asyncio.wait([self._passing]))
+        await self._barriers.let_pass(place)
+        await self.let_pass_in_steps(place)
 
-    async def _pass_barrier(self) -> None:
-        with contextlib.suppress(FlowbusError):
-            await self._guard.hold(
-                lambda: self._guard.unmet_late.get(self._barriers[-1][1].n),
-                "An earlier run went on after a timer or other work of its own, and this run does not.",
-                "To limit the time of a step, use its option timeout.",
-            )
-        self._passing = None
+    async def let_pass_in_steps(self, place: float) -> None:
+        for each in self._barriers_in_steps:
+            await each.let_pass(place)
 
     async def before_step(self) -> None:
         """A late action may have overtaken this new step, which then has lost a race.

@@ -5,14 +5,12 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import dataclasses
-import io
 from collections import Counter
 from collections.abc import Callable, Iterator
 
 from ._errors import FlowbusError
+from ._step_text import StepText
 
-# A step keeps at least this many of its last characters. The broker keeps no more either.
-_MOST_TEXT = 1024 * 1024
 is_in_handler = contextvars.ContextVar("flowbus_is_in_handler", default=False)
 """False in a thread that the handler has started without a copy of its context."""
 
@@ -32,13 +30,15 @@ class Scope:
     """The keys of the steps, subtasks and clean-ups that have begun inside it."""
     resets: list[list[Callable[[], object]]] = dataclasses.field(default_factory=list)
     """These let its next try find what this try has done. The steps around a call share its list."""
-    text: io.StringIO = dataclasses.field(default_factory=io.StringIO)
-    """Includes the text of those steps."""
+    text: StepText | None = None
+    """None until it writes."""
     refusal: FlowbusError | None = None
     waits: int = 0
     """Its open waits, those of the steps inside it included."""
     held_calls: int = 0
     """Likewise, its calls that wait for the other branches of a replay."""
+    working: int = 0
+    """The work that its own calls do now. See `Idleness.count`."""
     has_context: bool = dataclasses.field(default_factory=is_in_handler.get)
     """It has begun with the context of its handler."""
     counts: Counter[str] = dataclasses.field(default_factory=Counter)
@@ -54,11 +54,6 @@ class Scope:
         for shared in filter(None, self.resets):
             shared.pop()()
         self.resets.clear()
-
-    def wrote(self, text: str) -> None:
-        if self.text.tell() + len(text) > 2 * _MOST_TEXT:
-            text, self.text = (self.text.getvalue() + text)[-_MOST_TEXT:], io.StringIO()
-        self.text.write(text)
 
     @contextlib.contextmanager
     def entered(self, this_try: Try) -> Iterator[None]:

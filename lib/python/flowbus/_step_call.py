@@ -13,6 +13,7 @@ from typing import Any
 
 from ._checkpoints import encode_value
 from ._errors import FlowbusError
+from ._races import begin_branch
 from ._step_run import StepRun
 from ._threads import line_loop, wait
 
@@ -41,6 +42,7 @@ async def run_step(run: StepRun, function: Callable[..., Any], args: tuple[Any, 
         raise
     finally:
         line_loop().call_soon_threadsafe(run.close)
+    begin_branch()
     return run.decode(stored)
 
 
@@ -59,6 +61,7 @@ def run_blocking_step(run: StepRun, function: Callable[..., Any], args: tuple[An
                 stored = wait(run.failed(error, is_final=has_returned))
     finally:
         line_loop().call_soon_threadsafe(run.close)
+    begin_branch()
     return run.decode(stored)
 
 

@@ -51,6 +51,7 @@ class StepRun:
         self._result: Content | None = None
         # The number of the checkpoint, if `_result` is an error.
         self._failed_at: float | None = None
+        self._stored_at = 0.0
         self.scope = Scope(name)
 
     @on_line
@@ -73,7 +74,9 @@ class StepRun:
             history.reach([name], self.scope.actions)
             n = earlier._failed_at
             if n is None or await durable.failures.raises_again(n, is_of_earlier_try=True):
-                return earlier._result
+                return await self._give_again(earlier._result, earlier._stored_at)
+        if self.scope.text is not None:
+            self.scope.text.remove_taken_back()
         if durable.steps:
             durable.inner[name] = self
         if (event := history.checkpoints.get(name)) is not None:
@@ -83,7 +86,7 @@ class StepRun:
             with durable.idleness.count("working"):
                 if not has_failed or await durable.failures.raises_again(event["n"], forks=True):
                     self._result = await self._skip(event)
-                    self._failed_at = event["n"] if has_failed else None
+                    self._stored_at, self._failed_at = event["n"], event["n"] if has_failed else None
                     return self._result
             del history.checkpoints[name]
             history.entered.setdefault(name, 0)
@@ -93,6 +96,16 @@ class StepRun:
             await durable.races.before_step()
         await self._begin_try(is_first=True)
         return None
+
+    async def _give_again(self, result: Content, place: float) -> Content:
+        """An earlier try of the step around this one has had the result, and has taken its text back."""
+        durable = self._durable
+        if durable.races.holds(place):
+            with durable.idleness.count("working"):
+                await durable.result_turn(place)
+        if self.scope.text is not None and (text := self.scope.text.remove_taken_back()):
+            await durable.attempt.work(durable.write(text, self.scope))
+        return result
 
     async def _skip(self, event: Event) -> Content:
         """Takes the answers and notes of a step that does not run, and writes its text."""
@@ -105,7 +118,7 @@ class StepRun:
             durable.last_note_used = max(durable.last_note_used, used["lastNote"])
         history.passed_checkpoint(event["n"], name)
         if name in history.missing_text:
-            await durable.attempt.change(durable.write_again(name))
+            await durable.attempt.change(durable.write(history.missing_text[name], self.scope))
         # Only now: if this call is cancelled, the next try of a step around it needs the checkpoint.
         history.checkpoints.pop(name, None)
         return content
@@ -130,6 +143,7 @@ class StepRun:
             self.scope.restart()
             durable.unfinished.add(self.scope)
             durable.running.add(self.scope)
+            durable.races.expect_in(self.scope)
 
     async def _before_run(self) -> None:
         """A step that an earlier run has begun is no new one, and neither is a look at the clock."""
@@ -179,7 +193,8 @@ class StepRun:
         if not self.name.startswith(NOW):
             durable.history.ran_step()
             if self.name in durable.inner:  # It is an action for the next try of the step around it.
-                durable.history.actions[self.name] = action_of_step(self.name, n, time.time() * 1000)
+                durable.history.actions[self.name] = action = action_of_step(self.name, n, time.time() * 1000)
+                durable.history.late.apply_own(action)
         return value
 
     @on_line
@@ -199,6 +214,7 @@ class StepRun:
             with contextlib.suppress(FlowbusError):
                 self._failed_at = await self._store({"threw": True}, stored)
             return stored
+        await durable.attempt.act(durable.take_text_back(self.scope))
         # Half of the wait is random, so that steps which failed together do not try again together.
         end = time.monotonic() + jittered(self._backoff)
         self._backoff = backoff(1, self._backoff, max(self._backoff, _LONGEST_BACKOFF))
@@ -218,6 +234,7 @@ class StepRun:
 
     def _end_try(self) -> None:
         self._durable.running.discard(self.scope)
+        self._durable.races.lift_in(self.scope)
 
     async def _store(self, fields: Event, value: Content) -> int:
         """The function has had its effects, so this goes on even if the caller is cancelled."""
@@ -228,5 +245,6 @@ class StepRun:
             actions += [one.key for one in durable.guard.unmet.values() if is_tool_in(one.key, self.name)]
             durable.history.reach([self.name, *actions])
         n = await shielded(durable.attempt.work(durable.store_step(self.scope, checkpoint, value)))
+        self._stored_at = n
         await durable.stored(n)
         return n

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from ._content import Content, encode
 from ._encryption import step_context
@@ -45,6 +45,8 @@ class StepWriter:
         self._calls, self._line, self._window = calls, calls.line, window
         self._owner = owner
         self._on_refused, self._waiting_for_room = on_refused, waiting_for_room
+        self.written = 0
+        """The characters that `write` has taken."""
         self._seq = 0
         self._turn = asyncio.Lock()
         self._steps = 0
@@ -75,26 +77,60 @@ class StepWriter:
             self._steps -= 1
             self._show_soon()
 
-    async def write(self, text: str) -> None:
+    async def rewrite(
+        self, fields: Event, content: Content, begin: Callable[[], Awaitable[tuple[str, bool]] | None]
+    ) -> None:
+        """Sends a step at which readers clear their text, and then the text to keep. Later text waits.
+
+        `begin` is called at the end of the text to clear, and returns None if all of it stays. Its result is
+        awaited once that text is stored. It gives the text to keep, and whether some before that is missing.
+        """
+        self._steps += 1
+        try:
+            async with self._turn:
+                if (kept := begin()) is None:
+                    return
+                self._half = ""
+                await self._flush()
+                text, has_gap = await kept
+                await self._send(fields, content)
+                if has_gap:
+                    self.skip()
+                self._texts[:0] = [text] if text else []
+                self._length += len(text)
+                await self._flush()
+                self.store_text()  # Followers have lost their position, and take no piece until a step.
+        finally:
+            self._steps -= 1
+            self._show_soon()
+
+    def skip(self) -> None:
+        """Leaves a hole in the positions, so the next text has `gap`."""
+        self._sent_end += 1
+
+    async def write(self, text: str) -> str:
+        """Returns the text as followers get it."""
         while self._length >= _MOST_TEXT:
             await asyncio.sleep(_FULL_PAUSE)
-        self.write_now(text)
+        return self.write_now(text)
 
-    def write_now(self, text: str) -> None:
+    def write_now(self, text: str) -> str:
         text, self._half = self._half + text, ""
         if "\ud800" <= text[-1:] <= "\udbff":
             text, self._half = text[:-1], text[-1]
         if not text:
-            return
+            return text
         if not text.isascii():
             text = encode(text).text()  # This joins the halves of surrogate pairs.
         self._texts.append(text)
+        self.written += len(text)
         self._length += len(text)
         if self._length >= _MOST_LIVE_BYTES:
             self._must_store.set()
         if self._streaming is None or self._streaming.done():
             self._streaming = self._line.spawn(self._stream())
         self._show_soon()
+        return text
 
     def store_text(self) -> None:
         """Call this when the home may have lost pieces. It ends the pause before the next step of text."""

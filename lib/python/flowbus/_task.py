@@ -129,15 +129,15 @@ class Task(Content[Data]):
         if not isinstance(text, str):
             check.refuse("The text", "a string", text)
         if text and (durable := self._scope.durable) is not None:
-            if durable.expiry:
+            if durable.expiry or any(each.error is not None for each in durable.tries[-1:]):
                 return None
             durable.has_model_text |= durable.has_called_model and not durable.steps
             if durable.steps and self._is_heard:
                 return await self._scope.act(durable.write(text))
         if self._is_heard:
-            return await self._scope.act(self._scope.writer.write(text))
-        # Its branch is still on its way to the catch-up point.
-        await self._scope.change(self._scope.writer.write(""))
+            await self._scope.act(self._scope.writer.write(text))
+        else:  # Its branch is still on its way to the catch-up point.
+            await self._scope.change(self._scope.writer.write(""))
 
     @on_line
     async def ask(

@@ -157,6 +157,63 @@ async def test_a_timer_wins_again_although_the_loop_has_stalled_until_it_was_due
     assert (winners, did) == (["timer"] * 2, ["timer"])
 
 
+async def book(task, did):
+    first = asyncio.ensure_future(task.step("first", until, lambda: did))
+    done, _ = await asyncio.wait([first], timeout=0.3)
+    winner = "step" if done else "timer"
+    await task.step(f"after the {winner}", did.append, winner)
+    await first
+    return winner
+
+
+async def test_a_timer_wins_again_although_other_branches_get_results_all_the_time(twice):
+    did, winners = [], []
+
+    async def pack(task):
+        n = 0
+        while not await task.step(f"pack {n}", lambda: bool(did)):
+            n += 1
+
+    async def work(task):
+        winners.append((await asyncio.gather(book(task, did), pack(task)))[0])
+        await task.notes(wait=3600)
+
+    await twice(work)
+    assert (winners, did) == (["timer"] * 2, ["timer"])
+
+
+@pytest.mark.parametrize("tries", [1, 2])
+async def test_a_timer_wins_again_inside_a_step_in_its_next_attempt_or_try(url, name, tries):
+    did, winners = [], []
+
+    async def ship(task):
+        winners.append(await book(task, did))
+        assert len(winners) == 2
+
+    async def work(task):
+        await task.step("ship", ship, task, retry=tries, backoff=0.001)
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, durable=True)(work)
+        await (await bus.task(capability(name), retry=2)).result()
+    assert (winners, did) == (["timer"] * 2, ["timer"])
+
+
+async def test_a_replay_stops_in_place_of_giving_a_branch_the_time_of_another(twice):
+    runs = []
+
+    async def work(task):
+        runs.append(quick := asyncio.ensure_future(task.now()))
+        if len(runs) == 1:
+            await quick
+            await asyncio.sleep(0.2)
+        await asyncio.gather(task.now(), quick)
+        await task.notes(wait=3600)
+
+    with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED: Parallel branches call task.now\(\) together"):
+        await twice(work)
+
+
 async def test_a_replay_stops_before_the_loser_if_the_timer_is_gone(twice):
     did = []
 

@@ -155,3 +155,56 @@ async def test_a_job_that_comes_again_ends_the_pause_of_its_text(url, proxy, nam
         await until(lambda: text_steps(sent) == ["lost", "next"])
         end.set()
         assert await reader.end == "<lostnext"
+
+
+async def whole_text(handle):
+    text = ""
+    async for event in handle:
+        if event.kind == "begin":
+            text = ""
+        if event.kind == "text":
+            text += "[gap]" * event.gap + event.text()
+    return text
+
+
+@pytest.mark.parametrize("attempts", [1, 2])
+async def test_the_text_of_a_failed_try_is_taken_back_and_all_other_text_stays(url, name, attempts):
+    tries, beside = [], asyncio.Event()
+
+    async def reply(task):
+        await task.write("a")
+        await beside.wait()
+        await task.step("inner", task.write, "b")
+        await task.write("c")
+        tries.append(1)
+        assert len(tries) == 3
+
+    async def write_beside(task):
+        await task.write("-")
+        beside.set()
+
+    async def work(task):
+        await task.step("greet", task.write, "Größe 😀 ")
+        await task.sleep("suspension", 0.3)
+        await asyncio.gather(
+            task.step("reply", reply, task, retry=3, backoff=0.001), task.step("beside", write_beside, task)
+        )
+        assert task.attempt == attempts
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, durable=True, suspend_after=0)(work)
+        handle = await bus.task(capability(name), retry=2)
+        assert [await whole_text(handle), await whole_text(handle)] == ["Größe 😀 -abc"] * 2
+        assert sum([event.anew async for event in handle]) == 2
+
+
+async def test_a_reader_learns_that_the_next_attempt_could_not_write_the_first_text_again(url, name):
+    async def work(task):
+        await task.step("start", task.write, "Start")
+        await task.write("x" * 1_100_000 if task.attempt == 1 else "End")
+        assert task.attempt == 2
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, durable=True)(work)
+        handle = await bus.task(capability(name), retry=2)
+        assert await whole_text(handle) == "[gap]End"

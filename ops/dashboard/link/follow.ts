@@ -2,6 +2,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { memberText } from '../../../lib/wire/json-text.js';
 import type { StepKind, TaskState } from '../../../lib/wire/task.js';
+import { MISSING_TEXT } from '../../../lib/wire/text-cursor.js';
 
 /** Milliseconds between two looks at a task that has failed or was cancelled, because it may run again. */
 const LOOK_AGAIN = 3000;
@@ -13,6 +14,8 @@ export interface LinkStep {
   readonly data?: unknown;
   readonly encoding?: 'base64';
   readonly omitted?: string;
+  readonly gap?: true;
+  readonly anew?: true;
   /** The JSON of `data`, as its author wrote it. */
   readonly source: string;
 }
@@ -42,9 +45,9 @@ export const textOf = (step: LinkStep): string =>
 function changeBy(step: LinkStep, { text }: Followed): Partial<Followed> {
   switch (step.kind) {
     case 'begin':
-      return { text: '', progress: undefined };
+      return step.anew ? { text: '' } : { text: '', progress: undefined };
     case 'text':
-      return { text: text + textOf(step) };
+      return { text: text + (step.gap ? MISSING_TEXT : '') + textOf(step) };
     case 'progress':
       return { progress: step };
     case 'question':

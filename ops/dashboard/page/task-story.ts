@@ -1,6 +1,7 @@
 /** Folds the steps of a task into what its page shows. The result stays small, however many steps there are. */
 import { showBytes } from '../../../lib/telemetry/format.js';
 import type { Step, StepKind } from '../../../lib/wire/task.js';
+import { MISSING_TEXT } from '../../../lib/wire/text-cursor.js';
 
 /** A payload as the HTTP API gives it. */
 export interface JsonBody {
@@ -11,7 +12,7 @@ export interface JsonBody {
 }
 
 export type JsonStep = JsonBody &
-  Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage'> & {
+  Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage' | 'gap' | 'anew'> & {
     /** The JSON of `data`, as its author wrote it. Only a question has it, unless that is empty or binary. */
     readonly source?: string;
   };
@@ -61,7 +62,12 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
     leftOut += Math.max(0, step.n - n - (isRetry ? 2 : 1));
     n = step.n;
     if (step.kind === 'text') {
-      text = { ...step, data: (text?.data ?? '') + textOf(step) };
+      text = { ...step, data: (text?.data ?? '') + (step.gap ? MISSING_TEXT : '') + textOf(step) };
+      continue;
+    }
+    if (step.anew) {
+      text = null;
+      isTextCut = false;
       continue;
     }
     if (ENDS_TEXT.includes(step.kind) && text !== null) {

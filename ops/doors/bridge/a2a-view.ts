@@ -165,6 +165,7 @@ export class TaskView {
   }
 
   async #take(step: HttpStep): Promise<string> {
+    if (step.gap) this.#isWhole = false;
     const text = Buffer.from((await this.#caller.contentOf(step)).payload).toString();
     this.#written = (this.#written ?? createHash('sha256')).update(text);
     return text;

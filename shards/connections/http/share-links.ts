@@ -199,10 +199,10 @@ function withoutDetails(error: FlowbusError): FlowbusError {
 
 /** Names each field and kind that a link shows, so that a new one stays private. */
 function publicStep(step: Step): object | null {
-  const { n, kind, at } = step;
-  if (!SHOWN_WITH_DATA.includes(kind)) return SHOWN_BARE.includes(kind) ? { n, kind, at } : null;
+  const { n, kind, at, gap, anew } = step;
+  if (!SHOWN_WITH_DATA.includes(kind)) return SHOWN_BARE.includes(kind) ? { n, kind, at, anew } : null;
   if (isEncrypted(step.encoding, step.data)) return { n, kind, at, omitted: 'encrypted' };
   if (standInOfBody(step)?.address !== undefined) return { n, kind, at, omitted: 'too large' };
   const { data, encoding } = bodyAsJson(step, '');
-  return { n, kind, at, data, encoding };
+  return { n, kind, at, data, encoding, gap };
 }

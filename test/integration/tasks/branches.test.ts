@@ -153,6 +153,51 @@ describe('Each run of a durable handler', function () {
       assert.deepEqual([runs, did], [['second', 'second'], ['confirm second']]);
     });
 
+    async function book(task: RunningTask): Promise<string> {
+      const slow = task.step('first carrier', () => until('the fallback', () => did.length > 0));
+      const winner = await Promise.race([slow.then(() => 'first'), pause(200, 'second')]);
+      await act(task, `confirm ${winner}`);
+      await slow;
+      return winner;
+    }
+
+    it('lets the timer win again, although other branches get results all the time', async () => {
+      let count = Infinity;
+      const runs = await inTwoRuns(async (task) => {
+        const pack = async (): Promise<void> => {
+          for (let n = 0; n < count; n++)
+            if (await task.step(`pack ${n}`, () => did.length > 0)) count = n + 1;
+        };
+        return (await Promise.all([book(task), pack()]))[0];
+      });
+      assert.deepEqual([runs, did], [['second', 'second'], ['confirm second']]);
+    });
+
+    for (const next of ['try', 'attempt'])
+      it(`lets the timer win again inside a step, in its next ${next}`, async () => {
+        const winners: string[] = [];
+        const retry = { retry: { base: 1, cap: 1 } };
+        const ship = async (task: RunningTask) => assert.equal(winners.push(await book(task)), 2);
+        const task = await start(
+          (task) => task.step('ship', () => ship(task), next === 'try' ? retry : {}),
+          retry,
+        );
+        await task.result();
+        assert.deepEqual([winners, did], [['second', 'second'], ['confirm second']]);
+      });
+
+    it('does not wait for the timer of a step that has ended, or that finds its work done', async () => {
+      const task = await start(
+        async (task) => {
+          await task.step('ship', () => task.attempt > 1 || book(task).then(fail('Cut off.')));
+          await task.step('other', () => task.attempt > 2 || fail('Cut off.')());
+        },
+        { retry: { base: 1, cap: 1 } },
+      );
+      await task.result();
+      assert.deepEqual(did, ['confirm second']);
+    });
+
     it('lets the timer win again if the handler then reads the clock', async () => {
       const runs = await inTwoRuns(async (task) => {
         const slow = task.step('first carrier', () => until('the fallback', () => did.length > 0));
@@ -385,6 +430,23 @@ describe('Each run of a durable handler', function () {
       ]);
       assert.deepEqual(replay, first);
       assert.equal(new Set((first as Date[]).map((date) => date.getTime())).size, 3);
+    });
+
+    it('the same times behind long waits of its own, although a replay skips those', async () => {
+      const [first, replay] = await inTwoRuns(async (task, run) => [
+        await task.now(),
+        await pause(run === 1 ? 150 : 0).then(() => task.now()),
+      ]);
+      assert.deepEqual(replay, first);
+    });
+
+    it('a stop in place of the time of another branch', async () => {
+      const runs = inTwoRuns((task, run) => {
+        const quick = pause(1).then(() => task.now());
+        const slow = run === 1 ? quick.then(() => pause(150)) : Promise.resolve();
+        return Promise.all([quick, slow.then(() => task.now())]);
+      });
+      await assert.rejects(runs, /REPLAY_DIVERGED: Parallel branches call task.now\(\) together/);
     });
   });
 

@@ -74,13 +74,8 @@ export class Children {
     if (scopes.steps.length === 0) return;
     this.#inSteps.set(key, child);
     const effect = effectOfChild('subtask', child.to);
-    replay.actions.getOrInsert(key, {
-      key,
-      n: order.between(),
-      at: Date.now(),
-      effect,
-      subtask: child.address,
-    });
+    const action = { key, n: order.between(), at: Date.now(), effect, subtask: child.address };
+    replay.late.applyOwn(replay.actions.getOrInsert(key, action));
   }
 
   /** Undefined if the subtask can simply be submitted. */

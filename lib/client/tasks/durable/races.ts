@@ -1,42 +1,50 @@
 /**
  * A handler may race a step against a timer of its own. A replay gets the step's result at once, so the timer would lose.
- * An action is therefore noted as *late* if the handler begins it beside other work, although no result has just come.
- * A replay holds back all that has followed, until the handler begins that action again.
+ * An action is therefore noted as *late* if the handler begins it beside other work, and no result has caused it.
+ * A replay holds back all that has followed, until the handler begins that action again. barriers.ts does that.
  */
-import { CHECK_PAUSE, type ReplayGuard } from './guard.js';
+import { CHECK_PAUSE } from './guard.js';
 import type { Host } from './host.js';
-import type { LateAction } from './late-actions.js';
 
 /** A handler that is silent for two of these (ms) has waited for something else. A clock would also count its computing. */
 const TICK = 5;
 /** After a stall this long (ms), one tick is enough, because the handler's own timer would fire before the second. */
 const STALL = 40;
 
-interface Barrier extends LateAction {
-  passing?: Promise<void>;
-}
+/** Called from a promise's callback, it runs after all that this callback sets off, and before any timer. Browsers lack it. */
+const afterPromises = globalThis.process?.versions?.node === undefined ? undefined : process.nextTick;
 
 export class Races {
   readonly #attempt: Host;
-  readonly #guard: ReplayGuard;
-  /** The earliest comes last. */
-  readonly #barriers: Barrier[] = [];
+  #isInTurnOfResult = false;
   #ticksLeft = 0;
   #resultAt = 0;
 
-  constructor(attempt: Host, guard: ReplayGuard) {
+  constructor(attempt: Host) {
     this.#attempt = attempt;
-    this.#guard = guard;
   }
 
-  /** Whether the handler has had no result for a while. */
+  /** Whether something other than a result has woken the code that runs now. */
   get isLate(): boolean {
-    return this.#ticksLeft === 0;
+    return !this.#isInTurnOfResult && this.#ticksLeft === 0;
   }
 
-  /** The handler gets a result, on which it may act. */
+  /** The handler gets a result in this turn of the event loop, and may act on it. */
+  noteTurn(): void {
+    if (afterPromises === undefined) this.noteResult();
+    else if (!this.#isInTurnOfResult) {
+      this.#isInTurnOfResult = true;
+      afterPromises(this.#endTurn);
+    }
+  }
+
+  readonly #endTurn = (): void => {
+    this.#isInTurnOfResult = false;
+  };
+
+  /** Like `noteTurn`, for a result that may need some turns to reach the handler, as through the client of a model. */
   noteResult(): void {
-    if (this.isLate) setTimeout(() => this.#tick(), TICK);
+    if (this.#ticksLeft === 0) setTimeout(() => this.#tick(), TICK);
     this.#ticksLeft = 2;
     this.#resultAt = performance.now();
   }
@@ -46,43 +54,12 @@ export class Races {
     else if (--this.#ticksLeft > 0) setTimeout(() => this.#tick(), TICK);
   }
 
-  /** Takes the late actions of earlier runs. Here a call, a failed step or a look at the clock counts as an action too. */
-  restore(late: readonly Barrier[]): void {
-    this.#barriers.push(...late.toSorted((a, b) => b.place - a.place));
-    for (const { action } of this.#barriers.toReversed())
-      for (const unmet of [this.#guard.unmet, this.#guard.unmetLate]) unmet.set(action.n, action);
-  }
-
-  /** Whether a result with this place must wait for `pass`. */
-  holds(place: number): boolean {
-    const barriers = this.#barriers;
-    const isPassed = ({ action, passing }: Barrier): boolean =>
-      !passing && !this.#guard.unmetLate.has(action.n);
-    while (barriers.length > 0 && isPassed(barriers.at(-1)!)) barriers.pop();
-    return barriers.length > 0 && barriers.at(-1)!.place < place;
-  }
-
-  /** All results wait for one promise, so that `Order` gets them together. Rejects with REPLAY_DIVERGED. */
-  async pass(place: number): Promise<void> {
-    while (this.holds(place)) {
-      const barrier = this.#barriers.at(-1)!;
-      barrier.passing ??= this.#guard
-        .hold(
-          () => this.#guard.unmetLate.get(barrier.action.n),
-          'An earlier run went on after a timer or other work of its own, and this run does not.',
-          'To limit the time of a step, use its option timeout.',
-        )
-        .then(() => void this.#barriers.pop());
-      await barrier.passing;
-    }
-  }
-
   /**
    * A crash has cut off a step that a late action had overtaken, so it may have lost a race. It runs again only once the
-   * handler `isBlocked`, which shows that it awaits the step.
+   * handler `isBlocked`, which shows that it awaits the step. The first look may fall between a result and the next action.
    */
   async untilAwaited(isBlocked: () => boolean): Promise<void> {
-    do await this.#attempt.pauseUntil(Date.now() + CHECK_PAUSE);
-    while (!(this.isLate && isBlocked()));
+    for (let looks = 0; looks < 2; looks = this.isLate && isBlocked() ? looks + 1 : 0)
+      await this.#attempt.pauseUntil(Date.now() + CHECK_PAUSE);
   }
 }

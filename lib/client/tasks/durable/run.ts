@@ -1,10 +1,11 @@
 /** One run of a durable handler: its parts, and when it may do something new. replay.ts has the earlier runs. */
 import { sleep } from '../../../repeating.js';
-import { ENDED, LATE, RETHROWN, USED } from '../../../wire/checkpoint-names.js';
+import { ENDED, LATE, RETHROWN, REWRITE, USED } from '../../../wire/checkpoint-names.js';
 import type { Checkpoint, Wait } from '../../../wire/task.js';
 import type { CallUsage } from '../../../wire/usage.js';
 import { link } from '../../aborting.js';
 import type { Payload } from '../../payload.js';
+import { Barriers } from './barriers.js';
 import { Bookkeeping } from './bookkeeping.js';
 import { Failures } from './failures.js';
 import { ReplayGuard } from './guard.js';
@@ -14,6 +15,8 @@ import { NEW, Order, UNPLACED } from './order.js';
 import { Races } from './races.js';
 import { Replay } from './replay.js';
 import { type Scope, Scopes } from './scopes.js';
+import { withoutCuts } from './step-text.js';
+import { encodeValue } from './values.js';
 
 /** A step or a call that waits looks this often (ms) whether its worker drains. */
 export const DRAIN_CHECK = 250;
@@ -32,6 +35,9 @@ export class Run {
   readonly isFirstRun: boolean;
   readonly #attempt: Host;
   readonly #isLeaving: () => boolean;
+  /** For the late actions outside steps, and for those in each running step that has some. */
+  readonly #barriers: Barriers;
+  readonly #innerBarriers = new Map<Scope, Barriers>();
   #hasThrown = false;
 
   constructor(attempt: Host, suspendAfter: number, isLeaving: () => boolean) {
@@ -40,7 +46,8 @@ export class Run {
     this.isFirstRun = attempt.record!.steps === 1;
     this.guard = new ReplayGuard(attempt, this.scopes, this.order);
     this.failures = new Failures(attempt, this.guard, this.order);
-    this.races = new Races(attempt, this.guard);
+    this.races = new Races(attempt);
+    this.#barriers = new Barriers(this.guard);
     this.replay = new Replay(attempt, this.guard, this.failures);
     this.bookkeeping = new Bookkeeping(
       this.replay,
@@ -56,14 +63,14 @@ export class Run {
       isFirstRun: this.isFirstRun,
       isLeaving,
       beforeSuspension: () => this.#beforeSuspension(),
-      onResult: () => this.races.noteResult(),
+      onResult: () => this.races.noteTurn(),
     });
   }
 
   /** Rejects like `Replay.load`. */
   async load(): Promise<void> {
     if (!this.isFirstRun) await this.#loadEarlierRuns();
-    this.races.noteResult();
+    this.races.noteTurn();
   }
 
   async #loadEarlierRuns(): Promise<void> {
@@ -72,7 +79,10 @@ export class Run {
     const numbers = [...checkpoints.values(), ...modelAnswers.stored.values()].map(({ n }) => n);
     this.order.stored = [...numbers, ...ends.places.values()].sort((a, b) => a - b);
     const kept = new Set([...numbers, ...this.guard.unmet.keys()]);
-    this.races.restore([...late.stored.values().filter(({ action }) => kept.has(action.n))]);
+    for (const [key, { action }] of late.stored) if (!kept.has(action.n)) late.stored.delete(key);
+    const outside = [...late.stored.values().filter(({ step }) => step === undefined)];
+    for (const { action } of outside) this.guard.unmet.set(action.n, action);
+    this.#barriers.raise(outside);
   }
 
   #beforeSuspension(): void {
@@ -94,8 +104,42 @@ export class Run {
 
   /** Resolves when the result with this place may go to the handler. Rejects with REPLAY_DIVERGED. */
   turn(place: number, amongLate: number = place): Promise<void> {
-    const { races, order } = this;
-    return races.holds(amongLate) ? races.pass(amongLate).then(() => order.turn(place)) : order.turn(place);
+    const { order } = this;
+    return this.holds(amongLate) ? this.pass(amongLate).then(() => order.turn(place)) : order.turn(place);
+  }
+
+  /** Whether a late action has overtaken the caller's result with this place, and the handler has yet to begin it again. */
+  holds(place: number): boolean {
+    return this.#barriers.holds(place) || this.#barriersInSteps.some((inner) => inner.holds(place));
+  }
+
+  /** Resolves when `holds` is false. Rejects with REPLAY_DIVERGED. */
+  async pass(place: number): Promise<void> {
+    await this.#barriers.pass(place);
+    await this.passInSteps(place);
+  }
+
+  /** Like `pass`, for a result that has no place among those outside steps. */
+  async passInSteps(place: number): Promise<void> {
+    for (const inner of this.#barriersInSteps) await inner.pass(place);
+  }
+
+  get #barriersInSteps(): Barriers[] {
+    if (this.#innerBarriers.size === 0) return [];
+    return this.scopes.steps.flatMap((scope) => this.#innerBarriers.get(scope) ?? []);
+  }
+
+  /** A try of this step begins. Call the result, if any, when it has ended. */
+  expectLateActions(scope: Scope): (() => void) | undefined {
+    const late = this.replay.late.inStep(scope.step!);
+    if (late.length === 0) return undefined;
+    const barriers = new Barriers(this.guard);
+    barriers.raise(late);
+    this.#innerBarriers.set(scope, barriers);
+    return () => {
+      barriers.lift();
+      this.#innerBarriers.delete(scope);
+    };
   }
 
   /**
@@ -111,6 +155,7 @@ export class Run {
         await this.turn(place ?? UNPLACED + time, replay.late.placeOfWait(name));
         if (place === undefined && this.#hasOtherWork(1)) replay.ends.add(name, order.last);
       });
+    else if (this.#innerBarriers.size > 0) await this.passInSteps(replay.late.placeOfWait(name));
     replay.late.noteWaitEnd(name);
     replay.passed(wait);
   }
@@ -129,10 +174,12 @@ export class Run {
   /** The handler asks for an action or an answer that no earlier run has stored. `ownCount` is that call's work so far. */
   noteStart(key: string, ownCount = 0): void {
     const { races, scopes } = this;
-    if (!this.#hasOtherWork(ownCount)) races.noteResult();
-    // A replay skips finished steps, and so would wait in vain for what they or their branches have begun.
-    else if (races.isLate && scopes.around.length === 0 && !scopes.isLeftBehind)
-      this.replay.late.add(key, this.order.highest);
+    const scope = scopes.around.at(-1);
+    // No replay makes these calls.
+    if (scopes.isLeftBehind || scope?.step === null) return;
+    const isAlone = scope ? scope.working + scope.waits <= ownCount : !this.#hasOtherWork(ownCount);
+    if (isAlone) races.noteTurn();
+    else if (races.isLate) this.replay.late.add(key, this.order.highest, scope?.step);
   }
 
   /** A new step has come before a late action. Resolves when it may run. */
@@ -140,8 +187,8 @@ export class Run {
     const { idleness, races } = this;
     const isOvertaken = await idleness.work(async () => {
       await this.order.turn(NEW);
-      const holds = races.holds(NEW);
-      await races.pass(NEW);
+      const holds = this.holds(NEW);
+      await this.pass(NEW);
       return holds;
     });
     if (isOvertaken && !this.scopes.isInStep) await races.untilAwaited(() => !this.#hasOtherWork(0));
@@ -213,6 +260,23 @@ export class Run {
     while (this.idleness.working > 1 + stuck() && this.#attempt.isRunning && Date.now() < end)
       await sleep(10);
     endWork();
+  }
+
+  /** A try of this step has failed, and another follows. Followers clear their text, and get all but that try's again. */
+  async takeTextBack(scope: Scope): Promise<void> {
+    const attempt = this.#attempt;
+    const cuts = this.scopes.takeTextBack(scope);
+    if (cuts.length === 0) return;
+    const checkpoint = { name: REWRITE, ms: 0, midText: true } as const;
+    const rewriting = attempt.writer.rewrite(
+      attempt.propose('checkpoint', encodeValue(REWRITE, true), checkpoint),
+      async () => {
+        const { text, gap } = await this.replay.readText();
+        return { text: withoutCuts(text, cuts), gap };
+      },
+    );
+    // A task without room for this checkpoint has none for the step's either.
+    await rewriting.catch(() => undefined);
   }
 
   async storeUsed({ step, answers, lastNote, actions, hasUsed }: Scope): Promise<void> {

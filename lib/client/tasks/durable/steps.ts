@@ -6,12 +6,12 @@ import { Encoding } from '../../../wire/frame.js';
 import type { Retry } from '../../../wire/retry.js';
 import type { Checkpoint, Step } from '../../../wire/task.js';
 import type { EncodedPayload } from '../../payload.js';
-import { digestOf } from '../digest.js';
 import { actionOfStep, isToolIn, nameOfStep } from './actions.js';
 import type { Host } from './host.js';
 import { NEW } from './order.js';
 import { DRAIN_CHECK, type Run } from './run.js';
 import { Scope } from './scopes.js';
+import { Times } from './times.js';
 import { asUnstorable, decodeValue, encodeError, encodeValue, isUnstorable, refuseLinks } from './values.js';
 
 const RETRY = { maxAttempts: 5, base: 1000, cap: 30_000 };
@@ -47,6 +47,7 @@ export class Steps {
   readonly #run: Run;
   readonly #names = new Set<string>();
   readonly #inner = new Map<string, Inner>();
+  #times: Times | undefined;
 
   constructor(attempt: Host, run: Run) {
     this.#attempt = attempt;
@@ -81,13 +82,13 @@ export class Steps {
     return result.then((decode) => decode());
   }
 
-  /** The time of the first run. Calls are counted in each step by itself, because a replay skips finished steps. */
+  /** The time of the first run. */
   now(): Promise<unknown> {
     this.hasReadClock = true;
     const { scopes } = this.#run;
     if (scopes.around.at(-1)?.step === null) return Promise.resolve(new Date());
-    const stem = NOW + digestOf(scopes.names.at(-1) ?? '');
-    return this.call({ name: `${stem}-${scopes.count(stem)}`, fn: () => new Date() });
+    this.#times ??= new Times(this.#attempt, this.#run);
+    return this.#times.read((name) => this.call({ name, fn: () => new Date() }));
   }
 
   async #callAgain(plan: StepPlan, { scope, result }: Inner): Promise<Result> {
@@ -95,8 +96,13 @@ export class Steps {
     replay.reach([plan.name], scope.actions);
     const decode = await result.catch(() => undefined);
     const error = { n: scope.storedAt, isOfEarlierTry: true };
-    if (decode && (!scope.hasFailed || (await idleness.work(() => failures.throwsAgain(error)))))
+    const stands = decode && (!scope.hasFailed || (await idleness.work(() => failures.throwsAgain(error))));
+    if (stands && this.#run.holds(scope.storedAt)) await idleness.work(() => this.#run.turn(scope.storedAt));
+    const text = scope.text?.removeTakenBack();
+    if (stands) {
+      this.#writeAgain(text, scope);
       return decode;
+    }
     replay.expect([plan.name, ...scope.actions]);
     return this.#execute(plan, scope);
   }
@@ -110,7 +116,7 @@ export class Steps {
     const result = await idleness.work(async () => {
       const { payload, encoding } = await this.#run.fetching(this.#attempt.contentOf(stored));
       if (threw && !(await failures.throwsAgain(stored, true))) return undefined;
-      await this.#skip(stored);
+      await this.#skip(stored, scope);
       return () => decodeValue(payload, encoding === 'json');
     });
     if (result !== undefined) return result;
@@ -120,8 +126,8 @@ export class Steps {
   }
 
   /** Takes the answers and notes of a step that does not run, and writes its text. */
-  async #skip(stored: Step): Promise<void> {
-    const { replay, scopes } = this.#run;
+  async #skip(stored: Step, scope: Scope): Promise<void> {
+    const { replay } = this.#run;
     const { name } = stored.checkpoint!;
     await this.#run.turn(stored.n);
     // Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
@@ -129,10 +135,13 @@ export class Steps {
     if (used !== undefined) replay.dropAnswers(used.answers);
     this.lastNoteUsed = Math.max(this.lastNoteUsed, used?.lastNote ?? 0);
     replay.passedCheckpoint(stored.n, name);
-    const text = replay.missingText.get(name);
-    if (text === undefined || !this.#attempt.isRunning) return;
+    this.#writeAgain(replay.missingText.get(name), scope);
     replay.missingText.delete(name);
-    scopes.wrote(text);
+  }
+
+  #writeAgain(text: string | undefined, scope: Scope): void {
+    if (!text || !this.#attempt.isRunning) return;
+    this.#run.scopes.wrote(text, scope);
     void this.#attempt.writer.write(text);
   }
 
@@ -142,7 +151,7 @@ export class Steps {
     const run = this.#run;
     const { idleness, replay, scopes } = run;
     const began = performance.now();
-    if (run.races.holds(NEW)) await run.afterRaces();
+    if (run.holds(NEW)) await run.afterRaces();
     for (let tries = 1; ; tries++) {
       if (run.beginsNoStep) await run.awaitOtherWorker(name);
       let hasReturned = false;
@@ -156,9 +165,10 @@ export class Steps {
         for (const inner of scope.inner) this.#names.delete(inner);
         if (scopes.refusal) throw scopes.refusal;
         scopes.limit?.throwIfAborted();
-        const result = await (plan.timeout === undefined
-          ? scopes.run(scope, plan.fn)
-          : this.#executeTimed(plan, scope));
+        const lift = run.expectLateActions(scope);
+        const trying =
+          plan.timeout === undefined ? scopes.run(scope, plan.fn) : this.#executeTimed(plan, scope);
+        const result = await (lift === undefined ? trying : trying.finally(lift));
         if (scope.isRefused) throw scopes.refusal;
         hasReturned = true;
         const value = encodeValue(name, result);
@@ -178,6 +188,7 @@ export class Steps {
         const hasTries = retry !== undefined && tries < (retry.maxAttempts ?? RETRY.maxAttempts);
         if (!hasTries || hasReturned || isUnstorable(error) || scopes.refusal || scopes.limit?.aborted)
           return await this.#fail({ name, until: plan.until, ms: msSince(began), threw: true }, scope, error);
+        await run.takeTextBack(scope);
         await this.#backOff(tries, retry);
         // The next try is a replay of this step.
         replay.expect(scope.actions);
@@ -230,14 +241,13 @@ export class Steps {
 
   #store(checkpoint: Checkpoint, scope: Scope, value: EncodedPayload): Promise<unknown> {
     const run = this.#run;
-    const { text, inner } = scope;
     if (run.replay.entered.has(checkpoint.name)) this.#leaveInnerActions(scope);
     // The stream mixes this text with some that a new attempt must drop.
-    const keepsText = (checkpoint.midText || checkpoint.threw) && text !== '';
-    if (!keepsText && !scope.hasUsed) return run.store(checkpoint, value);
+    const text = (checkpoint.midText || checkpoint.threw) && scope.text?.whole;
+    if (!text && !scope.hasUsed) return run.store(checkpoint, value);
     return Promise.all([
       run.storeUsed(scope),
-      keepsText && run.bookkeeping.storeQuietly(TEXT, { text, inner }),
+      text && run.bookkeeping.storeQuietly(TEXT, { text, inner: scope.inner }),
       run.store(checkpoint, value),
     ]);
   }
@@ -256,7 +266,10 @@ export class Steps {
     scope.hasFailed = hasFailed;
     if (hasFailed || name.startsWith(NOW)) return;
     replay.ranStep();
-    if (this.#inner.has(name)) replay.actions.set(name, actionOfStep(name, order.last, Date.now()));
+    if (!this.#inner.has(name)) return;
+    const action = actionOfStep(name, order.last, Date.now());
+    replay.actions.set(name, action);
+    replay.late.applyOwn(action);
   }
 
   /** Half of the wait is random, so that steps which failed together do not try again together. */

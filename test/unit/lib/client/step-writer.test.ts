@@ -171,8 +171,9 @@ describe('The writer of steps', () => {
     const comeBack = goAway();
     for (let n = 0; n < 1000; n++) {
       void writer.write('😀'.repeat(5000));
-      void writer.add({ kind: 'progress', ms: n });
+      void writer.addProgress({ kind: 'progress', ms: n }, assert.fail);
     }
+    await turn();
     assert.equal(sent.length, 1);
     comeBack();
     await writer.add({ kind: 'done' });
@@ -181,6 +182,32 @@ describe('The writer of steps', () => {
     const text = sent.filter((one) => !one.startsWith('<')).join('');
     assert.ok(text.length >= 4 * MIB && text.length <= 8 * MIB + 10_000, `${text.length}`);
     assert.ok(!text.includes('\ufffd'));
+  });
+
+  it('drops no progress that is awaited, even much later', async () => {
+    const comeBack = goAway();
+    const report = (ms: number) => writer.addProgress({ kind: 'progress', ms }, assert.fail);
+    const awaited = Promise.all(Array.from({ length: 500 }, (_, n) => report(n)));
+    const awaitedLater = Array.from({ length: 500 }, (_, n) => report(500 + n));
+    await turn();
+    comeBack();
+    await awaited;
+    assert.deepEqual(
+      sent.slice(0, 500),
+      Array.from({ length: 500 }, (_, n) => `<${n}>`),
+    );
+    await Promise.all(awaitedLater);
+    assert.deepEqual([sent.length, new Set(sent).size], [1000, 1000]);
+  });
+
+  it('puts the text of a rewrite behind its step, and before all that is written meanwhile', async () => {
+    void writer.write('old');
+    await writer.rewrite({ kind: 'checkpoint' }, async () => {
+      void writer.write('later');
+      return { text: `kept ${sent} `, gap: false };
+    });
+    await writer.add({ kind: 'done' });
+    assert.deepEqual(sent, ['old', '<checkpoint>', 'kept old later', '<done>']);
   });
 
   it('holds back a handler that awaits its writes, and then loses nothing', async () => {
