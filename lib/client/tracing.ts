@@ -130,7 +130,7 @@ function traceRun(task: RunningTask, span: Span, spans: Spans): void {
   };
 }
 
-/** The operations besides `chat`, by `ModelRequest.format`. */
+/** The operations besides `chat`, by `PaidRequest.format`. */
 const OPERATIONS = [
   [/^embed/, 'embeddings'],
   [/generateContent/i, 'generate_content'],

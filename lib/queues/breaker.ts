@@ -40,7 +40,7 @@ export const SLOW_SHARE = 0.8;
 const MAX_DOUBLINGS = 2;
 /** No probe closes the breaker before it has run this long (ms), except with its ack. */
 export const SHORT_TRIAL = 2000;
-/** A probe without results runs at least this long (ms) beside a healthy consumer, and otherwise at most this long. */
+/** A probe without results must run at least this long (ms) beside a healthy consumer. Without one, this always suffices. */
 export const LONG_TRIAL = 6000;
 
 /** The record of the probes since the consumer's last ack. */

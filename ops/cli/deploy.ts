@@ -1,7 +1,7 @@
 /** The options and help of `flowbus deploy`. Its work is in ops/deploy/, which only these commands load. */
 import { Argument, type Command } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
-import type { Application } from '../deploy/apply.js';
+import type { ApplyOptions } from '../deploy/apply.js';
 import type { Deployment } from '../deploy/deployment.js';
 import type { Removal } from '../deploy/remove.js';
 import type { Rotatable } from '../deploy/rotate.js';
@@ -89,7 +89,7 @@ export function addDeploy(program: Command, output: Output, done: (exit: Exit) =
     .option('--dry-run', 'show the plan, and change nothing')
     .option('--yes', 'upgrade from 0.5.0 although the rights of some schedules cannot be checked')
     .addHelpText('after', help(APPLY, 'apply --dry-run', 'apply'))
-    .action(async (options: Options & Application) => {
+    .action(async (options: Options & ApplyOptions) => {
       const { apply } = await import('../deploy/apply.js');
       await apply(await open(options, output), options);
     });

@@ -10,15 +10,15 @@ import { restartSafely } from './rolling.js';
 import { checkComplete, checkCopies, Lack, lackAfter, viewOf } from './safe-stop.js';
 import { onHost } from './ssh.js';
 
-export interface Application {
+export interface ApplyOptions {
   readonly dryRun?: boolean;
-  /** The schedules whose rights cannot be checked were declared with rights. */
+  /** The operator vouches for the schedules whose rights cannot be checked. */
   readonly yes?: boolean;
 }
 
 export async function apply(
   deployment: Deployment,
-  { dryRun: isDryRun, yes = false }: Application,
+  { dryRun: isDryRun, yes = false }: ApplyOptions,
 ): Promise<void> {
   const { folder, say } = deployment;
   const { hosts } = folder.file;

@@ -1,6 +1,6 @@
 /**
- * A suspended handler never goes on, and neither does the `finally` that would clear a timer of it or of its LLM client.
- * That timer would keep the process for many minutes. Settling the handler's calls is no remedy, because its `catch`
+ * A suspended handler never goes on, so no `finally` clears its timers or those of its LLM client.
+ * They would keep the process alive for many minutes. Settling the handler's calls is no remedy, because its `catch`
  * and its client's retries would then act. So the timers are noted, and lose their hold on the process when the agent ends.
  */
 

@@ -171,7 +171,7 @@ class AnswerStore:
         while found is None:
             if (other := find_other()) is None:
                 return None
-            # By its turn, a request whose own it is would have taken it.
+            # If the outcome belongs to another request, that request takes it before this wait ends.
             await self._attempt.act(durable.order.turn(other.n))
             if other is find_other():
                 found = other
@@ -214,6 +214,7 @@ class AnswerStore:
         durable, outcomes, origin = self._durable, self._outcomes, call.origin
 
         def acted_on() -> Action | None:
+            # An outcome without a count is from 0.5.0, which has stored no answers of a newer API.
             rivals = outcomes.rivals_of(origin)
             rival = next((one for one in rivals if one.origin.count or not call.has_newer_api), None)
             return durable.guard.action_behind(rival.n) if rival else None

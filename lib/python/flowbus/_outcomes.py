@@ -123,7 +123,7 @@ class Outcomes:
         return next(reversed(self._turns[_key_of(then)]), -1) > then.position
 
     def equal_to(self, names: Sequence[str], now: Origin) -> Outcome | None:
-        """The outcome of an equal request. It may be the own outcome of a request that is yet to come."""
+        """The outcome of an equal request. It may belong to a request that is yet to come."""
         readable = list(self._readable_by(now))
         equal = [one for one in readable if one.name in names]
         equal += [one for one in readable if one.origin.digest == now.digest]

@@ -14,7 +14,7 @@ from ._line import Event
 from ._token_counts import sum_of
 
 _FREE_METHODS = ("GET", "HEAD", "OPTIONS")
-# The last is OAuth's. Its answer is a secret that expires, so no replay may get it.
+# /token is OAuth's. Its answer is a secret that expires, so no replay may get it.
 _FREE_PATH = re.compile(r"(?i)count[-_]?tokens|/(input_tokens|tokenize|moderations|token)$")
 _KNOWN_PATH = re.compile(
     r"/(completions|responses|responses/compact|messages|embeddings|interactions|language-model)$"
@@ -41,7 +41,7 @@ class PaidRequest:
     model: str
     """The host, if the request names no model."""
     place: str
-    """Where it goes. The query and the headers are left out because they may hold a key, but not a model."""
+    """Its URL, and the model if a header names it. The query and the other headers may hold a key."""
     body: bytes
     is_file: bool
     fields: Event

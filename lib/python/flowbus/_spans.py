@@ -37,7 +37,7 @@ _GENERATED_NAME = re.compile(
     r"(agent-([01][0-9a-z]{6}){2}|cli-[0-9a-f]{8}|py-[0-9a-f]{16}|guest-\d+-[0-9a-z]+-[0-9a-z]+)"
     r"(~[0-9a-f]{16})?"
 )
-# The operations besides `chat`, by `ModelRequest.format`.
+# The operations besides `chat`, by `PaidRequest.format`.
 _OPERATIONS = {"^embed": "embeddings", "(?i)generateContent": "generate_content"}
 # By the host, or else by the API, which is all that the URL of a gateway tells.
 _PROVIDERS = {

@@ -114,7 +114,7 @@ export class RemoteTask {
   async run(): Promise<EncodedPayload> {
     const task = this.#task;
     try {
-      // An agent that does recognize a messageId can tell a task that comes again within its attempt.
+      // A task that was put off keeps its attempt, and so its messageId. Some agents recognize the repeat.
       await this.#send(idOf(task.address ?? randomUUID(), task.attempt), partsOfPayload(task));
       while (this.#state === TaskState.TASK_STATE_INPUT_REQUIRED) {
         const question = this.#said.length > 0 ? payloadOfParts(this.#said) : 'The agent needs more input.';

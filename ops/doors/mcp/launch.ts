@@ -3,7 +3,7 @@ import { existsSync, realpathSync } from 'node:fs';
 import { delimiter, dirname, extname, isAbsolute, join, sep } from 'node:path';
 
 /** Installers name a folder after a version, a revision or the process of one shell. */
-const PASSING = /\d\.\d|\d{4}/;
+const SHORT_LIVED = /\d\.\d|\d{4}/;
 
 function realPathOf(path: string): string | undefined {
   return existsSync(path) ? realpathSync(path) : undefined;
@@ -13,10 +13,11 @@ function realPathOf(path: string): string | undefined {
 export function launchOf(program: string, node: string, searchPath = '', realOf = realPathOf): string[] {
   // A version manager keeps the global packages of each Node.js in that version's folder.
   const home = dirname(dirname(node));
-  if (PASSING.test(home) && program.startsWith(join(home, 'lib', 'node_modules', sep))) return ['flowbus'];
+  if (SHORT_LIVED.test(home) && program.startsWith(join(home, 'lib', 'node_modules', sep)))
+    return ['flowbus'];
   const name = extname(node) === '.exe' ? 'node.exe' : 'node';
   const paths = [...searchPath.split(delimiter).map((folder) => join(folder, name)), node];
   // A host's PATH may have another Node.js, or none. So the bare name is the last choice.
-  const lasting = paths.find((path) => isAbsolute(path) && !PASSING.test(path) && realOf(path) === node);
+  const lasting = paths.find((path) => isAbsolute(path) && !SHORT_LIVED.test(path) && realOf(path) === node);
   return [lasting ?? 'node', program];
 }

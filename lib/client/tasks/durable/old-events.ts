@@ -12,7 +12,7 @@ export class OldEvents {
   isMarked = false;
   /** The number of the event behind the last of those runs. */
   last = 0;
-  /** Calls of models that have failed, by the `keyOf` of their outlines. Only the status was stored. */
+  /** Calls of models that have failed, by the digests of their outlines. Only the status was stored. */
   readonly outages = new Map<string, { readonly n: number; readonly status: number }>();
   #lacksMark = false;
 

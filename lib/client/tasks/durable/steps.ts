@@ -219,7 +219,7 @@ export class Steps {
       reject(error);
       limit.abort(error);
     }, timeout);
-    // A function that ignores its signal must not keep the process of a closed agent through this timer.
+    // A function that ignores its signal leaves this timer running, which must not keep a closed agent's process alive.
     timer.unref?.();
     const signal = AbortSignal.any([limit.signal, this.#attempt.end.signal, scopes.limit ?? []].flat());
     try {

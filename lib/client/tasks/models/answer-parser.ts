@@ -22,7 +22,7 @@ const PASSIVE_ITEM =
 /** How an answer is divided: into server-sent events, into lines of JSON as Ollama does, or not at all. */
 export type Framing = 'events' | 'lines' | 'whole' | 'binary';
 
-/** What the caller must not see before the answer is stored: nothing, tool calls, or also an answer of unknown format. */
+/** The parts that are held back until the answer is stored: none, tool calls, or also all of an unknown format. */
 export type Holding = 'nothing' | 'tools' | 'unknown';
 
 export function framingOf(type: string): Framing {

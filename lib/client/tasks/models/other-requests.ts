@@ -24,13 +24,13 @@ const REQUEST_TOOL = /^[A-Z]+ \S+ [0-9a-f]{20}-/;
 export class OtherRequests {
   readonly #durable: Durable;
   readonly #tools: Tools;
-  /** Release 0.5.0 has sent such requests without storing them. So the first may come before finished tools. */
-  readonly #hasNone: boolean;
+  /** No such request is stored. Release 0.5.0 has sent them without storing them, so one may come before finished tools. */
+  readonly #mayBeInserted: boolean;
 
   constructor(attempt: Host, durable: Durable) {
     this.#durable = durable;
     this.#tools = new Tools(attempt, durable);
-    this.#hasNone = !durable.replay.known
+    this.#mayBeInserted = !durable.replay.known
       .values()
       .some((step) => REQUEST_TOOL.test(step) && TOOL_STEP.test(step));
   }
@@ -54,7 +54,7 @@ export class OtherRequests {
       });
     try {
       const run = (step: string) => steps.call({ name: step, fn: async () => storable(await sendBody()) });
-      const stored = await this.#tools.call(tool, digest, id, run, this.#hasNone);
+      const stored = await this.#tools.call(tool, digest, id, run, this.#mayBeInserted);
       const { head, bytes } = stored as Awaited<ReturnType<typeof storable>>;
       return responseOf(head, bytes);
     } catch (error) {

@@ -132,7 +132,7 @@ export class Outcomes {
     return (this.#byPosition.get(keyOf(then))?.length ?? 0) > then.position! + 1;
   }
 
-  /** The outcome of an equal request. It may be the own outcome of a request that is yet to come. */
+  /** The outcome of an equal request. It may belong to a request that is yet to come. */
   equalTo(request: Wanted): Outcome | undefined {
     const { digest, outline } = request.origin;
     const readable = [...this.#readableBy(request.origin)];
