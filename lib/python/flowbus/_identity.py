@@ -30,7 +30,7 @@ _CONVERSATION = re.compile("conversation")
 _PREVIOUS_ID = re.compile(r"(?i)previous\w*id")
 # Providers keep adding kinds of items, so these list the items that are no replies.
 _OTHER_ROLES = ("user", "system", "developer", "tool", "function")
-_OTHER_TYPE = re.compile(r"^(input_|text$)|_(output|result|response)$")
+_OTHER_TYPE = re.compile(r"^(input_|text$)|(?<!^model)_(input|output|result|response)$")
 
 
 def listed(value: Any) -> list[Any]:

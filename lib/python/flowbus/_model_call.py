@@ -221,7 +221,7 @@ class ModelCall:
             return await self._try(0)
         usual = USUAL_OUTPUT if self._model else 0
         async with self._route.spending.reserve(paid.input + (paid.output_limit or usual)):
-            await self._try(paid.input + paid.output_limit if self._model else 0)
+            await self._try(paid.input + paid.output_limit)
 
     async def _try(self, tokens: int) -> None:
         route, model, since = self._route, self._model, time.monotonic()
