@@ -31,6 +31,7 @@ export class HandlerTimers {
   });
   #timers: { readonly timer: WeakRef<Timer>; readonly run: HandlerRun }[] = [];
   #sweepAt = FIRST_SWEEP;
+  #isReleased = false;
 
   /** Runs the handler, and notes the timers that it sets, also after an `await`. */
   watch<T>(attempt: { onAbandoned: (() => void) | undefined }, handler: () => T): T {
@@ -47,9 +48,12 @@ export class HandlerTimers {
   release(): void {
     for (const { timer, run } of this.#timers) if (run.isAbandoned) timer.deref()?.unref();
     this.#timers = [];
+    this.#isReleased = true;
   }
 
   #add(timer: Timer, run: HandlerRun): void {
+    // A timer that fires may set the next one.
+    if (this.#isReleased && run.isAbandoned) timer.unref();
     if (this.#timers.push({ timer: new WeakRef(timer), run }) < this.#sweepAt) return;
     this.#timers = this.#timers.filter((one) => one.timer.deref() !== undefined);
     this.#sweepAt = Math.max(FIRST_SWEEP, 2 * this.#timers.length);

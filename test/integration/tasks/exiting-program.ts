@@ -1,4 +1,5 @@
 /** A worker that leaves handlers behind in the way that its second argument names. It prints whatever goes on too far. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import Anthropic from '@anthropic-ai/sdk';
 import OpenAI from 'openai';
 import { connect, type RunningTask } from '../../../lib/client/index.js';
@@ -30,7 +31,9 @@ async function callAll(task: RunningTask): Promise<void> {
 
 if (way === 'checkReplay') {
   const ask = async (task: RunningTask): Promise<unknown> => {
-    const timer = setTimeout(wentOn, HOUR);
+    let timer = setTimeout(function tick() {
+      timer = setTimeout(tick, 20);
+    });
     return task.ask('Go on?').finally(() => clearTimeout(timer));
   };
   await agent.work(way, ask, { durable: true, suspendAfter: 0 });
@@ -54,4 +57,6 @@ if (way === 'checkReplay') {
   await agent.drain();
 }
 await agent.close();
+// Meanwhile a handler's timer sets another.
+await sleep(50);
 console.log('closed');
