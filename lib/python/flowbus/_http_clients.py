@@ -14,6 +14,7 @@ from typing import Any
 
 from . import _checks as check
 from ._attempt import Attempt
+from ._durable import Durable
 from ._errors import FlowbusError
 from ._growing_json import GrowingJson
 from ._line import Event
@@ -22,6 +23,7 @@ from ._model_call import ModelCall, Route
 from ._other_requests import OtherRequests
 from ._paid_request import PaidRequest, read_request
 from ._quotas import Quota, check_quota
+from ._scopes import entered_scopes, is_in_handler
 from ._secrets import remember_credentials
 from ._spending import Spending
 from ._threads import line_loop, on_line, wait
@@ -79,6 +81,7 @@ class HttpClients:
             keep_prompts,
             httpx,
             network,
+            entered_scopes.get(),
         )
         client = (httpx.Client if sync else httpx.AsyncClient)(
             transport=_transport(httpx)(self, route), **options
@@ -93,7 +96,7 @@ class HttpClients:
             raise self._attempt.ended.copy()
         paid, durable = read_request(request, self._parser_of(route.name).parse), self._attempt.durable
         # A replay skips a finished step, and with it the requests inside it.
-        if paid and paid.api == "other" and durable and not durable.around:
+        if paid and paid.api == "other" and durable and not _is_in_step(durable, route):
             self._others = self._others or OtherRequests(durable)
             return await self._others.respond(request, route.name, lambda: self._call(route, request, paid))
         call = self._call(route, request, paid)
@@ -130,6 +133,11 @@ class HttpClients:
         if self._answers and has_raised and not self._attempt.has_external_failure:
             with contextlib.suppress(FlowbusError):
                 await self._answers.forget()
+
+
+def _is_in_step(durable: Durable, route: Route) -> bool:
+    """A vendor's client may upload in threads without a context. Then the step that has made it counts."""
+    return bool(durable.around) or not (is_in_handler.get() or durable.running.isdisjoint(route.scopes))
 
 
 @functools.cache

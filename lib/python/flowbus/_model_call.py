@@ -24,6 +24,7 @@ from ._paid_request import PaidRequest
 from ._quotas import Quota, QuotaTicket
 from ._refusals import Reply, is_hopeless, refusal_for, retry_after
 from ._repeating import backoff
+from ._scopes import Scope
 from ._secrets import masked
 from ._spending import Spending
 from ._stored_answer import BROKEN, head_of
@@ -33,7 +34,7 @@ from ._trace import EndCall
 
 MOST_ANSWER = 32 * 1024 * 1024
 """A larger answer (bytes) is not stored. No more than this waits for the caller either."""
-_MOST_REFUSAL = 65_536
+MOST_REFUSAL = 65_536
 _TRIES = 6
 # After a longer wait (s) for a quota, others may have spent the budget.
 _RECHECK_BUDGET_AFTER = 0.1
@@ -61,6 +62,8 @@ class Route:
     httpx: Any
     network: Any
     """The `AsyncClient` that really sends."""
+    scopes: tuple[Scope, ...]
+    """Those in which the client was made."""
 
 
 class ModelCall:
@@ -374,7 +377,7 @@ class ModelCall:
 async def _read_refusal(response: Any) -> Reply:
     body = b""
     async for part in response.aiter_bytes():
-        if len(body := body + part) > _MOST_REFUSAL:
+        if len(body := body + part) > MOST_REFUSAL:
             break
     return Reply(response.status_code, _decoded(response.headers), body)
 

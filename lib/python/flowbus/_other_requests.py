@@ -14,18 +14,18 @@ from typing import Any
 from ._checkpoints import as_unstorable
 from ._durable import Durable
 from ._errors import FlowbusError
-from ._model_call import MOST_ANSWER, ModelCall
+from ._model_call import MOST_ANSWER, MOST_REFUSAL, ModelCall
 from ._refusals import Reply, refusal_for
-from ._secrets import is_secret_name, masked
+from ._secrets import masked
 from ._step_call import run_step
 from ._step_run import Tries
 from ._stored_answer import head_of
 from ._tools import MOST_TOOL_NAME, ToolRun, Tools
 
 _REQUEST_TOOL = re.compile(r"[A-Z]+ \S+ [0-9a-f]{20}-")
+# A wider rule would take requests for equal that differ in a parameter such as `issueKey` or `env`.
+_CREDENTIAL = re.compile(r"(?i)^(api|access|auth)?[-_]?(key|token)$|^sig$|signature$")
 _BOUNDARY = re.compile(r'(?i)boundary="?([^";]+)')
-# A stored error has room for this much (bytes) of a refusal.
-_MOST_REFUSAL = 8192
 
 
 class RefusedRequest(Exception):
@@ -35,7 +35,7 @@ class RefusedRequest(Exception):
         super().__init__(f"The server has answered with the status {status}.")
         # A stored error loses an attribute with the name `headers`.
         self.status, self.kept = status, kept
-        self.body = masked(body[:_MOST_REFUSAL].decode(errors="ignore")).encode()
+        self.flowbus_verbatim = masked(body[:MOST_REFUSAL].decode(errors="ignore")).encode()
 
 
 class OtherRequests:
@@ -51,11 +51,11 @@ class OtherRequests:
         route = f"{name} {tool}{url.path}"
         id = name and f"{route} {durable.count(route)}"
         try:
-            durable.check_caller("task.http_client()")
+            durable.check_caller("an HTTP client that was made outside the step")
             run = ToolRun(self._tools, tool, _input_of(request), id, Tries(most=1, backoff=0, timeout=None))
             stored = await run_step(run, lambda: _storable(send()), ())
         except RefusedRequest as refused:
-            return Reply(refused.status, getattr(refused, "kept", {}), refused.body)
+            return Reply(refused.status, getattr(refused, "kept", {}), refused.flowbus_verbatim)
         except FlowbusError as error:
             if durable.attempt.ended is not None:
                 raise
@@ -68,14 +68,10 @@ class OtherRequests:
 def _input_of(request: Any) -> list[object]:
     """Leaves out what may differ between runs: a key in the query, and the boundary of a form."""
     url, body = request.url, request.content
-    query = [pair for pair in url.params.multi_items() if not _is_secret_parameter(pair[0])]
+    query = [pair for pair in url.params.multi_items() if not _CREDENTIAL.search(pair[0])]
     if boundary := _BOUNDARY.search(request.headers.get("content-type", "")):
         body = body.replace(boundary[1].encode(), b"")
     return [url.scheme, url.netloc.decode(), url.path, query, hashlib.sha256(body).hexdigest()]
-
-
-def _is_secret_parameter(name: str) -> bool:
-    return is_secret_name(name) or name.lower().endswith(("sig", "signature"))
 
 
 async def _storable(call: ModelCall) -> bytes:

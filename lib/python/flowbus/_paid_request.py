@@ -15,7 +15,7 @@ from ._token_counts import sum_of
 
 _FREE_METHODS = ("GET", "HEAD", "OPTIONS")
 # /token is OAuth's. Its answer is a secret that expires, so no replay may get it.
-_FREE_PATH = re.compile(r"(?i)count[-_]?tokens|/(input_tokens|tokenize|moderations|token)$")
+_FREE_PATH = re.compile(r"(?i)\bcount[-_]?tokens|/(input_tokens|tokenize|moderations|(access_)?token/?)$")
 _KNOWN_PATH = re.compile(
     r"/(completions|responses|responses/compact|messages|embeddings|interactions|language-model)$"
     r"|/model/.+/(invoke|converse)$|:(generateContent|streamGenerateContent|rawPredict|streamRawPredict)$"

@@ -18,6 +18,8 @@ _MOST_TEXT = 2000
 _MOST_ATTRIBUTE = 16_384
 _MOST_FRAMES = 30
 _MOST_ERRORS = 12
+# This attribute is stored whole. Its writer must bound and mask it.
+_VERBATIM = "flowbus_verbatim"
 # These are missing from `vars(error)`.
 _SLOTS = ("args", "__cause__", "errno", "strerror", "filename", "filename2")
 
@@ -30,7 +32,9 @@ def stored_error(error: BaseException, budget: Iterator[int] | None = None) -> d
     slots = {name: each for name in _SLOTS if (each := _read(error, name)) is not None}
     for name, value in (vars(error) | slots).items():
         with contextlib.suppress(Exception):
-            if is_secret_name(name) and not isinstance(value, bool):
+            if name == _VERBATIM:
+                kept[name] = tagged(value)
+            elif is_secret_name(name) and not isinstance(value, bool):
                 kept[name] = {} if isinstance(value, dict) else None  # `__str__` may read it.
             elif isinstance(value, BaseException):
                 if next(budget, 0):

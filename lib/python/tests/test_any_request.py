@@ -3,6 +3,7 @@
 import asyncio
 import json
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import pytest
@@ -87,21 +88,22 @@ async def test_a_changed_request_keeps_its_response_under_a_name(deploy):
     assert await deploy(play) == [[1, 2], [1, 2]]
 
 
-async def test_a_changed_request_without_a_name_stops_the_task(deploy):
+@pytest.mark.parametrize("part", ["json", "params"])
+async def test_a_changed_request_without_a_name_stops_the_task(deploy, part):
     server = Server()
     with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED.*POST 127\.0\.0\.1"):
-        await deploy(lambda task, run: server.client(task).post("/mail", json=run))
+        await deploy(lambda task, run: server.client(task).post("/mail", **{part: {"issueKey": run}}))
     assert len(server.requests) == 1
 
 
 async def test_a_refusal_comes_again_in_a_replay(deploy):
-    server = Server(lambda n: httpx.Response(409, headers={"x-n": str(n)}, json={"why": "x" * 3000}))
+    server = Server(lambda n: httpx.Response(409, headers={"x-n": str(n)}, json={"why": "x" * 30_000}))
 
     async def play(task, _):
         response = await server.client(task).delete("/order")
         return response.status_code, response.headers["x-n"], response.json()
 
-    assert await deploy(play) == [(409, "1", {"why": "x" * 3000})] * 2
+    assert await deploy(play) == [(409, "1", {"why": "x" * 30_000})] * 2
 
 
 async def test_a_retry_sends_a_refused_request_of_a_plain_def_again(url, name):
@@ -111,6 +113,20 @@ async def test_a_retry_sends_a_refused_request_of_a_plain_def_again(url, name):
             lambda task: server.client(task).post("/").raise_for_status().status_code
         )
         assert (await (await bus.task(capability(name), retry=True)).result()).data == 204
+
+
+async def test_a_thread_without_a_context_belongs_to_the_step_that_has_made_its_client(deploy):
+    server = Server()
+
+    async def play(task, _):
+        def upload(outer):
+            clients = server.client(task, sync=True), outer
+            with ThreadPoolExecutor() as pool:
+                return list(pool.map(lambda client: client.post("/files").status_code, clients))
+
+        return await task.step("upload", asyncio.to_thread, upload, server.client(task, sync=True))
+
+    assert (await deploy(play), len(server.requests)) == ([[201, 403]] * 2, 1)
 
 
 async def test_a_response_too_large_to_store_passes_only_in_a_step(run, monkeypatch):

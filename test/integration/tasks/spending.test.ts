@@ -208,6 +208,38 @@ describe('The spending of a task', () => {
       ]);
     });
 
+    it('stops the task if a parameter that is no key has changed', async () => {
+      const error = await replayed(
+        async (task, round) => (await post(task.fetch, {}, `/issues?assignee=${round}&env=${round}`)).ok,
+      );
+      assert.match(`${error}`, /with a new input/);
+    });
+
+    it('gives every run all of a refusal, with its headers', async () => {
+      const problems = Array.from({ length: 200 }, (_, n) => `The row ${n} has no price.`);
+      answer = (res) => res.writeHead(422, { 'x-request-id': 'r1' }).end(JSON.stringify(problems));
+      const seen: unknown[] = [];
+      await replayed(async (task) => {
+        const response = await order(task.fetch, 'tea');
+        seen.push([response.headers.get('x-request-id'), await response.json().catch(String)]);
+        await task.tool('report', '', () => {});
+      });
+      assert.deepEqual([seen, paid], [Array(2).fill(['r1', problems]), 1]);
+    });
+
+    it('lets no client repeat in a replay what its caller has aborted', async () => {
+      const seen = await replayed(async (task, round) => {
+        const caller = new AbortController();
+        answer = () => setTimeout(() => caller.abort(), 1500);
+        // That is longer than the client's pause and the replay's usual patience together.
+        if (round === 2) setTimeout(() => caller.abort(), 3000);
+        const openai = new OpenAI({ apiKey: 'none', baseURL: modelUrl(), fetch: task.fetch });
+        await openai.vectorStores.create({}, { signal: caller.signal }).catch(() => {});
+        return task.tool('report', '', () => round);
+      });
+      assert.deepEqual([seen, paid], [1, 1]);
+    });
+
     it('sends a request that an earlier run has not stored, also before a finished tool', async () => {
       const seen = await replayed(async (task, round) => {
         await order(round === 1 ? fetch : task.fetch, 'tea');

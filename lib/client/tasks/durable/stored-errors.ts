@@ -12,6 +12,8 @@ const MAX_TEXT = 2000;
 const MAX_ERRORS = 12;
 /** Marks an object that is no Error. */
 const PLAIN = '$flowbusPlain';
+/** The field of an error that is stored whole. Its writer must bound and mask it. */
+export const VERBATIM = '$flowbusVerbatim';
 /** These may be getters of the class, or not enumerable. */
 const USUAL = ['name', 'message', 'stack', 'code', 'status', 'statusCode'];
 const HIDDEN = ['message', 'stack', 'cause', 'errors'];
@@ -51,7 +53,8 @@ function kept(thrown: unknown, budget: { left: number }): unknown {
   const fields: Fields = isError ? {} : { [PLAIN]: true };
   for (const name of [...USUAL, ...Object.keys(thrown as object)]) {
     const value = read(thrown, name);
-    if (typeof value === 'boolean' || !isSecretName(name))
+    if (name === VERBATIM) fields[name] = value;
+    else if (typeof value === 'boolean' || !isSecretName(name))
       fields[name] = value === null ? null : simple(value);
   }
   if (isError && fields.name === 'Error')

@@ -4,28 +4,32 @@
  */
 import { FlowbusError } from '../../../errors.js';
 import { TOOL_STEP } from '../../../wire/checkpoint-names.js';
+import type { Step } from '../../../wire/task.js';
 import { toHex, utf8 } from '../../../wire/text.js';
+import { masked } from '../../masking.js';
 import { joined } from '../../payloads/packing.js';
 import type { Durable } from '../durable/durable.js';
 import type { Host } from '../durable/host.js';
-import { isSecretName } from '../durable/secrets.js';
+import { VERBATIM } from '../durable/stored-errors.js';
 import { MAX_TOOL_NAME, Tools } from '../durable/tools.js';
 import { asUnstorable } from '../durable/values.js';
 import { MAX_ANSWER } from './answer-parser.js';
-import { repeatFailure, responseTo, startOf } from './refusals.js';
+import { responseTo, startOf } from './refusals.js';
 import type { Fetch } from './request.js';
 import { sha256 } from './request-hasher.js';
 import { type Head, headOf, responseOf } from './stored-answer.js';
 
-/** The name of the error that stands for a response with a status of 400 or more. */
-const REFUSED = 'RefusedRequest';
 const REQUEST_TOOL = /^[A-Z]+ \S+ [0-9a-f]{20}-/;
+/** A wider rule would take requests for equal that differ in a parameter such as `issueKey` or `env`. */
+const CREDENTIAL = /^(api|access|auth)?[-_]?(key|token)$|^sig$|signature$/i;
 
 export class OtherRequests {
   readonly #durable: Durable;
   readonly #tools: Tools;
   /** No such request is stored. Release 0.5.0 has sent them without storing them, so one may come before finished tools. */
   readonly #mayBeInserted: boolean;
+  /** By a request's digest: the stored failure that its latest replay has had. */
+  readonly #failures = new Map<string, Step>();
 
   constructor(attempt: Host, durable: Durable) {
     this.#durable = durable;
@@ -37,7 +41,7 @@ export class OtherRequests {
 
   /** `name` is that of the conversation. `send` passes the budget and the quota. */
   async fetch(name: string | undefined, send: Fetch, ...[input, init]: Parameters<Fetch>): Promise<Response> {
-    const { idleness, scopes, steps } = this.#durable;
+    const { idleness, replay, scopes, steps } = this.#durable;
     const request = new Request(input, { ...init, duplex: 'half' } as RequestInit);
     const url = new URL(request.url);
     const tool = `${request.method} ${url.host}`.slice(0, MAX_TOOL_NAME);
@@ -52,26 +56,41 @@ export class OtherRequests {
         signal: request.signal,
         body,
       });
+    const run = (step: string): Promise<unknown> => {
+      const stored = replay.checkpoints.get(step);
+      if (stored?.checkpoint?.threw) this.#failures.set(digest, stored);
+      return steps.call({ name: step, fn: async () => storable(await sendBody()) });
+    };
     try {
-      const run = (step: string) => steps.call({ name: step, fn: async () => storable(await sendBody()) });
+      const failure = this.#failures.get(digest);
+      if (this.#failures.delete(digest)) await this.#beforeRepeat(failure!, request.signal);
       const stored = await this.#tools.call(tool, digest, id, run, this.#mayBeInserted);
       const { head, bytes } = stored as Awaited<ReturnType<typeof storable>>;
       return responseOf(head, bytes);
     } catch (error) {
-      const { name, message, status, type, shouldRetry, retryAfter } = Object(error);
-      if (name !== REFUSED) return responseTo(error) ?? Promise.reject(error);
-      const response = repeatFailure({ status, shouldRetry }, type, utf8(message));
-      response.headers.delete('retry-after-ms');
-      if (retryAfter) response.headers.set('retry-after', retryAfter);
-      return response;
+      const refusal = Object(error)[VERBATIM];
+      if (refusal !== undefined) return responseOf(refusal.head, utf8(refusal.text));
+      return responseTo(error) ?? Promise.reject(error);
     }
+  }
+
+  /** As for the calls of models, a repeat that no earlier run has made waits for the signal that has prevented it then. */
+  async #beforeRepeat({ n, checkpoint }: Step, signal: AbortSignal): Promise<void> {
+    const { failures, guard, idleness, replay } = this.#durable;
+    const stem = checkpoint!.name.slice(0, checkpoint!.name.lastIndexOf('-'));
+    if (replay.checkpoints.keys().some((step) => step.startsWith(stem))) return;
+    const reason = 'The handler repeats a request, although it has acted on its failure.';
+    await idleness.work(() =>
+      guard.hold(() => (signal.aborted ? undefined : failures.dependentOf(n)), reason, '', true),
+    );
+    signal.throwIfAborted();
   }
 }
 
 /** The digest leaves out what may differ between runs: a key in the query, and the boundary of a form. */
 async function read(request: Request): Promise<{ body: BodyInit | null; digest: string }> {
   const { origin, pathname, searchParams } = new URL(request.url);
-  const query = [...searchParams].filter(([name]) => !isSecretName(name) && !/sig/i.test(name));
+  const query = [...searchParams].filter(([name]) => !CREDENTIAL.test(name));
   const bytes = await bytesOf(request, 'request');
   const boundary = /boundary="?([^";]+)/i.exec(request.headers.get('content-type') ?? '')?.[1];
   const content = boundary ? new TextDecoder('latin1').decode(bytes).replaceAll(boundary, '') : bytes;
@@ -83,14 +102,12 @@ async function read(request: Request): Promise<{ body: BodyInit | null; digest: 
 
 /** A refusal is thrown, so that it counts as a failed step, which a retry may run again. */
 async function storable(response: Response): Promise<{ head: Head; bytes: Uint8Array }> {
-  const { status, headers } = response;
-  if (status < 400) return { head: headOf(response), bytes: await bytesOf(response, 'response') };
-  throw Object.assign(new Error(await startOf(response)), {
-    name: REFUSED,
-    status,
-    type: headers.get('content-type') ?? '',
-    shouldRetry: headers.get('x-should-retry') ?? undefined,
-    retryAfter: headers.get('retry-after') ?? undefined,
+  const head = headOf(response);
+  if (head.status < 400) return { head, bytes: await bytesOf(response, 'response') };
+  for (const [name, value] of Object.entries(head.headers)) head.headers[name] = masked(value);
+  throw Object.assign(new Error(`The server has answered with the status ${head.status}.`), {
+    name: 'RefusedRequest',
+    [VERBATIM]: { head, text: masked(await startOf(response)) },
   });
 }
 
