@@ -23,8 +23,8 @@ from ._stored_answer import head_of
 from ._tools import MOST_TOOL_NAME, ToolRun, Tools
 
 _REQUEST_TOOL = re.compile(r"[A-Z]+ \S+ [0-9a-f]{20}-")
-# A wider rule would take requests for equal that differ in a parameter such as `issueKey` or `env`.
-_CREDENTIAL = re.compile(r"(?i)^(api|access|auth)?[-_]?(key|token)$|^sig$|signature$")
+# A wider rule would take requests for equal that differ in a parameter such as `key` or `env`.
+_CREDENTIAL = re.compile(r"(?i)^(api|access|auth)[-_]?(key|token)$|^sig$|signature$")
 _BOUNDARY = re.compile(r'(?i)boundary="?([^";]+)')
 
 

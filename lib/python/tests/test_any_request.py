@@ -72,7 +72,7 @@ async def test_a_new_key_or_boundary_repeats_no_upload_and_free_requests_are_not
 
     async def play(task, run):
         client = server.client(task)
-        upload = await client.post("/files", params={"key": run}, files={"file": b"\xff"})
+        upload = await client.post("/files", params={"api_key": run}, files={"file": b"\xff"})
         return [one.json()["draft"] for one in (upload, await client.get("/"), await client.post("/token"))]
 
     assert await deploy(play) == [[1, 2, 3], [1, 4, 5]]
@@ -92,7 +92,7 @@ async def test_a_changed_request_keeps_its_response_under_a_name(deploy):
 async def test_a_changed_request_without_a_name_stops_the_task(deploy, part):
     server = Server()
     with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED.*POST 127\.0\.0\.1"):
-        await deploy(lambda task, run: server.client(task).post("/mail", **{part: {"issueKey": run}}))
+        await deploy(lambda task, run: server.client(task).post("/mail", **{part: {"key": run}}))
     assert len(server.requests) == 1
 
 

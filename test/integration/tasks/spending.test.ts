@@ -175,7 +175,7 @@ describe('The spending of a task', () => {
       await replayed(async (task, round) => {
         const body = new FormData();
         body.set('file', new Blob([Uint8Array.of(0, 255)]));
-        await task.fetch(new Request(`${modelUrl()}/files?key=${round}`, { method: 'PUT', body }));
+        await task.fetch(new Request(`${modelUrl()}/files?api_key=${round}`, { method: 'PUT', body }));
       });
       assert.equal(paid, 1);
     });
@@ -208,9 +208,9 @@ describe('The spending of a task', () => {
       ]);
     });
 
-    it('stops the task if a parameter that is no key has changed', async () => {
+    it('stops the task if a parameter that may be no secret has changed', async () => {
       const error = await replayed(
-        async (task, round) => (await post(task.fetch, {}, `/issues?assignee=${round}&env=${round}`)).ok,
+        async (task, round) => (await post(task.fetch, {}, `/issues?assignee=${round}&key=${round}`)).ok,
       );
       assert.match(`${error}`, /with a new input/);
     });

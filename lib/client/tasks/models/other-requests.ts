@@ -20,8 +20,8 @@ import { sha256 } from './request-hasher.js';
 import { type Head, headOf, responseOf } from './stored-answer.js';
 
 const REQUEST_TOOL = /^[A-Z]+ \S+ [0-9a-f]{20}-/;
-/** A wider rule would take requests for equal that differ in a parameter such as `issueKey` or `env`. */
-const CREDENTIAL = /^(api|access|auth)?[-_]?(key|token)$|^sig$|signature$/i;
+/** A wider rule would take requests for equal that differ in a parameter such as `key` or `env`. */
+const CREDENTIAL = /^(api|access|auth)[-_]?(key|token)$|^sig$|signature$/i;
 
 export class OtherRequests {
   readonly #durable: Durable;
