@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ._actions import Action
+from ._actions import A_TOOL, Action, action_of_step, name_of_step
 from ._errors import FlowbusError
 from ._idleness import HOP
 from ._line import Event
@@ -75,6 +75,14 @@ class ReplayGuard:
             f"The handler begins {what} with a new input, which could repeat an effect.",
             "Otherwise make in a step what differs between runs, such as a time or a random id.",
         )
+
+    async def before_rerun(self, name: str, n: int) -> None:
+        """A failed step is about to run again. If it is a tool, other code may have done its work since."""
+        if action_of_step(name, n, 0).effect == A_TOOL:
+            await self.hold(
+                lambda: self.action_behind(n, lambda action: action.effect == A_TOOL),
+                f"The handler runs {name_of_step(name)} again, which could repeat a later tool.",
+            )
 
     async def hold(
         self,

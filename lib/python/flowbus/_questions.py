@@ -136,7 +136,8 @@ async def _find(durable: Durable, question: Content) -> StoredQuestion | None:
             if await durable.failures.raises_again(stored.answer["n"]):
                 return stored
             stored = durable.history.take_question(question.payload)
-        await durable.before_new("a new question")
+        # The next try of a step asks its questions again, which is no other path.
+        await durable.before_new(None if any(scope.answers for scope in durable.around) else "a new question")
         await durable.history.after_open_question()
     return None
 

@@ -88,6 +88,7 @@ class StepRun:
                     self._result = await self._skip(event)
                     self._stored_at, self._failed_at = event["n"], event["n"] if has_failed else None
                     return self._result
+                await durable.guard.before_rerun(name, event["n"])
             del history.checkpoints[name]
             history.entered.setdefault(name, 0)
         if earlier or event:

@@ -293,6 +293,34 @@ describe('Each run of a durable handler', function () {
       assert.deepEqual(did, ['reserve', 'release']);
     });
 
+    it('does not run a failed tool again after other code has done its work', async () => {
+      const handler = async (task: RunningTask) => {
+        if (task.attempt !== 2) return task.tool('pay', 'old', () => assert.ok(did.push('old') > 1));
+        await task.tool('pay', 'new', () => did.push('new'));
+        throw new Error('503');
+      };
+      const task = await start(handler, { retry: { base: 1, maxAttempts: 3 } });
+      await assert.rejects(task.result(), /could repeat a later tool/);
+      assert.deepEqual(did, ['old', 'new']);
+    });
+
+    it('asks again in the next try of a step that has caught an error before', async () => {
+      let tries = 0;
+      const task = await start((task) => {
+        const work = async () => {
+          await task.step('look', fail('404')).catch(() => {});
+          await task.ask('Go on?');
+          await act(task, 'book');
+          assert.ok(++tries > 1);
+        };
+        return task.step('outer', work, { retry: { base: 1 } });
+      });
+      for await (const { kind, n } of task)
+        if (kind === 'question') await task.answer('yes', { question: n });
+      await task.result();
+      assert.deepEqual(did, ['book']);
+    });
+
     it('runs a failed branch again, although the other pauses before its step', async () => {
       const task = await start(
         async (task) => {

@@ -115,7 +115,7 @@ export class Steps {
     replay.reach([name]);
     const result = await idleness.work(async () => {
       const { payload, encoding } = await this.#run.fetching(this.#attempt.contentOf(stored));
-      if (threw && !(await failures.throwsAgain(stored, true))) return undefined;
+      if (threw && !(await failures.throwsAgain(stored, true))) return void (await guard.beforeRerun(stored));
       await this.#skip(stored, scope);
       return () => decodeValue(payload, encoding === 'json');
     });
