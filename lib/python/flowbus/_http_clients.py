@@ -98,7 +98,7 @@ class HttpClients:
         # A replay skips a finished step, and with it the requests inside it.
         if paid and paid.api == "other" and durable and not _is_in_step(durable, route):
             self._others = self._others or OtherRequests(durable)
-            return await self._others.respond(request, route.name, lambda: self._call(route, request, paid))
+            return await self._others.respond(request, lambda: self._call(route, request, paid))
         call = self._call(route, request, paid)
         try:
             status, headers = await call.head()

@@ -44,15 +44,13 @@ class OtherRequests:
         # Release 0.5.0 has sent such requests without storing them, so the first may precede finished tools.
         self._tools = Tools(durable, may_be_inserted=not any(map(_REQUEST_TOOL.match, durable.history.known)))
 
-    async def respond(self, request: Any, name: str | None, send: Callable[[], ModelCall]) -> Reply:
-        """`name` is that of the conversation."""
+    async def respond(self, request: Any, send: Callable[[], ModelCall]) -> Reply:
+        """A conversation's name finds no such request, because a changed one may be another effect."""
         durable, url = self._durable, request.url
         tool = f"{request.method} {url.netloc.decode()}"[:MOST_TOOL_NAME]
-        route = f"{name} {tool}{url.path}"
-        id = name and f"{route} {durable.count(route)}"
         try:
             durable.check_caller("an HTTP client that was made outside the step")
-            run = ToolRun(self._tools, tool, _input_of(request), id, Tries(most=1, backoff=0, timeout=None))
+            run = ToolRun(self._tools, tool, _input_of(request), None, Tries(most=1, backoff=0, timeout=None))
             stored = await run_step(run, lambda: _storable(send()), ())
         except RefusedRequest as refused:
             return Reply(refused.status, getattr(refused, "kept", {}), refused.flowbus_verbatim)

@@ -78,21 +78,11 @@ async def test_a_new_key_or_boundary_repeats_no_upload_and_free_requests_are_not
     assert await deploy(play) == [[1, 2, 3], [1, 4, 5]]
 
 
-async def test_a_changed_request_keeps_its_response_under_a_name(deploy):
-    server = Server()
-
-    async def play(task, run):
-        client = server.client(task, name="mail")
-        return [(await client.put("/mail", json=[run, n])).json()["draft"] for n in range(2)]
-
-    assert await deploy(play) == [[1, 2], [1, 2]]
-
-
 @pytest.mark.parametrize("part", ["json", "params"])
-async def test_a_changed_request_without_a_name_stops_the_task(deploy, part):
+async def test_a_changed_request_stops_the_task_even_with_a_name(deploy, part):
     server = Server()
     with pytest.raises(FlowbusError, match=r"REPLAY_DIVERGED.*POST 127\.0\.0\.1"):
-        await deploy(lambda task, run: server.client(task).post("/mail", **{part: {"key": run}}))
+        await deploy(lambda task, run: server.client(task, name="a").post("/mail", **{part: {"key": run}}))
     assert len(server.requests) == 1
 
 

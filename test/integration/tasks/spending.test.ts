@@ -180,19 +180,10 @@ describe('The spending of a task', () => {
       assert.equal(paid, 1);
     });
 
-    it('stops the task instead of sending a changed request', async () => {
-      const error = await replayed((task, round) => order(task.fetch, `tea ${round}`));
+    it('stops the task instead of sending or skipping a changed request, even with a name', async () => {
+      const error = await replayed((task, round) => order(task.fetchWith({ name: 'shop' }), `tea ${round}`));
       assert.match(`${error}`, /the tool POST 127.0.0.1:\d+ with a new input/);
       assert.equal(paid, 1);
-    });
-
-    it('gives a changed request of a named conversation its response', async () => {
-      const seen = await replayed(async (task, round) => {
-        const fetch = task.fetchWith({ name: 'shop' });
-        const responses = [await order(fetch, `tea ${round}`), await order(fetch, `milk ${round}`)];
-        return responses.map(({ headers }) => headers.get('location'));
-      });
-      assert.deepEqual([seen, paid], [['/orders/1', '/orders/2'], 2]);
     });
 
     it('sends a refused request again in the next attempt', async () => {

@@ -1,6 +1,7 @@
 /**
  * Runs a request that may act, and that calls no model, as a tool of a durable handler. So a replay gets its response, and
- * a changed request stops the task instead of acting again.
+ * a changed request stops the task instead of acting again. The name of a conversation does not find such a request,
+ * because a changed one may be another effect, which would then be skipped.
  */
 import { FlowbusError } from '../../../errors.js';
 import { TOOL_STEP } from '../../../wire/checkpoint-names.js';
@@ -39,14 +40,11 @@ export class OtherRequests {
       .some((step) => REQUEST_TOOL.test(step) && TOOL_STEP.test(step));
   }
 
-  /** `name` is that of the conversation. `send` passes the budget and the quota. */
-  async fetch(name: string | undefined, send: Fetch, ...[input, init]: Parameters<Fetch>): Promise<Response> {
-    const { idleness, replay, scopes, steps } = this.#durable;
+  /** `send` passes the budget and the quota. */
+  async fetch(send: Fetch, ...[input, init]: Parameters<Fetch>): Promise<Response> {
+    const { idleness, replay, steps } = this.#durable;
     const request = new Request(input, { ...init, duplex: 'half' } as RequestInit);
-    const url = new URL(request.url);
-    const tool = `${request.method} ${url.host}`.slice(0, MAX_TOOL_NAME);
-    const route = `${name} ${tool}${url.pathname}`;
-    const id = name && `${route} ${scopes.count(route)}`;
+    const tool = `${request.method} ${new URL(request.url).host}`.slice(0, MAX_TOOL_NAME);
     const { body, digest } = await this.#durable.fetching(idleness.work(() => read(request)));
     const sendBody = (): Promise<Response> =>
       send(request.url, {
@@ -64,7 +62,7 @@ export class OtherRequests {
     try {
       const failure = this.#failures.get(digest);
       if (this.#failures.delete(digest)) await this.#beforeRepeat(failure!, request.signal);
-      const stored = await this.#tools.call(tool, digest, id, run, this.#mayBeInserted);
+      const stored = await this.#tools.call(tool, digest, undefined, run, this.#mayBeInserted);
       const { head, bytes } = stored as Awaited<ReturnType<typeof storable>>;
       return responseOf(head, bytes);
     } catch (error) {
