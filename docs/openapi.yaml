@@ -1306,6 +1306,68 @@ paths:
         '400': { $ref: '#/components/responses/BadRequest' }
         default: { $ref: '#/components/responses/OtherError' }
 
+  /v1/usage:
+    get:
+      operationId: getUsage
+      tags: [tasks]
+      summary: Sum the LLM calls of tasks
+      description: |
+        Sums open and archived tasks, each with its own calls. An admin gets the tasks of its topics, and others get
+        those that they have submitted, with their subtasks. While a part is out of reach, the status is 503.
+      parameters:
+        - name: by
+          in: query
+          description: The names that tell the rows apart, with commas, among `tenant`, `model`, `to` and `asker`. If it is empty, one row has the total.
+          schema: { type: string, default: 'tenant,model' }
+        - { name: since, in: query, description: 'Only tasks created at or after this time, in milliseconds since the Unix epoch.', schema: { type: integer, format: int64 } }
+        - { name: until, in: query, description: Only tasks created before this time., schema: { type: integer, format: int64 } }
+        - { name: tenant, in: query, description: Only tasks of this tenant., schema: { type: string } }
+        - { name: capability, in: query, description: Only tasks for this capability., schema: { type: string } }
+        - { name: agent, in: query, description: Only tasks for this agent., schema: { type: string } }
+        - { name: mine, in: query, description: An admin gets only its own tasks., schema: { type: boolean } }
+        - name: paged
+          in: query
+          description: Answers after about a second with the sums of some of the tasks. Follow `cursor`, and add the pages up. Use it if a request would time out.
+          schema: { type: boolean }
+        - { name: cursor, in: query, description: 'With `paged`, the `cursor` of the previous page.', schema: { type: string } }
+      responses:
+        '200':
+          description: The sums.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [usage, cursor]
+                properties:
+                  usage: { type: array, items: { $ref: '#/components/schemas/UsageRow' }, description: 'Without `paged`, at most 100,000 rows, sorted by their names.' }
+                  cursor: { type: [string, 'null'], description: Null if no page follows. }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+
+  /v1/budgets:
+    get:
+      operationId: listBudgets
+      tags: [tasks]
+      summary: List the named budgets
+      description: An admin of all topics gets all budgets, and others get their own.
+      parameters:
+        - { name: tenant, in: query, description: Only the budgets of this tenant., schema: { type: string } }
+        - $ref: '#/components/parameters/Limit'
+        - $ref: '#/components/parameters/Cursor'
+      responses:
+        '200':
+          description: One page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [budgets, cursor]
+                properties:
+                  budgets: { type: array, items: { $ref: '#/components/schemas/NamedBudget' }, description: 'By name, and then by owner.' }
+                  cursor: { type: [string, 'null'], description: Null on the last page. }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+
   /v1/budgets/{name}:
     get:
       operationId: getBudget
@@ -2453,6 +2515,19 @@ components:
         cached: { type: integer, format: int64, description: 'The part of `input` that came from the provider''s cache, unless it is 0.' }
         reasoning: { type: integer, format: int64, description: 'The part of `output` that is reasoning, unless it is 0.' }
         estimated: { type: integer, format: int64, description: How many of these tokens are estimates. }
+        ms: { type: integer, format: int64, description: 'The milliseconds that the calls have taken, unless it is 0.' }
+    UsageRow:
+      description: It has the names that `by` lists, and all figures, even those that are 0.
+      allOf:
+        - $ref: '#/components/schemas/ModelUsage'
+        - type: object
+          required: [tokens]
+          properties:
+            tenant: { type: [string, 'null'], description: Null for the tasks without a tenant. }
+            model: { type: string, description: The model that was called. }
+            to: { type: string, description: 'The target of the tasks that made the calls, such as `capability:review`.' }
+            asker: { type: string, description: Who submitted the top-level task. }
+            tokens: { type: integer, format: int64, description: Input and output tokens together. }
     TaskUsage:
       description: The sums over all attempts. A root task, and a subtask with its own budget, include their subtasks.
       allOf:

@@ -12,6 +12,7 @@ import { Flag } from '../wire/frame.js';
 import { isChosenMessageId, namingOf } from '../wire/message-naming.js';
 import type { Resolution } from '../wire/promise.js';
 import type { Quota } from '../wire/quota.js';
+import type { UsageRow } from '../wire/usage-sums.js';
 import { checkSignal } from './aborting.js';
 import { asFlowbusError, badOption, checkCallOptions, laneOf } from './checks.js';
 import { endsWithin } from './clock.js';
@@ -69,6 +70,7 @@ import type { OneTiming, Schedule, ScheduleListOptions, ScheduleOptions } from '
 import type { Task } from './tasks/task.js';
 import { type AskedTurn, type AskedTurnOptions, askedTurns, type Turns } from './tasks/turns.js';
 import { type TaskHandler, type TypedHandler, withCheckedInput } from './tasks/typed-handler.js';
+import { type UsageOptions, usageOf } from './tasks/usage.js';
 import type { Work, WorkOptions } from './tasks/worker.js';
 
 /** Totals since `connect()`, and the current send backlog. */
@@ -454,6 +456,17 @@ export class Agent {
   /** The schedules of this `agentId` or its owner, by name. */
   schedules(options?: ScheduleListOptions): Promise<Schedule[]> {
     return this.session.schedules.list(options);
+  }
+
+  /**
+   * Sums the model calls of the open and archived tasks that this agent has submitted, and of their subtasks. Rejects with
+   * TIMEOUT if a part of them stays out of reach.
+   *
+   * @example
+   * for (const { tenant, model, input, cached, output } of await agent.usage({ since })) bill(tenant, model, input, cached, output);
+   */
+  usage(options?: UsageOptions): Promise<UsageRow[]> {
+    return usageOf(this.session, options);
   }
 
   /** The limit and the use of a named budget of this `agentId` or its owner. Null if no task has named it. */

@@ -28,6 +28,7 @@ export type {
   TaskState,
 } from '../wire/task.js';
 export type { Budget, CallUsage, ModelUsage, TaskUsage } from '../wire/usage.js';
+export type { UsageRow } from '../wire/usage-sums.js';
 export { Agent, type AgentCounts } from './agent.js';
 export type { AgentUpdate } from './connection/profile.js';
 export type { DrainOptions } from './draining.js';
@@ -78,6 +79,7 @@ export type { OnQuestion, Task } from './tasks/task.js';
 export type { Tuned } from './tasks/tuner.js';
 export type { AskedTurn, AskedTurnOptions, Turn, TurnOptions, Turns } from './tasks/turns.js';
 export type { DurableTask, PlainTask, TaskHandler } from './tasks/typed-handler.js';
+export type { UsageOptions } from './tasks/usage.js';
 export type { Work, WorkOptions } from './tasks/worker.js';
 
 declare global {

@@ -31,6 +31,13 @@ export interface BudgetAnswer {
   readonly budget: NamedBudget | null;
 }
 
+export interface BudgetPage {
+  /** By name, and then by owner. */
+  readonly budgets: readonly NamedBudget[];
+  /** Null on the last page. */
+  readonly cursor: string | null;
+}
+
 export function budgetCallFrom(f: Fields): BudgetCall {
   return {
     call: 'budget',

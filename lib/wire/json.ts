@@ -674,6 +674,7 @@ export function parseOp(text: string, raw: Uint8Array | null = null): JsonOp {
     case 'schedules':
     case 'share':
     case 'unshare':
+    case 'usage':
     case 'tasks': {
       const payload = payloadOf(f, source);
       return {

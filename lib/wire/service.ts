@@ -23,9 +23,10 @@ import {
   unshareCallFrom,
 } from './share.js';
 import type { Body } from './task.js';
+import { type UsageCall, type UsagePage, usageCallFrom } from './usage-sums.js';
 
 export type ServiceCall =
-  BudgetCall | QuotaCall | ResolveCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall;
+  BudgetCall | QuotaCall | ResolveCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall | UsageCall;
 export type ServiceName = ServiceCall['call'];
 
 export interface ServiceResults {
@@ -36,6 +37,7 @@ export interface ServiceResults {
   schedules: SchedulePage;
   share: ShareAnswer;
   unshare: { withdrawn: true };
+  usage: UsagePage;
 }
 export type ServiceResult = ServiceResults[ServiceName];
 
@@ -52,6 +54,7 @@ export const SERVICE_PARSERS: Record<ServiceName, (f: Fields, body?: Body) => Se
   schedules: schedulesCallFrom,
   share: shareCallFrom,
   unshare: unshareCallFrom,
+  usage: usageCallFrom,
 };
 export const SERVICE_NAMES = Object.keys(SERVICE_PARSERS) as ServiceName[];
 

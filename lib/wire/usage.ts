@@ -26,6 +26,8 @@ export interface ModelUsage {
   readonly reasoning?: number | undefined;
   /** How many of these tokens are estimates. */
   readonly estimated: number;
+  /** How long the calls have taken, added up. Absent while it is 0. */
+  readonly ms?: number | undefined;
 }
 
 export const NO_USAGE: ModelUsage = { calls: 0, input: 0, output: 0, estimated: 0 };

@@ -28,6 +28,7 @@ import { addSupervise } from './supervise.js';
 import { addTask } from './task.js';
 import { addToken } from './token.js';
 import { addTop } from './top.js';
+import { addUsage } from './usage.js';
 import { version } from './version.js';
 import { addWork } from './work.js';
 
@@ -131,6 +132,7 @@ export async function createProgram(
   addDlq(program, output, done);
   addQuota(program, output, done);
   addBudget(program, output, done);
+  addUsage(program, output, done);
   addRecovery(program, output, done);
   addBackup(program, output, done);
   addToken(program, output, done);

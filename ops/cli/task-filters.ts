@@ -39,8 +39,9 @@ const FILTERS = [
   new Option('--no-subtasks', 'leave out subtasks'),
 ];
 
-export function withFilters(command: Command): Command {
-  for (const option of FILTERS) command.addOption(option);
+/** Without `names`, the command gets all filters. */
+export function withFilters(command: Command, names?: readonly string[]): Command {
+  for (const option of FILTERS) if (names?.includes(option.name()) ?? true) command.addOption(option);
   return command;
 }
 

@@ -4,7 +4,7 @@ import { HEADER_SIZE, OFFSET_TOPIC_LENGTH } from '../../lib/wire/frame.js';
 import type { TaskRecord } from '../../lib/wire/task.js';
 import { MarkForm } from '../../lib/wire/task-mark.js';
 import { readUtf8 } from '../../lib/wire/text.js';
-import { formOf, readMark, withRecord } from '../marks/mark.js';
+import { type Frame, formOf, type Head, type Mark, readMark, withRecord } from '../marks/mark.js';
 import { senderOf } from '../marks/mark-writer.js';
 import { type Database, damage } from './database.js';
 import { contentOf, partsOf } from './lookups.js';
@@ -12,22 +12,31 @@ import { framesIn, headOfRow, type Row, recordOfBytes, storedSizeOf } from './ro
 
 const seeds = new Seeds();
 
+/** The mark of one message of a row, or null if the message is damaged. `whole` comes from `headOfRow`. */
+export function intactMark(record: TaskRecord, whole: Head, frame: Frame): Mark | null {
+  const { bytes, start, end } = frame;
+  try {
+    const stored = readMark(frame, record.to);
+    const mark = stored && formOf(frame) === MarkForm.brief ? withRecord(stored, whole) : stored;
+    if (mark === null) return null;
+    const topicAt = start + HEADER_SIZE;
+    const topic = readUtf8(bytes, topicAt, topicAt + bytes[start + OFFSET_TOPIC_LENGTH]);
+    return checksumHolds(bytes, start, end - start, seeds.of(senderOf(mark), topic)) ? mark : null;
+  } catch {
+    // A mark must be read before its checksum can be computed, and a damaged one may throw anything.
+    return null;
+  }
+}
+
 export function areIntactMessages(record: TaskRecord, messages: Uint8Array): boolean {
   let checked = 0;
   try {
     const whole = headOfRow(record, messages);
     for (const frame of framesIn(messages)) {
-      const { bytes, start, end } = frame;
-      const stored = readMark(frame, record.to);
-      const mark = stored && formOf(frame) === MarkForm.brief ? withRecord(stored, whole) : stored;
-      if (mark === null) return false;
-      const topicAt = start + HEADER_SIZE;
-      const topic = readUtf8(bytes, topicAt, topicAt + bytes[start + OFFSET_TOPIC_LENGTH]);
-      if (!checksumHolds(bytes, start, end - start, seeds.of(senderOf(mark), topic))) return false;
-      checked = end;
+      if (intactMark(record, whole, frame) === null) return false;
+      checked = frame.end;
     }
   } catch {
-    // A mark must be read before its checksum can be computed, and a damaged one may throw anything.
     return false;
   }
   return checked === messages.length;

@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { FlowbusError } from '../../lib/errors.js';
 import { keptMarkOf } from '../../lib/wire/task-mark.js';
 import { BUDGETS_MAILBOX, type BudgetOutcome, type Limit, type Report } from '../control/queries/budgets.js';
-import type { Answer, QueryTo } from '../control/query.js';
+import type { Answer, Query } from '../control/query.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import { copyIsAway, notServedHere, unavailable } from '../mailboxes/errors.js';
 import type { Home } from '../mailboxes/home.js';
@@ -15,6 +15,7 @@ import { KeptWriter } from '../tasks/kept-writer.js';
 import { NO_BODY } from '../tasks/messages.js';
 import type { KeptHooks, Tasks } from '../tasks/tasks.js';
 import { Counter, type State, type Stored } from './counter.js';
+import { pageOfBudgets } from './list.js';
 import { judge, refusalOfTask, type Share, type Totals, usedOf, withLimit } from './rules.js';
 
 /** For each owner and tenant, so that one tenant cannot take the room of the others. */
@@ -42,7 +43,7 @@ export class Budgets implements KeptHooks {
     tasks.keptStores.push(this);
   }
 
-  async answer({ op, request }: QueryTo<'budgets'>): Promise<Answer<'budget'>> {
+  async answer({ op, request }: Query<'budget'>): Promise<Answer<'budget'>> {
     if (request.action === 'erase') return { op, ...(await this.#erase(request.tenant)) };
     const outcome = await this.#withLock(request, async (counter) => {
       if (request.action === 'limit') await this.#setLimit(counter, request);
@@ -50,6 +51,12 @@ export class Budgets implements KeptHooks {
       return { budget: shown(counter, this.#now), mustWait };
     });
     return { op, ...outcome };
+  }
+
+  async list(query: Query<'budgets'>): Promise<Answer<'budgets'>> {
+    const counters = this.#byHome.get(this.#tasks.servedIndex(BUDGETS_MAILBOX).home)?.values() ?? [];
+    const steps = pageOfBudgets(counters, query, (counter) => shown(counter, this.#now));
+    return { op: query.op, page: await this.#tasks.exchange.chores.run('listing budgets', steps) };
   }
 
   get #now(): number {

@@ -122,6 +122,7 @@ export class JsonOperations {
       case 'schedules':
       case 'share':
       case 'unshare':
+      case 'usage':
         this.#call(operation);
         break;
       case 'put':

@@ -1,6 +1,7 @@
 /** Checks the rights for a service call, and passes it to its home. Both WebSocket protocols share this. */
 
 import { FlowbusError } from '../../lib/errors.js';
+import { AdminRights } from '../../lib/security/admin-rights.js';
 import type { QuotaAnswer, QuotaCall } from '../../lib/wire/quota.js';
 import type { ServiceCall, ServiceResult } from '../../lib/wire/service.js';
 import { expectAnswer } from '../admin/answers.js';
@@ -11,6 +12,7 @@ import { resolvePromise } from './promise-calls.js';
 import { callSchedule, listSchedules } from './schedule-calls.js';
 import { share, unshare } from './share-calls.js';
 import type { TaskClient } from './task-calls.js';
+import { usagePage } from './usage-calls.js';
 
 export async function callService(
   context: ConnectionContext,
@@ -21,6 +23,8 @@ export async function callService(
   if (call.call === 'quota') return callQuota(context, session, call);
   const client = { name, owner, rights: context.guard.rightsOf(session.identity!), session };
   if (call.call === 'budget') return readBudget(context, client, call);
+  if (call.call === 'usage')
+    return usagePage(context, { ...client, admin: new AdminRights(client.rights) }, call);
   if (call.call === 'resolve') return resolvePromise(context, client, call);
   if (call.call === 'share') return share(context, client, call);
   if (call.call === 'unshare') return unshare(context, client, call);

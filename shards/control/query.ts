@@ -3,6 +3,7 @@
  * nodes. The gateway validates those of other nodes, and each type comes from its validator. admin/cluster-query.ts
  * routes a query by its row, and admin/answers.ts merges the answers to one that goes to all shards.
  */
+import { USAGE_PROTOCOL } from '../../lib/wire/protocol.js';
 import * as agents from './queries/agents.js';
 import * as budgets from './queries/budgets.js';
 import * as figures from './queries/figures.js';
@@ -18,6 +19,7 @@ import * as shares from './queries/shares.js';
 import * as standbys from './queries/standbys.js';
 import * as supervisors from './queries/supervisors.js';
 import * as tasks from './queries/tasks.js';
+import * as usage from './queries/usage.js';
 import * as work from './queries/work.js';
 import {
   address,
@@ -69,6 +71,8 @@ interface Row {
   readonly needs?: 'disks' | 'homes' | 'live';
   /** A home that is cut off must not answer. It may still list its jobs and workers for an operator. */
   readonly needsMajority?: true;
+  /** A node with a lower protocol number does not know the query, and would end its connection. */
+  readonly protocol?: number;
 }
 
 export const USUAL_TIMEOUT = 5000;
@@ -115,6 +119,7 @@ const QUERIES = {
   'task-delete': { ask: tasks.deletion, by: 'tasks', at: 'named', needsMajority: true },
   resolve: { ask: promises.resolve, by: 'tasks', at: 'named', needsMajority: true },
   'promise-delete': { ask: promises.deletion, by: 'tasks', at: 'allShards', needs: 'homes' },
+  usage: { ask: usage.batch, by: 'tasks', at: 'named', needsMajority: true, protocol: USAGE_PROTOCOL },
   work: { ask: object({ scope }), by: 'work', at: 'allShards', needs: 'homes' },
   'task-waits': { ask: work.waits, by: 'work', at: 'allShards', timeout: 500 },
   'removed-turns': { ask: tasks.removedTurns, by: 'archive', at: 'named' },
@@ -129,6 +134,7 @@ const QUERIES = {
   'schedule-count': { ask: object({ subject: text, except: text }), by: 'schedules', at: 'allShards', timeout: SHORT },
   share: { ask: shares.request, by: 'shares', at: 'named', needsMajority: true },
   budget: { ask: budgets.request, by: 'budgets', at: 'named', needsMajority: true },
+  budgets: { ask: budgets.page, by: 'budgets', at: 'named', needsMajority: true, protocol: USAGE_PROTOCOL },
   quota: { ask: quotas.ticket, by: 'quotas', at: 'quotaShard' },
   quotas: { ask: none, by: 'quotas', at: 'quotaShard' },
 
@@ -168,6 +174,7 @@ const ANSWERS = {
   'removed-turns': tasks.removedTurnsAnswer,
   resolve: promises.resolveAnswer,
   'promise-delete': promises.deletionAnswer,
+  usage: usage.batchAnswer,
   work: work.summaryAnswer,
   'task-waits': work.waitsAnswer,
   'archive-wanted': tasks.wantedAnswer,
@@ -180,6 +187,7 @@ const ANSWERS = {
   'schedule-count': object({ count }),
   share: shares.answer,
   budget: budgets.answer,
+  budgets: budgets.pageAnswer,
   quota: quotas.ticketAnswer,
   quotas: quotas.pageAnswer,
   part: payloads.partAnswer,

@@ -14,10 +14,13 @@ import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 
 /** The record goes into every answer, within `TASK_MARGIN`. */
 const MAX_MODELS = 8;
+/** A worker may report any time, and other nodes refuse a sum that is no safe integer (ms). */
+const MAX_CALL_TIME = 1_000_000_000;
 
 function plus(a: ModelUsage, b: ModelUsage, sign = 1): ModelUsage {
   const cached = (a.cached ?? 0) + sign * (b.cached ?? 0);
   const reasoning = (a.reasoning ?? 0) + sign * (b.reasoning ?? 0);
+  const ms = (a.ms ?? 0) + sign * (b.ms ?? 0);
   return {
     calls: a.calls + sign * b.calls,
     input: a.input + sign * b.input,
@@ -25,6 +28,7 @@ function plus(a: ModelUsage, b: ModelUsage, sign = 1): ModelUsage {
     ...(cached > 0 && { cached }),
     ...(reasoning > 0 && { reasoning }),
     estimated: a.estimated + sign * b.estimated,
+    ...(ms > 0 && { ms }),
   };
 }
 
@@ -44,15 +48,11 @@ export function merged(models: ByModel, more: ByModel, sign: 1 | -1, most = MAX_
 
 export function withCall(
   models: ByModel,
-  { model, input, output, cached, reasoning, estimated }: CallUsage,
+  { model, input, output, cached, reasoning, estimated, ms = 0 }: CallUsage,
   most?: number,
 ): ByModel {
-  return merged(
-    models,
-    { [model]: { calls: 1, input, output, cached, reasoning, estimated: estimated ? input + output : 0 } },
-    1,
-    most,
-  );
+  const call = { calls: 1, input, output, cached, reasoning, estimated: estimated ? input + output : 0 };
+  return merged(models, { [model]: { ...call, ms: Math.min(ms, MAX_CALL_TIME) } }, 1, most);
 }
 
 /** Reports may overtake each other. */

@@ -259,6 +259,8 @@ describe('docs/openapi.yaml', function () {
     await call('submitTask', 202, { ...options, budgetTokens: 100 }, {});
     assert.equal((await call('getBudget', 200, { name: 'acme/2027-01' })).budget.used, 7);
     assert.equal((await call('submitTask', 402, { ...options, budgetTokens: 7 }, {})).code, 'BUDGET_SPENT');
+    assert.equal((await call('listBudgets', 200, { tenant: 'acme' })).budgets[0].used, 7);
+    assert.equal((await call('getUsage', 200, { tenant: 'acme', by: 'tenant' })).usage[0].tokens, 7);
     await call('getBudget', 404, { name: 'acme/2027-02' });
   });
 

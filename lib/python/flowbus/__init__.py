@@ -18,7 +18,7 @@ from ._subscription import INBOX, Subscription
 from ._task import Task
 from ._trace import traceparent
 from ._turns import AskedTurn, Turn, Turns
-from ._usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage
+from ._usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage, UsageRow
 from ._version import __version__ as __version__
 
 __all__ = [
@@ -56,6 +56,7 @@ __all__ = [
     "Timeout",
     "Turn",
     "Turns",
+    "UsageRow",
     "WorkerError",
     "capability",
     "connect",

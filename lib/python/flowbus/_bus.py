@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable,
 from ssl import SSLContext
 from typing import Any
 
-from . import _asking, _resolving, _schedules, _turns, _working
+from . import _asking, _resolving, _schedules, _turns, _working, _usage_sums
 from . import _checks as check
 from ._consumers import Consumers
 from ._content import dumps
@@ -70,6 +70,7 @@ class Bus(Sending, Receiving):
     tasks = _asking.tasks
     find_task = _asking.find_task
     budget = _asking.budget
+    usage = _usage_sums.usage
     turns = _turns.turns
     resolve = _resolving.resolve
     schedule = _schedules.schedule

@@ -273,10 +273,11 @@ class Task(Content[Data]):
         cached: int = 0,
         reasoning: int = 0,
         estimated: bool = False,
+        ms: int = 0,
     ) -> None:
         """Counts the tokens of a call that bypasses `http_client`.
 
-        `cached` is a part of `input`, and `reasoning` a part of `output`.
+        `cached` is a part of `input`, and `reasoning` a part of `output`. `ms` is the time of the call.
         It counts each time it runs. So in a durable handler, call it inside the step that has paid.
         """
         usage = {
@@ -285,7 +286,7 @@ class Task(Content[Data]):
             "output": check.whole("output", output, 0, MOST_TOKENS),
             "estimated": bool(estimated),
         }
-        for part, count in {"cached": cached, "reasoning": reasoning}.items():
+        for part, count in {"cached": cached, "reasoning": reasoning, "ms": ms}.items():
             if check.whole(part, count, 0, MOST_TOKENS):
                 usage[part] = count
         if end_span := self._scope.calls.line.tracing.model_call(model):

@@ -59,6 +59,21 @@ class ModelUsage:
     cached: int = field(default=0, kw_only=True)
     reasoning: int = field(default=0, kw_only=True)
     """See `CallUsage`."""
+    ms: int = field(default=0, kw_only=True)
+    """How long the calls have taken, added up."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class UsageRow(ModelUsage):
+    """A row of `Bus.usage`. The names that its `by` leaves out are None."""
+
+    tokens: int
+    tenant: str | None = None
+    model: str | None = None
+    to: str | None = None
+    """The target of the tasks that made the calls, such as `capability:review`."""
+    asker: str | None = None
+    """Who submitted the top-level task."""
 
 
 @dataclass(frozen=True)

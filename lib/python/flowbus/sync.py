@@ -50,6 +50,7 @@ class Bus(Blocking[_bus.Bus]):
     schedules = blocking_as(lambda found: [Schedule(each) for each in found], _bus.Bus.schedules)
     unschedule = blocking(_bus.Bus.unschedule)
     budget = blocking(_bus.Bus.budget)
+    usage = blocking(_bus.Bus.usage)
     work = _bus.Bus.work
     drain = blocking(_bus.Bus.drain)
     close = blocking(_bus.Bus.close)

@@ -21,6 +21,7 @@ import { Quotas } from './views/quotas.js';
 import { Recovery } from './views/recovery.js';
 import { Schedules } from './views/schedules.js';
 import { Tasks } from './views/tasks.js';
+import { Usage } from './views/usage.js';
 import { Work } from './views/work.js';
 
 interface View {
@@ -35,6 +36,7 @@ const GROUPS: Readonly<Record<string, readonly View[]>> = {
     { name: 'work', title: 'Work', needs: 'readTopics', Content: Work },
     { name: 'tasks', title: 'Tasks', needs: 'readTopics', Content: Tasks },
     { name: 'schedules', title: 'Schedules', needs: 'readTopics', Content: Schedules },
+    { name: 'usage', title: 'Usage', needs: 'readTopics', Content: Usage },
     { name: 'quotas', title: 'Quotas', needs: 'readBus', Content: Quotas },
   ],
   Messaging: [

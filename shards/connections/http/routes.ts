@@ -23,7 +23,7 @@ import { jsonPage } from '../commands.js';
 import { routeOf } from '../route-question.js';
 import { type AuthorisedCall, answer, answerJson, type HttpCall, type RouteCall } from './answer.js';
 import type { HttpApi } from './api.js';
-import { showBudget } from './budgets.js';
+import { listBudgets, showBudget } from './budgets.js';
 import { can } from './can.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from './event-writer.js';
 import { jobPage, jobRemoval } from './jobs.js';
@@ -54,6 +54,7 @@ import { takeReport } from './supervisors.js';
 import { serveTap } from './tap.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
 import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
+import { showUsage } from './usage.js';
 import { whoami } from './whoami.js';
 import { showWork } from './work.js';
 
@@ -111,6 +112,8 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
   { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
+  { path: '/v1/usage', needs: 'token', GET: showUsage, cors: true },
+  { path: '/v1/budgets', needs: 'token', GET: listBudgets, cors: true },
   { path: '/v1/budgets/:name', needs: 'token', GET: showBudget, cors: true },
   { path: '/v1/promises/:name', needs: 'token', POST: postValue, cors: true },
   { path: '/v1/schedules', needs: 'token', GET: findSchedules, cors: true },

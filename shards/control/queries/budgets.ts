@@ -1,6 +1,6 @@
 /** The shapes of the queries about named budgets. */
 import { mailboxName } from '../../../lib/mailbox.js';
-import type { NamedBudget } from '../../../lib/wire/budget.js';
+import type { BudgetPage, NamedBudget } from '../../../lib/wire/budget.js';
 import { RESERVATION, type Reservation } from '../../../lib/wire/usage.js';
 import {
   byField,
@@ -8,6 +8,7 @@ import {
   count,
   either,
   flag,
+  list,
   object,
   oneOf,
   orNothing,
@@ -61,17 +62,29 @@ export const request = object({
 });
 export type BudgetRequest = Checked<typeof request>['request'];
 
+const budget = shape<NamedBudget>({
+  ...key,
+  tenant: orNothing(text),
+  tokens: count,
+  used: count,
+  reserved: count,
+  models,
+});
+
+/** Without `owner`, it lists the budgets of all. */
+export const page = object({
+  mailbox: text,
+  owner: orNothing(text),
+  tenant: orNothing(text),
+  cursor: orNull(text),
+  limit: count,
+});
+export const pageAnswer = object({
+  page: shape<BudgetPage>({ budgets: list(budget), cursor: orNull(text) }),
+});
+
 export const answer = object({
-  budget: orNull(
-    shape<NamedBudget>({
-      ...key,
-      tenant: orNothing(text),
-      tokens: count,
-      used: count,
-      reserved: count,
-      models,
-    }),
-  ),
+  budget: orNull(budget),
   /** The wish of a report does not fit beside the running calls. */
   mustWait: orNothing(flag),
   /** The number of budgets that `erase` has deleted. */

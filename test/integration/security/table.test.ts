@@ -65,6 +65,9 @@ const HTTP: Record<string, Allowed | readonly [Allowed, string]> = {
   'POST /v1/tasks/:task/retry': ADMIN,
   'GET /v1/tasks/:task': READERS,
   'DELETE /v1/tasks/:task': [ADMIN, '?dryRun=true'],
+  // Without an admin right, both have only what is the caller's own.
+  'GET /v1/usage': ALL,
+  'GET /v1/budgets': ALL,
   'GET /v1/budgets/:name': [READERS, '?owner=owner'],
   'POST /v1/promises/:name': [['resolve', 'admin'], '?capability=echo'],
   'GET /v1/schedules': ALL,
@@ -146,6 +149,7 @@ const rowsFor = (task: string): Row[] => [
   [NOBODY, { op: 'share', task, secret: '0'.repeat(32) }],
   [NOBODY, { op: 'unshare', task }],
   [NOBODY, { op: 'budget', name: 'x', owner: 'owner' }],
+  [READERS, { op: 'usage', all: true }, (agent) => agent.usage({ all: true })],
   [['resolve'], { op: 'resolve', to: TO, name: 'y', data }, (agent) => agent.resolve(TO, 'y', '')],
   [['quotas'], { op: 'quota', action: 'take', quota: { name: 'x' }, ticket: 't' }],
   [

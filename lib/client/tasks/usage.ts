@@ -1,0 +1,35 @@
+/** `Agent.usage()`. */
+import { FlowbusError } from '../../errors.js';
+import { Fields } from '../../wire/fields.js';
+import { USAGE_PROTOCOL } from '../../wire/protocol.js';
+import { sumOfPages, type UsageGroup, type UsageRow, usageCallFrom } from '../../wire/usage-sums.js';
+import { checkCallOptions } from '../checks.js';
+import type { ClientSession } from '../session.js';
+import { LIST_PATIENCE, lookUp, type TaskListOptions, timeOf } from './asker.js';
+
+/** Options of `usage()`. */
+export interface UsageOptions extends Pick<TaskListOptions, 'since' | 'until' | 'tenant' | 'to'> {
+  /** The names that tell the rows apart, in the order of sorting. Default: tenant and model. With none, one row has the total. */
+  by?: readonly UsageGroup[] | undefined;
+  /** Sums the tasks of all askers, as far as the agent's right `admin` goes. Default: only those that it has submitted. */
+  all?: boolean | undefined;
+}
+
+export async function usageOf(
+  { line, services }: Pick<ClientSession, 'line' | 'services'>,
+  options: UsageOptions = {},
+): Promise<UsageRow[]> {
+  checkCallOptions(options, ['by', 'since', 'until', 'tenant', 'to', 'all']);
+  const [since, until] = [timeOf('since', options.since), timeOf('until', options.until)];
+  if (line.protocol < USAGE_PROTOCOL)
+    throw new FlowbusError('BROKER_TOO_OLD', 'usage() needs a broker of 0.6.0 or later. Upgrade it.');
+  const sum = (to?: string): Promise<UsageRow[]> => {
+    const call = usageCallFrom(new Fields({ ...options, since, until, to }, 'BAD_OPTION', 'options'));
+    return sumOfPages(call.by, (cursor) =>
+      services.service({ ...call, cursor }, { patience: LIST_PATIENCE }),
+    );
+  };
+  return options.to === undefined
+    ? sum()
+    : lookUp(options.to, sum, (rows) => rows.some(({ calls }) => calls > 0));
+}
