@@ -1352,8 +1352,8 @@ paths:
       description: An admin of all topics gets all budgets, and others get their own.
       parameters:
         - { name: tenant, in: query, description: Only the budgets of this tenant., schema: { type: string } }
-        - $ref: '#/components/parameters/Limit'
-        - $ref: '#/components/parameters/Cursor'
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
       responses:
         '200':
           description: One page.

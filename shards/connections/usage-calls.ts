@@ -89,7 +89,10 @@ async function mailboxesFrom(
   return [...names].sort();
 }
 
-async function askHome({ table, cluster, queries }: ConnectionContext, query: Query<'usage'>): Promise<Answer<'usage'>> {
+async function askHome(
+  { table, cluster, queries }: ConnectionContext,
+  query: Query<'usage'>,
+): Promise<Answer<'usage'>> {
   const home = table.named(query.mailbox);
   // Each of two rival homes has some of the tasks. A repeat passes over a mailbox that was removed.
   if (home === undefined || (home.rival && (await cluster.mayHaveMailbox(home.rival.node))))

@@ -17,6 +17,7 @@ import { Reader } from '../integration/tasks/readers.js';
 import { type Account, ModelServer } from '../support/model-server.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
+import { untimed } from '../support/untimed.js';
 
 const CHAT = 'chat/completions';
 const STREAM = { stream: true, stream_options: { include_usage: true } };
@@ -109,7 +110,7 @@ describe('A model call', function () {
         for (const path of STREAMED) seen.push(await call(task, STREAM, path));
       });
       assert.equal(pattern(), '012345678012345678');
-      assert.deepEqual(task.usage?.models, {
+      assert.deepEqual(untimed(task.usage?.models), {
         m: { calls: 9, input: 900, output: 180, cached: 540, reasoning: 15, estimated: 0 },
       });
       assert.deepEqual([model.paid, reports], [9, []]);
@@ -324,7 +325,7 @@ describe('A model call', function () {
           task.addUsage({ model: 'own', input: 3, output: 4 });
         }, mode);
         const { m, own, vision } = usage!.models;
-        assert.deepEqual(m, { calls: 2, input: 200, output: 40, cached: 120, estimated: 0 });
+        assert.deepEqual(untimed(m), { calls: 2, input: 200, output: 40, cached: 120, estimated: 0 });
         assert.deepEqual(own, { calls: 1, input: 3, output: 4, estimated: 0 });
         assert.equal(vision.estimated, vision.input + vision.output);
         assert.ok(vision.input < 2000 && vision.output > 0);

@@ -7,6 +7,7 @@ import { closeAgents, join, metric } from '../integration/broker/node.js';
 import { Command } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
+import { untimed } from '../support/untimed.js';
 import { Broker } from './broker.js';
 import { PATIENT, ProxiedCluster } from './proxied-cluster.js';
 
@@ -99,13 +100,13 @@ describe('Usage and budgets', () => {
       exact: { calls: 2, input: 200, output: 40, estimated: 0 },
     };
     const usage = { tokens: 260, calls: 4, input: 214, output: 46, estimated: 20, models };
-    assert.deepEqual([root.usage, child.usage?.tokens], [usage, 130]);
+    assert.deepEqual([untimed(root.usage), child.usage?.tokens], [usage, 130]);
     await until(
       'the metric',
       async () => (await metric(broker, 'flowbus_model_input_tokens_total', 'model="exact"')) === 200,
     );
     await untilArchived();
-    assert.deepEqual((await agent.tasks({ id: 'counted' })).tasks[0].usage, usage);
+    assert.deepEqual((await agent.tasks({ id: 'counted' })).tasks[0].usage, root.usage);
     const shown = await flowbus('task show counted');
     assert.match(shown, /usage +260 tokens in 4 calls .* 20 of them estimated/);
     assert.match(shown, /exact +240 tokens in 2 calls/);

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable,
 from ssl import SSLContext
 from typing import Any
 
-from . import _asking, _resolving, _schedules, _turns, _working, _usage_sums
+from . import _asking, _resolving, _schedules, _turns, _usage_sums, _working
 from . import _checks as check
 from ._consumers import Consumers
 from ._content import dumps

@@ -35,7 +35,7 @@ async def usage(
     to: check.Target | None = None,
     all: bool = False,
 ) -> list[UsageRow]:
-    """Sums the model calls of the open and archived tasks that this agent has submitted, and of their subtasks.
+    """Sums the model calls of this agent's open and archived tasks, and of their subtasks.
 
     Raises TIMEOUT if a part of them stays out of reach.
 

@@ -41,7 +41,8 @@ async def test_a_burst_of_parallel_calls_stays_within_the_budget(url, name):
         await asyncio.gather(*(task.result() for task in tasks), return_exceptions=True)
         await until(lambda: has_used(5000))
         counter = await bus.budget(name)
-        assert (len(paid), counter.used, counter.models) == (5, 5000, {"m": ModelUsage(5, 0, 5000, 0)})
+        models = {"m": ModelUsage(5, 0, 5000, 0, ms=counter.models["m"].ms)}
+        assert (len(paid), counter.used, counter.models) == (5, 5000, models)
         with pytest.raises(FlowbusError, match="has 500 left"):
             await bus.task(capability(name), "", budget=budget)
         failed = next(task for task in tasks if task.record.state == "failed")

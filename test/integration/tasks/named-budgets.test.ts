@@ -5,6 +5,7 @@ import { Broker } from '../../chaos/broker.js';
 import { CALL_TOKENS, PaidModel } from '../../support/paid-model.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
+import { untimed } from '../../support/untimed.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';
 import { Command } from '../cli/run.js';
 
@@ -74,7 +75,7 @@ describe('A named budget', () => {
     assert.deepEqual(causes.toSorted(), [...Array(35).fill('budget'), ...Array(5).fill('done')]);
     await settled(5000);
     const models = { m: { calls: 5, input: 0, output: 5000, estimated: 0 } };
-    assert.deepEqual(await desk.budget(name), {
+    assert.deepEqual(untimed(await desk.budget(name)), {
       name,
       owner: 'desk',
       tokens: FIVE_CALLS,

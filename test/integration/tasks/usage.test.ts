@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import type { Agent, RunningTask, UsageOptions } from '../../../lib/client/index.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { BudgetPage } from '../../../lib/wire/budget.js';
-import type { UsagePage } from '../../../lib/wire/usage-sums.js';
 import { Broker } from '../../chaos/broker.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
@@ -99,7 +98,13 @@ describe('The usage of many tasks', () => {
   });
 
   it('refuses bad options', async () => {
-    for (const options of [{ by: ['price'] }, { by: 'tenant' }, { since: -1 }, { tenant: '' }, { state: 'done' }])
+    for (const options of [
+      { by: ['price'] },
+      { by: 'tenant' },
+      { since: -1 },
+      { tenant: '' },
+      { state: 'done' },
+    ])
       await assert.rejects(desk.usage(options as UsageOptions), { code: 'BAD_OPTION' });
     for (const query of ['by=price', 'since=x', 'cursor=@agent:x', 'paged=true&cursor=x', 'limit=1'])
       assert.equal((await get(`/v1/usage?${query}`)).status, 400, query);
@@ -142,8 +147,8 @@ describe('The usage under rights', () => {
       }
       const seenBy = async (agentId: string, grant?: Grant) => {
         const token = await tokenFor(agentId, grant);
-        const { usage } = (await (await call(node, token, 'GET /v1/usage?by=')).json()) as UsagePage;
-        const { budgets } = (await (await call(node, token, 'GET /v1/budgets')).json()) as BudgetPage;
+        const { usage } = (await call(node, token, 'GET /v1/usage?by=')).body;
+        const { budgets } = (await call(node, token, 'GET /v1/budgets')).body;
         return [usage[0].calls, budgets.length];
       };
       assert.deepEqual(await seenBy('desk'), [2, 1]);

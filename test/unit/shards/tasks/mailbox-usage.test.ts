@@ -14,7 +14,14 @@ const task = (createdAt: number, calls = 1): OwnUsage => ({
 /** Each batch is its tasks, and then the last one that it has looked at. */
 function sum(inMemory: [OwnUsage[], number?], archived: [OwnUsage[], number?], room = 60_000) {
   const [a, b] = [inMemory, archived].map(([found, end]) => ({ found, last: end ? task(end) : null }));
-  const query = { op: 'usage', mailbox: 'capability:x', by: ['tenant'], askers: null, last: null, room } as const;
+  const query = {
+    op: 'usage',
+    mailbox: 'capability:x',
+    by: ['tenant'],
+    askers: null,
+    last: null,
+    room,
+  } as const;
   const { rows, last } = atOnce(sumOfBatches(query, a, b));
   return [rows.map(({ tenant, calls }) => `${tenant}:${calls}`).join(), last?.createdAt];
 }
