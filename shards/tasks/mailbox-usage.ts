@@ -5,7 +5,7 @@
 import { FlowbusError } from '../../lib/errors.js';
 import { Semaphore } from '../../lib/queues/semaphore.js';
 import { UsageSums } from '../../lib/wire/usage-sums.js';
-import { BATCH, type OwnUsage, ownUsageOf, type UsageBatch } from '../archive/own-usage.js';
+import { addOwnUsage, BATCH, type OwnUsage, ownUsageOf, type UsageBatch } from '../archive/own-usage.js';
 import { compare, type Place } from '../archive/search.js';
 import type { Answer, Query } from '../control/query.js';
 import { notServedHere } from '../mailboxes/errors.js';
@@ -64,21 +64,20 @@ function* usageInMemory({ lists, byAddress }: TaskIndex, query: Query<'usage'>):
 
 /** Sums the tasks as far as both batches reach. One that is in both counts as the memory has it. */
 export function* sumOfBatches(
-  { op, mailbox: to, by, room }: Query<'usage'>,
+  query: Query<'usage'>,
   inMemory: UsageBatch,
   archived: UsageBatch,
 ): Steps<Answer<'usage'>> {
-  const sums = new UsageSums(by);
+  const sums = new UsageSums(query.by);
   let [last = null] = [inMemory.last, archived.last].filter((end) => end !== null).sort(compare);
   const tasks = [...inMemory.found, ...archived.found].sort(compare);
   for (const [i, task] of tasks.entries()) {
     if (last !== null && compare(task, last) > 0) break;
     if (i > 0 && compare(task, tasks[i - 1]) === 0) continue;
-    const { tenant, asker } = task;
-    for (const [model, usage] of Object.entries(task.models)) sums.add({ tenant, model, to, asker }, usage);
-    if (sums.bytes >= room) last = task;
+    addOwnUsage(sums, query, task);
+    if (sums.bytes >= query.room) last = task;
     yield;
   }
   const end = last && { createdAt: last.createdAt, address: last.address.slice(0, CURSOR_DIGITS) };
-  return { op, rows: sums.rows, last: end };
+  return { op: query.op, rows: sums.rows, last: end };
 }

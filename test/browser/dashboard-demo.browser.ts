@@ -17,6 +17,7 @@ const CONTENT: Readonly<Record<string, string | RegExp>> = {
   Mailboxes: 'stuck consumer',
   'Dead letters': /^Page \d+ is damaged/,
   Schedules: /No schedules were found/,
+  Usage: /No task has named a budget/,
   Quotas: /No quota is in use/,
   Recovery: /^proposed$/,
   Nodes: 'Shard 0',

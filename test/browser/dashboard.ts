@@ -12,6 +12,7 @@ export const VIEWS = [
   'Work',
   'Tasks',
   'Schedules',
+  'Usage',
   'Quotas',
   'Agents',
   'Messages',
