@@ -8,9 +8,13 @@ import type { ClientSession } from '../session.js';
 import { LIST_PATIENCE, lookUp, type TaskListOptions, timeOf } from './asker.js';
 
 /** Options of `usage()`. */
-export interface UsageOptions extends Pick<TaskListOptions, 'since' | 'until' | 'tenant' | 'to'> {
+export interface UsageOptions extends Pick<TaskListOptions, 'since' | 'until'> {
   /** The names that tell the rows apart, in the order of sorting. Default: tenant and model. With none, one row has the total. */
   by?: readonly UsageGroup[] | undefined;
+  /** Only the tasks of this tenant. */
+  tenant?: string | undefined;
+  /** Only the tasks for this agent or capability. */
+  to?: TaskListOptions['to'];
   /** Sums the tasks of all askers, as far as the agent's right `admin` goes. Default: only those that it has submitted. */
   all?: boolean | undefined;
 }
