@@ -9,21 +9,27 @@ import { addOwnUsage, BATCH, type OwnUsage, ownUsageOf, type UsageBatch } from '
 import { compare, type Place } from '../archive/search.js';
 import type { Answer, Query } from '../control/query.js';
 import { notServedHere } from '../mailboxes/errors.js';
-import type { Steps } from '../queues/chores.js';
+import type { Chores, Steps } from '../queues/chores.js';
 import type { TaskIndex } from './task-index.js';
-import type { Tasks } from './tasks.js';
 
 const MAX_WAITING = 256;
 const TASKS_PER_STEP = 64;
 /** A cursor reaches the client, and may end at another asker's task. So it has only the start of that address. */
 const CURSOR_DIGITS = 12;
 
+interface UsageParts {
+  readonly exchange: { readonly chores: Chores };
+  readonly archive: { usage(query: Query<'usage'>): Promise<UsageBatch> };
+  allLoaded(mailbox: string): Promise<void>;
+  servedIndex(mailbox: string): TaskIndex;
+}
+
 export class MailboxUsage {
-  readonly #tasks: Pick<Tasks, 'allLoaded' | 'archive' | 'exchange' | 'servedIndex'>;
+  readonly #tasks: UsageParts;
   /** The archive's thread gets one batch at a time, so that its writes come in between. */
   readonly #lock = new Semaphore(1);
 
-  constructor(tasks: Tasks) {
+  constructor(tasks: UsageParts) {
     this.#tasks = tasks;
   }
 

@@ -2,9 +2,15 @@
 import { FlowbusError } from '../../errors.js';
 import { Fields } from '../../wire/fields.js';
 import { USAGE_PROTOCOL } from '../../wire/protocol.js';
-import { sumOfPages, type UsageGroup, type UsageRow, usageCallFrom } from '../../wire/usage-sums.js';
+import {
+  sumOfPages,
+  type UsageCall,
+  type UsageGroup,
+  type UsagePage,
+  type UsageRow,
+  usageCallFrom,
+} from '../../wire/usage-sums.js';
 import { checkCallOptions } from '../checks.js';
-import type { ClientSession } from '../session.js';
 import { LIST_PATIENCE, lookUp, type TaskListOptions, timeOf } from './asker.js';
 
 /** Options of `usage()`. */
@@ -19,8 +25,13 @@ export interface UsageOptions extends Pick<TaskListOptions, 'since' | 'until'> {
   all?: boolean | undefined;
 }
 
+interface UsageParts {
+  readonly line: { readonly protocol: number };
+  readonly services: { service(call: UsageCall, options: { patience: number }): Promise<UsagePage> };
+}
+
 export async function usageOf(
-  { line, services }: Pick<ClientSession, 'line' | 'services'>,
+  { line, services }: UsageParts,
   options: UsageOptions = {},
 ): Promise<UsageRow[]> {
   checkCallOptions(options, ['by', 'since', 'until', 'tenant', 'to', 'all']);

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import type { Agent, RunningTask, UsageOptions } from '../../../lib/client/index.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { BudgetPage } from '../../../lib/wire/budget.js';
+import type { UsagePage } from '../../../lib/wire/usage-sums.js';
 import { Broker } from '../../chaos/broker.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
@@ -147,8 +148,8 @@ describe('The usage under rights', () => {
       }
       const seenBy = async (agentId: string, grant?: Grant) => {
         const token = await tokenFor(agentId, grant);
-        const { usage } = (await call(node, token, 'GET /v1/usage?by=')).body;
-        const { budgets } = (await call(node, token, 'GET /v1/budgets')).body;
+        const { usage } = (await call(node, token, 'GET /v1/usage?by=')).body as unknown as UsagePage;
+        const { budgets } = (await call(node, token, 'GET /v1/budgets')).body as unknown as BudgetPage;
         return [usage[0].calls, budgets.length];
       };
       assert.deepEqual(await seenBy('desk'), [2, 1]);
