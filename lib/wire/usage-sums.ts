@@ -25,7 +25,7 @@ export interface UsageNames {
   readonly model?: string | undefined;
   /** The target of the tasks that made the calls, such as `capability:review`. */
   readonly to?: string | undefined;
-  /** Who submitted the top-level task. */
+  /** The asker of the top-level task. */
   readonly asker?: string | undefined;
 }
 
