@@ -425,6 +425,33 @@ paths:
         '409': { $ref: '#/components/responses/TaskConflict' }
         default: { $ref: '#/components/responses/OtherError' }
 
+  /v1/tasks/{task}/fork:
+    parameters:
+      - $ref: '#/components/parameters/task'
+    post:
+      operationId: forkTask
+      tags: [tasks]
+      summary: Fork a task at an event
+      description: >-
+        The fork gets the input and the options of the task, and its events and finished subtasks before the cut. The
+        task stays as it is. The answer has the record of the fork.
+      parameters:
+        - name: before
+          in: query
+          required: true
+          description: The number of the first event that the fork does not get.
+          schema: { type: integer, minimum: 1 }
+        - name: id
+          in: query
+          description: The id of the fork. The same id and `before` find the same fork. The default is random.
+          schema: { type: string, minLength: 1, maxLength: 128 }
+      responses:
+        '200': { $ref: '#/components/responses/TaskChanged' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        '404': { $ref: '#/components/responses/UnknownTask' }
+        '409': { $ref: '#/components/responses/TaskConflict' }
+        default: { $ref: '#/components/responses/OtherError' }
+
   /v1/tasks/{task}/wake:
     parameters:
       - $ref: '#/components/parameters/task'
@@ -2387,7 +2414,21 @@ components:
         depth: { type: integer, description: The number of tasks above it. }
         conversation: { type: [string, 'null'], description: The conversation that it was submitted with. }
         after: { type: [string, 'null'], description: 'The id of the turn that it follows, or null if it starts its conversation over.' }
-        afterCreatedAt: { $ref: '#/components/schemas/Time', description: When that turn was created. }
+        afterCreatedAt: { $ref: '#/components/schemas/Time', description: When that turn was created. A fork without `after` follows the newest turn by this time. }
+        forkOf:
+          type: object
+          description: For a fork, the task whose events it has got.
+          required: [address, before]
+          properties:
+            address: { type: string, description: The address of that task. }
+            before: { type: integer, description: The number of the first event that the fork has not got. }
+        copyOf:
+          type: object
+          description: For a finished subtask of a fork, the subtask that has done the work.
+          required: [address, endedAt]
+          properties:
+            address: { type: string, description: The address of that subtask. }
+            endedAt: { $ref: '#/components/schemas/Time', description: When it has ended. }
         state: { $ref: '#/components/schemas/TaskState' }
         worker: { type: [string, 'null'], description: 'The agent that works on it, or that did so last.' }
         attempts: { type: integer, description: The number of attempts that have begun. }
@@ -2560,6 +2601,7 @@ components:
             checkpoint: { $ref: '#/components/schemas/Checkpoint' }
             gap: { type: boolean, description: 'For `text`, true if some text before it is missing.' }
             anew: { type: boolean, description: 'For `begin`, true if the same attempt goes on, and repeats its text without that of a failed try.' }
+            origin: { type: string, description: A fork has copied the event from the task whose address has these digits. }
             usage: { $ref: '#/components/schemas/CallUsage' }
     StepKind:
       type: string

@@ -17,7 +17,7 @@ const CONCURRENCY = 6;
 
 interface StepPage {
   readonly task: TaskRecord;
-  readonly steps: readonly (RunStep & { readonly data: unknown })[];
+  readonly steps: readonly (RunStep & { readonly data: unknown; readonly origin?: string })[];
   readonly after: number;
 }
 
@@ -91,7 +91,12 @@ export class RunReader implements Run {
     // A task that writes without a pause must not keep this loop reading.
     for (let goal = Infinity; after < goal;) {
       const page = await api<StepPage>('GET', path, { after, only: RUN_STEPS.join() });
-      const added = page.steps.map(({ n, kind, at, from, attempt, checkpoint, usage, data }) => ({
+      // The copied work of a fork has taken none of this run's time.
+      const own = page.steps.filter(
+        ({ origin, kind, checkpoint }) =>
+          origin === undefined || kind === 'child' || checkpoint?.name === ON_CANCEL || endsTask(kind),
+      );
+      const added = own.map(({ n, kind, at, from, attempt, checkpoint, usage, data }) => ({
         n,
         kind,
         at,

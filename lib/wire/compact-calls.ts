@@ -81,7 +81,7 @@ export function unpackReceipt(from: Unpacker): Receipt {
 }
 
 function packStoredStep(out: Packer, step: Step): void {
-  const { usage, gap, anew } = step;
+  const { usage, gap, anew, origin } = step;
   packBody(out, step);
   out.number(step.n);
   out.choice(NUMBERED_KINDS, step.kind);
@@ -90,7 +90,7 @@ function packStoredStep(out: Packer, step: Step): void {
   out.number(step.attempt);
   out.number(step.textEnd);
   packCheckpoint(out, step.checkpoint);
-  out.json((usage ?? gap ?? anew) && { usage, gap, anew });
+  out.json((usage ?? gap ?? anew ?? origin) === undefined ? null : { usage, gap, anew, origin });
 }
 
 function unpackStoredStep(from: Unpacker, allocate: Allocate): Step {

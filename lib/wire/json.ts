@@ -234,7 +234,7 @@ type JsonReceipt = { op: 'step'; ref?: number; n: number; onDemand?: true; dupli
 
 type JsonTaskAnswer = { ref?: number; task: TaskRecord } & (
   | { op: 'task' | 'onCancel'; duplicate?: true }
-  | (JsonReceipt & { kind: StepKind | 'wake'; run?: string; timeLeft?: number })
+  | (JsonReceipt & { kind: StepKind | 'wake' | 'fork'; run?: string; timeLeft?: number })
   | { op: 'read'; steps: (Omit<Step, keyof Body> & JsonBody)[]; after: number; more?: true; input?: JsonBody }
 );
 

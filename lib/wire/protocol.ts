@@ -11,6 +11,9 @@ export const HURRY_PROTOCOL = 3;
 /** From this number on, a broker sums usage, and a node answers the queries for that. */
 export const USAGE_PROTOCOL = 3;
 
+/** From this number on, a node keeps forks. */
+export const FORK_PROTOCOL = 3;
+
 /** The number of release 0.5.0. Earlier releases send none. */
 export const OLDEST_PROTOCOL = 2;
 

@@ -54,7 +54,7 @@ export async function checkSameInput(
 export function decrypted(
   encryption: Encryption,
   json: string,
-  contextOf: (fields: Record<'from' | 'kind' | 'topic', string>) => string,
+  contextOf: (fields: Record<'from' | 'kind' | 'topic', string> & { origin?: string }) => string,
 ): string {
   if (!json.includes('"base64"') && !json.includes('"encrypted:')) return json;
   const { data, encoding, timestamp, skip = 0, ...fields } = JSON.parse(json);

@@ -6,6 +6,7 @@ import { contextOfStep, type Encryption } from '../../lib/client/encryption/encr
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { isWorthRepeating, sleep } from '../../lib/repeating.js';
 import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
+import { sealedAddressOf } from '../../lib/wire/fork.js';
 import { memberText } from '../../lib/wire/json-text.js';
 import type { TaskFailure } from '../../lib/wire/task.js';
 import { isCleanUp, MAX_STREAM_BYTES, type TaskRecord } from '../../lib/wire/task.js';
@@ -100,8 +101,8 @@ export class TaskFollower {
         if (line.startsWith('id: ')) id = line.slice('id: '.length);
         if (!line.startsWith('data: ')) continue;
         const given = await withPayload(this.#client, line.slice('data: '.length));
-        const json = decrypted(this.#encryption, given, ({ from, kind }) =>
-          contextOfStep(from, kind, address),
+        const json = decrypted(this.#encryption, given, (step) =>
+          contextOfStep(step.from, step.kind, sealedAddressOf(step, address)),
         );
         const event = JSON.parse(json);
         if (event.op === 'goaway')

@@ -5,6 +5,7 @@ import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
 import { RunReader } from '../../lib/telemetry/run-reader.js';
 import { showBudget, showUsage } from '../../lib/telemetry/tokens.js';
 import { showSuspension, showTenantLimit, showWaiting } from '../../lib/telemetry/waits.js';
+import { sealedAddressOf } from '../../lib/wire/fork.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
 import { showLabels } from '../../lib/wire/labels.js';
 import {
@@ -83,9 +84,10 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
   const texts = pages.flatMap((text) => itemTexts(memberText(text, 'steps')!));
   // A task may have many large steps, so only those that get a section of their own are fetched.
   for (const [i, json] of texts.entries()) {
-    const { n, kind, from, checkpoint } = JSON.parse(json) as JsonStep;
+    const step = JSON.parse(json) as JsonStep;
+    const { n, kind, from } = step;
     const whole = kind === 'done' || n === task.question ? await withPayload(client, json) : json;
-    texts[i] = readable(whole, contextOfStep(from, fullKindOf({ kind, checkpoint }), address));
+    texts[i] = readable(whole, contextOfStep(from, fullKindOf(step), sealedAddressOf(step, address)));
   }
   if (options.json) {
     output.line(
@@ -164,6 +166,8 @@ function fieldsOf(task: TaskRecord): string[][] {
     limit: showTenantLimit(task),
     order: task.replace?.order ?? null,
     'replaced by': task.replacedBy ?? null,
+    'fork of': task.forkOf ? `${task.forkOf.address}, before event ${task.forkOf.before}` : null,
+    'copy of': task.copyOf?.address ?? null,
     parent,
     conversation,
     after: task.after === null ? 'none, it starts over' : (task.after ?? null),

@@ -35,6 +35,7 @@ import {
 import { type BulkOptions, changeAll, checkChoice } from './task-bulk.js';
 import { filterQueryOf, withFilters } from './task-filters.js';
 import { TaskFollower } from './task-follow.js';
+import { FORK_EXAMPLES, type ForkOptions, forkTask } from './task-fork.js';
 import { RESOLVE_EXAMPLES, type ResolveOptions, resolvePromise } from './task-resolve.js';
 import { type RemoveOptions, RM_EXAMPLES, removeTasks } from './task-rm.js';
 import { type ShowOptions, showTask } from './task-show.js';
@@ -282,6 +283,15 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
         parseCount,
       );
   }
+  add<ForkOptions>(
+    'fork <task>',
+    'run a task again from an event, as a new task',
+    ([name], options) => forkTask(name, options, output),
+    FORK_EXAMPLES,
+  )
+    .requiredOption('--before <number>', 'the first event that the fork does not get', parseCount)
+    .option('--id <id>', 'name of the fork; the same id and --before find it again (default: random)')
+    .option('--yes', 'do not ask');
   withPayload(
     add<ResolveOptions>(
       'resolve',

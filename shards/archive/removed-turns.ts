@@ -53,7 +53,8 @@ export function linkOf(turn: TaskRecord): TurnLink {
 export function placeBefore(turn: TaskRecord): Place | null {
   const { to, createdAt, after, afterCreatedAt, replace, replacedBy } = turn;
   // The link of an edit that came too late would skip the edit that has won. A retry clears `replacedBy`.
-  if (after === undefined || (replace?.outdated && replacedBy !== undefined)) return newestBy(createdAt);
+  if (replace?.outdated && replacedBy !== undefined) return newestBy(createdAt);
+  if (after === undefined) return newestBy(afterCreatedAt ?? createdAt);
   return after === null ? null : { createdAt: afterCreatedAt!, address: addressOf(to, ownerOf(turn), after) };
 }
 

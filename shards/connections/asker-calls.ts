@@ -1,6 +1,7 @@
-/** Adds the door's part to two calls of askers: a submission under a chosen id, and an answer. */
-import type { FlowbusError } from '../../lib/errors.js';
+/** Adds the door's part to three calls of askers: a submission under a chosen id, an answer and a fork. */
+import { FlowbusError } from '../../lib/errors.js';
 import type { AskCall, ReadCall, StepCall, TaskCall } from '../../lib/wire/calls/tasks.js';
+import { FORK_PROTOCOL } from '../../lib/wire/protocol.js';
 import type { TaskAnswer } from '../../lib/wire/task.js';
 import { isGeneratedId } from '../../lib/wire/task-ids.js';
 import { type Reply, replyWith } from '../control/task-query.js';
@@ -16,6 +17,13 @@ export function callForClient(
   call: TaskCall,
   reply: Reply,
 ): void {
+  if (call.call === 'step' && call.kind === 'fork') {
+    replyWith(
+      checkNodesKeepForks(context).then(() => callTaskOnce(context, client, call)),
+      reply,
+    );
+    return;
+  }
   // The id of a subtask is a name. A replay must find the subtask, even if a deploy has changed its input.
   const hasChosenId = call.call === 'ask' && call.parent === undefined && !isGeneratedId(call.id);
   const isAnswer = call.call === 'step' && call.kind === 'answer';
@@ -25,6 +33,14 @@ export function callForClient(
     call,
     hasChosenId || isAnswer ? new CheckingReply(context, client, call, reply) : reply,
   );
+}
+
+/** A node of an earlier release would misread the copied events when it takes over. */
+async function checkNodesKeepForks({ cluster, exchange }: ConnectionContext): Promise<void> {
+  if (exchange.gateway === null) return;
+  const old = (await cluster.nodes())?.find(({ protocol = FORK_PROTOCOL }) => protocol < FORK_PROTOCOL);
+  if (old !== undefined)
+    throw new FlowbusError('BAD_OPTION', `Forks need release 0.6.0 on all nodes. Upgrade ${old.node} first.`);
 }
 
 /** It is a class, because closures for each call would be much garbage. */

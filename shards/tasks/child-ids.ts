@@ -8,6 +8,7 @@
  */
 import type { AskCall } from '../../lib/wire/calls/tasks.js';
 import { idTaken, isSameDigest } from '../../lib/wire/content.js';
+import type { ChildLink, TaskRecord } from '../../lib/wire/task.js';
 import { addressOf } from '../control/task-address.js';
 import type { Mark } from '../marks/mark.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
@@ -29,8 +30,7 @@ const askedInRun = new WeakMap<Task, { readonly run: string | undefined; readonl
 export function childFor(parent: Task, call: AskCall): Child {
   const { head, record, steps } = parent;
   const { to, id, digest, onCancel, inStep } = call;
-  // The creation time and the fresh retry make a clean-up's address differ from a subtask's, and from an earlier clean-up's.
-  const owner = onCancel ? `${record.address}\n${record.createdAt}\n${steps.freshRetry}` : record.address;
+  const owner = ownerOfIds(record, onCancel && steps.freshRetry);
   // No token of an asker has a control character, so none can pass for a clean-up.
   const childAt = (address: string): Child => ({ address, token: onCancel ? `\n${address}` : address });
   const usual = childAt(addressOf(to, owner, id));
@@ -63,6 +63,25 @@ export function childFor(parent: Task, call: AskCall): Child {
   return first === undefined && child === usual
     ? usual
     : { address: child.address, token: named?.token ?? `${usual.token} ${since}` };
+}
+
+/** For a clean-up, the creation time and the last fresh retry make its address differ from a subtask's, and from an earlier clean-up's. */
+function ownerOfIds({ address, createdAt }: TaskRecord, freshRetry: number | undefined): string {
+  return freshRetry === undefined ? address : `${address}\n${createdAt}\n${freshRetry}`;
+}
+
+/** The child that `childFor` would have given `fork`, where it gave `source` the one in this step. `freshRetry` is for a clean-up. */
+export function childOfFork(
+  source: TaskRecord,
+  fork: TaskRecord,
+  { address, to, id }: ChildLink,
+  { token = address, digest }: Mark,
+  freshRetry?: number,
+): Child {
+  const owner = ownerOfIds(fork, freshRetry);
+  const [wasUsual, usual] = [addressOf(to, ownerOfIds(source, freshRetry), id), addressOf(to, owner, id)];
+  const moved = address === wasUsual ? usual : addressOf(to, `${owner}\n${digest}`, id);
+  return { address: moved, token: token.replace(address, () => moved).replace(wasUsual, () => usual) };
 }
 
 function askedBy(parent: Task): Asked {

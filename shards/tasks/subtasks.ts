@@ -13,7 +13,7 @@ import { jsonOf } from './messages.js';
 import { retriesOf } from './stops.js';
 import type { Task } from './task.js';
 
-/** The subtasks that are cancelled at a time. */
+/** The subtasks that are called at a time. */
 const AT_ONCE = 64;
 
 export class Subtasks {
@@ -82,8 +82,8 @@ function childrenOf({ steps }: Task): string[] {
     .map(({ entry }) => jsonOf<ChildLink>(entry).address);
 }
 
-async function inBatches(addresses: string[], visit: (address: string) => Promise<void>): Promise<void> {
-  while (addresses.length > 0) await Promise.all(addresses.splice(0, AT_ONCE).map(visit));
+export async function inBatches<T>(subtasks: T[], visit: (subtask: T) => Promise<void>): Promise<void> {
+  while (subtasks.length > 0) await Promise.all(subtasks.splice(0, AT_ONCE).map(visit));
 }
 
 /** The task has failed other than by a stop, or was cancelled, or an admin has removed its mailbox. */

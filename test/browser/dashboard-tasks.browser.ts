@@ -180,6 +180,25 @@ describe("the dashboard's tasks", function () {
     assert.equal((await marks(tab)).join(', '), steps);
   });
 
+  it('run again from an event, after naming what that repeats', async () => {
+    let runs = 0;
+    const mail = async (task: RunningTask): Promise<string> => {
+      const draft = await task.step('draft', () => `draft ${++runs}`);
+      return `${draft}, ${await task.tool('send_mail', {}, () => `mail ${++runs}`)}`;
+    };
+    await worker.work('mail', mail, { durable: true });
+    const task = await planner.task({ capability: 'mail' }, '', { id: 'letter' });
+    const tab = await visit(viewOf(task.address));
+    await tab.sees('draft 1, mail 2', panel(tab, 'Result'));
+    await tab.button('Run again from here').last().click();
+    await tab.sees('the tool send_mail');
+    await tab.picture('task-fork-dialog');
+    await tab.button('Fork the task').click();
+    await tab.sees('draft 1, mail 3', panel(tab, 'Result'));
+    await tab.sees(/Fork of\s*letter/);
+    await tab.picture('task-fork');
+  });
+
   it('shows usage by model, and raises a spent budget', async () => {
     await worker.work('ponder', async (task) => {
       await task.addUsage({ model: 'large', input: task.attempt === 1 ? 100 : 0, output: 20 });

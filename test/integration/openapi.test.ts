@@ -203,6 +203,10 @@ describe('docs/openapi.yaml', function () {
     assert.deepEqual([result.data, record.usage.models.small.input], [{ verdict: 'approve' }, 3]);
     await call('listTaskSteps', 200, { task, only: 'checkpoint,usage' });
     await call('followTask', 204, { task, 'Last-Event-ID': String(record.steps) });
+    await call('forkTask', 400, { task, before: record.steps + 1 });
+    await call('forkTask', 409, { task, before: 1, id: task });
+    await call('forkTask', 200, { task, before: record.steps, id: 'fork' });
+    await call('listTaskSteps', 200, { task: 'fork' });
     assert.equal((await call('getTaskInput', 200, { task })).input, null);
     assert.equal((await call('listTasks', 200, { parent: record.address })).tasks[0].depth, 1);
   });

@@ -51,6 +51,7 @@ export class FollowedStep implements TaskStep {
   declare readonly usage?: CallUsage;
   declare readonly gap?: true;
   declare readonly anew?: true;
+  declare readonly origin?: string;
   readonly kind: StepKind;
   readonly from: string;
   readonly at: number;
@@ -79,6 +80,7 @@ export class FollowedStep implements TaskStep {
     if (content.usage !== undefined) this.usage = content.usage;
     if (content.gap) this.gap = true;
     if (content.anew) this.anew = true;
+    if (content.origin !== undefined) this.origin = content.origin;
     Object.defineProperty(this, 'n', FollowedStep.#N);
     if (content.isSigned) Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
     else this.verified = false;

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._actions import Action, effect_of_child, key_of_child
 from ._errors import FlowbusError
-from ._handles import ENDS, TaskHandle
+from ._handles import ENDS, TaskHandle, name_of_end, time_of_end
 from ._idleness import Wait
 from ._line import Event
 from ._scopes import Scope, Try
@@ -77,7 +77,7 @@ class Children:
         record = await self.read(child) if is_retried else None
         if record and record["state"] == "failed" and not is_stopped(record):
             # The parent stores no failure of a subtask, so that has the place of the last action before it.
-            n = max([child.n, *(one.n for one in history.actions.values() if one.at < record["endedAt"])])
+            n = max([child.n, *(one.n for one in history.actions.values() if one.at < time_of_end(record))])
             failures.later_runs[n] |= failures.later_runs[child.n]
             if failures.dependent_of(n):
                 self._failed[id] = n, submit
@@ -124,9 +124,7 @@ class Children:
             value = await durable.idleness.wait(wait, result)
         if child.state == "failed" and (began := self._history.children["subtask"].get(child.id)):
             durable.failures.raised_again(began)
-        # A subtask that is run again ends a second time.
-        at = child._record["endedAt"] or 0
-        await durable.ended(wait, f"{child.address.partition('@')[0]} {at}", at)
+        await durable.ended(wait, name_of_end(child._record), time_of_end(child._record))
         return value
 
     async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:

@@ -78,6 +78,20 @@ class TaskRecord:
     """The address of the task that has cancelled it with `replace`."""
     after: str | None = None
     """The id of the turn that it follows, if it was submitted with one."""
+    fork_of: dict[str, Any] | None = None
+    """For a fork: the `address` of the task whose events it has got, and the number `before` of the cut."""
+    copy_of: dict[str, Any] | None = None
+    """For a finished subtask of a fork: the `address` and `endedAt` of the subtask that has done the work."""
+
+
+def time_of_end(record: Event) -> int:
+    """When the work of a finished task has ended (ms). 0 for an open one."""
+    return int(record.get("copyOf", record)["endedAt"] or 0)
+
+
+def name_of_end(subtask: Event) -> str:
+    """Names the end of a subtask in its parent's checkpoints. One that is run again ends a second time."""
+    return f"{subtask.get('copyOf', subtask)['address'].partition('@')[0]} {time_of_end(subtask)}"
 
 
 class Step(Content[Data]):
@@ -99,6 +113,8 @@ class Step(Content[Data]):
         """For the kind `text`: some text before it is missing, as when the broker has evicted that."""
         self.anew: bool = event.get("anew", False)
         """For the kind `begin`: the same attempt goes on, and repeats its text without a failed try's."""
+        self.origin: str | None = event.get("origin")
+        """A fork has copied it from the task whose address has these digits. Its `usage` does not count."""
 
     @property
     def n(self) -> int:
@@ -134,6 +150,8 @@ async def step_of(line: Line, address: str, event: Event) -> Step:
             name: line.keys.decrypt_error(failure[name]) for name in ("message", "stack") if failure.get(name)
         }
         return Step(event, Content("json", data=failure | texts))
+    if "origin" in event:  # The encryption of a copy covers the address of the task that has made it.
+        address = f"{event['origin']}@{address.partition('@')[2]}"
     content = line.keys.decrypt(content, step_context(event["from"], full_kind(event), address))
     if content._failure is not None:
         raise content._failure
@@ -280,6 +298,8 @@ class TaskHandle(Generic[Data]):
             fields[name] = value / 1000 if value and name.endswith("_at") else value
         if (suspended := fields["suspended"]) and suspended["until"]:
             fields["suspended"] = suspended | {"until": suspended["until"] / 1000}
+        if original := fields["copy_of"]:
+            fields["copy_of"] = original | {"endedAt": original["endedAt"] / 1000}
         fields.update(budget=parse(Budget, fields["budget"]), usage=parse(TaskUsage, fields["usage"]))
         return TaskRecord(**fields)
 
@@ -325,8 +345,7 @@ class TaskHandle(Generic[Data]):
         return last
 
     async def _checked(self, schema: Schema, result: Step) -> Any:
-        key = f"{self.address.partition('@')[0]} {self._record['endedAt']}"
-        return await self._scope.checked(key, schema, result)
+        return await self._scope.checked(name_of_end(self._record), schema, result)
 
     @on_line
     async def input(self) -> Content:
@@ -454,6 +473,22 @@ class TaskHandle(Generic[Data]):
         self._listen()
 
     @on_line
+    async def fork(self, *, before: int, id: str | None = None) -> TaskHandle[Data]:
+        """Runs the task again from the event `before`, as a new task with the same input and options.
+
+        The fork gets the checkpoints, answers, notes and finished subtasks before that event, and pays only
+        for what follows. This task stays as it is. The same `id` and `before` find the same fork.
+        Raises TASK_ID_TAKEN, TASK_CLEANED_UP or PAYLOAD_GONE.
+        """
+        check.whole("before", before, 1, 2**53 - 1)
+        if self._scope.parent is not None:
+            raise FlowbusError("BAD_OPTION", "A handler cannot fork its subtask. Submit another subtask.")
+        self._check_not_superseded()
+        op = {"op": "step", "task": self.address, "kind": "fork", "before": before}
+        answer = await self._scope.calls.call(op | {"id": generated_id() if id is None else id})
+        return TaskHandle(self._scope, answer["task"], self._on_question, schema=self._schema)
+
+    @on_line
     async def share(
         self,
         *,
@@ -550,10 +585,12 @@ class TaskHandle(Generic[Data]):
             if kind == "answer" and self._pin:
                 newest = await self._scope.calls.call({"op": "read", "task": self.address, "only": ["done"]})
                 self._is_superseded |= newest["task"]["createdAt"] != self._pin["createdAt"]
-            if self._is_superseded:
-                problem = "The id of this task was used again, so it can only be read."
-                raise FlowbusError("UNKNOWN_TASK", problem)
+            self._check_not_superseded()
             self._see((await self._scope.change(self._scope.calls.call(op, content)))["task"])
+
+    def _check_not_superseded(self) -> None:
+        if self._is_superseded:
+            raise FlowbusError("UNKNOWN_TASK", "The id of this task was used again, so it can only be read.")
 
     def _see(self, record: Event) -> None:
         # Answers may overtake each other.
@@ -642,6 +679,10 @@ class BlockingTaskHandle(Blocking[TaskHandle[Data]]):
     def result(self, *, timeout: float | None = None, allow_unread: bool = False) -> Step[Data]:
         """See `flowbus.TaskHandle.result`."""
         return wait(self._inner.result(timeout=timeout, allow_unread=allow_unread))
+
+    def fork(self, *, before: int, id: str | None = None) -> BlockingTaskHandle[Data]:
+        """See `flowbus.TaskHandle.fork`."""
+        return BlockingTaskHandle(wait(self._inner.fork(before=before, id=id)))
 
     def __iter__(self) -> Iterator[Step]:
         steps = aiter(self._inner)

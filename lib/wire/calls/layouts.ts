@@ -20,7 +20,7 @@ interface Codec<T> {
 
 type Layout<Call> = { readonly [Name in keyof Call]?: Codec<Call[Name]> } & { readonly rare: Codec<object> };
 
-const KINDS_OF_CALLS = [...NUMBERED_KINDS, 'wake'] as const;
+const KINDS_OF_CALLS = [...NUMBERED_KINDS, 'wake', 'fork'] as const;
 
 const text: Codec<string> = { pack: (out, value) => out.text(value), unpack: (from) => from.text() };
 /** A text that often repeats. */

@@ -245,6 +245,14 @@ export const RETRY_OPTIONS = {
   budget: on(['retry'], BUDGET),
 };
 
+/** The options of a step of the kind `fork`, in the SDK and over HTTP. */
+export const FORK_OPTIONS = {
+  /** The fork gets the events with a lower number. */
+  before: on(['fork'], required(count(1))),
+  /** The id of the fork. */
+  id: on(['fork'], OWN_OPTIONS.id),
+};
+
 const STEP = {
   task: TASK,
   kind: required(choice(PROPOSED_STEPS)),
@@ -281,6 +289,9 @@ const STEP = {
   usage: on(['usage', 'checkpoint'], CALL_USAGE),
   waits: on(['suspended'], required(WAITS)),
   ...RETRY_OPTIONS,
+  ...FORK_OPTIONS,
+  /** The home of a fork asks for a copy of this subtask, if it has finished by this time. */
+  endedBy: internal(count()),
   /** The number of the question. An answer needs it for any but the task's first. */
   question: on(['answer', 'unanswered'], count(1)),
 };

@@ -12,7 +12,10 @@ export interface JsonBody {
 }
 
 export type JsonStep = JsonBody &
-  Pick<Step, 'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage' | 'gap' | 'anew'> & {
+  Pick<
+    Step,
+    'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage' | 'gap' | 'anew' | 'origin'
+  > & {
     /** The JSON of `data`, as its author wrote it. Only a question has it, unless that is empty or binary. */
     readonly source?: string;
   };

@@ -110,6 +110,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/note', needs: 'token', POST: addStep('note'), cors: true },
   { path: '/v1/tasks/:task/wake', needs: 'token', POST: addStep('wake'), cors: true },
   { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
+  { path: '/v1/tasks/:task/fork', needs: 'token', POST: addStep('fork'), cors: true },
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
   { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
   { path: '/v1/usage', needs: 'token', GET: showUsage, cors: true },

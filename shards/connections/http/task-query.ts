@@ -4,7 +4,7 @@ import { FlowbusError } from '../../../lib/errors.js';
 import { parameterOf, parametersOf, type Row, type Rows } from '../../../lib/wire/calls/kinds.js';
 import { askCallFrom, readCallFrom, stepCallFrom } from '../../../lib/wire/calls/rules.js';
 import type { AskCall, ReadCall, StepCall } from '../../../lib/wire/calls/tasks.js';
-import { OWN_OPTIONS, RETRY_OPTIONS, SHARED_OPTIONS } from '../../../lib/wire/calls/tasks.js';
+import { FORK_OPTIONS, OWN_OPTIONS, RETRY_OPTIONS, SHARED_OPTIONS } from '../../../lib/wire/calls/tasks.js';
 import { Extension, GREATEST_SIZE } from '../../../lib/wire/extensions.js';
 import { Fields } from '../../../lib/wire/fields.js';
 import {
@@ -31,7 +31,7 @@ import {
 } from './query.js';
 
 type Given = Pick<HttpCall, 'req' | 'query'>;
-export type AskerStep = (typeof ASKER_STEPS)[number] | 'wake';
+export type AskerStep = (typeof ASKER_STEPS)[number] | 'wake' | 'fork';
 
 /** The longest `wait` (ms). Nothing is sent meanwhile, so only this limit ends the wait of a dead client. */
 const MAX_WAIT = 3_600_000;
@@ -47,6 +47,7 @@ const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
   note: ['id', 'signature'],
   cancelled: [],
   wake: ['id'],
+  fork: parametersOf(FORK_OPTIONS),
   retry: ['id', ...parametersOf(RETRY_OPTIONS)],
 };
 /** The parameters of a POST. Each may also be given as the header `flowbus-<name>`. */
@@ -166,7 +167,10 @@ export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body
   // The token makes the step safe to repeat, for the client and for this door.
   const token = optionText(req, query, 'id') ?? randomUUID();
   const question = numberIn(optionText(req, query, 'question'));
-  const options = valuesOf({ req, query }, RETRY_OPTIONS);
+  const options =
+    kind === 'fork'
+      ? { id: generatedId(), ...valuesOf({ req, query }, FORK_OPTIONS) }
+      : valuesOf({ req, query }, RETRY_OPTIONS);
   return stepCallFrom(new Parameters({ task: fromPath(rest), kind, token, question, ...options }), body);
 }
 

@@ -11,6 +11,7 @@ import type { TaskIndex } from '../task-index.js';
 import * as admin from './admin.js';
 import * as asker from './asker.js';
 import type { Command, CommandParts } from './command.js';
+import * as forks from './fork.js';
 import * as homes from './homes.js';
 import * as parent from './parent.js';
 import * as readers from './readers.js';
@@ -23,6 +24,7 @@ const COMMANDS = {
   addNote: asker.tellHandler,
   cancel: asker.cancel,
   retry: asker.retry,
+  fork: forks.fork,
 
   // An admin, who also has the asker's commands.
   wake: admin.wake,
@@ -56,6 +58,7 @@ const COMMANDS = {
   wakeParent: homes.wakeParent,
   watchSubtask: homes.watchSubtask,
   resumeSubtask: homes.resumeSubtask,
+  copySubtask: forks.copySubtask,
 
   // Anybody who may see the task.
   read: readers.read,
@@ -69,6 +72,7 @@ const OF_STEP: Readonly<Record<StepCall['kind'], CommandName>> = {
   note: 'addNote',
   cancelled: 'cancel',
   retry: 'retry',
+  fork: 'fork',
   wake: 'wake',
   begin: 'begin',
   progress: 'reportProgress',
@@ -89,7 +93,7 @@ export function commandOf({ caller, call }: TaskQuery): CommandName {
     return call.onCancel ? 'registerCleanUp' : 'submitSubtask';
   }
   if (call.parent !== undefined) return 'passToSubtask';
-  if (call.call === 'step') return OF_STEP[call.kind];
+  if (call.call === 'step') return call.endedBy === undefined ? OF_STEP[call.kind] : 'copySubtask';
   if (caller.charge) return 'chargeAccount';
   if (caller.news) return 'wakeParent';
   if (caller.awaits) return 'watchSubtask';

@@ -63,6 +63,7 @@ const HTTP: Record<string, Allowed | readonly [Allowed, string]> = {
   'POST /v1/tasks/:task/wake': ADMIN,
   'POST /v1/tasks/:task/cancel': ADMIN,
   'POST /v1/tasks/:task/retry': ADMIN,
+  'POST /v1/tasks/:task/fork': [ADMIN, '?before=1'],
   'GET /v1/tasks/:task': READERS,
   'DELETE /v1/tasks/:task': [ADMIN, '?dryRun=true'],
   // Without an admin right, both have only what is the caller's own.

@@ -1,6 +1,7 @@
 /** The subtasks and clean-ups of a durable handler, as a replay meets them. */
+import { nameOfEnd, timeOfEnd } from '../../../wire/fork.js';
 import { isStopped } from '../../../wire/stops.js';
-import { ADDRESS_DIGITS, canRunAgain, hasEnded, type TaskRecord } from '../../../wire/task.js';
+import { canRunAgain, hasEnded, type TaskRecord } from '../../../wire/task.js';
 import { type ChildKind, effectOfChild, keyOfChild } from './actions.js';
 import type { Host } from './host.js';
 import type { OpenWait } from './idleness.js';
@@ -88,7 +89,7 @@ export class Children {
     // The parent stores no failure of a subtask, so that has the place of the last action before it.
     const n = replay.actions
       .values()
-      .reduce((n, one) => (one.at < record.endedAt! ? Math.max(n, one.n) : n), child.n);
+      .reduce((n, one) => (one.at < timeOfEnd(record)! ? Math.max(n, one.n) : n), child.n);
     failures.moveRuns(child.n, n);
     if (failures.dependentOf(n) === undefined) return undefined;
     return { record, stands: () => idleness.work(() => failures.throwsAgain({ n })) };
@@ -100,8 +101,7 @@ export class Children {
     const value = await run.idleness.wait(wait, hasEnded(child.state) ? run.fetching(result) : result);
     const began = run.replay.children.subtask.get(child.id);
     if (child.state === 'failed' && began !== undefined) run.failures.rethrew(began);
-    // A subtask that is run again ends a second time.
-    await run.ended(wait, `${child.address.slice(0, ADDRESS_DIGITS)} ${child.endedAt}`, child.endedAt ?? 0);
+    await run.ended(wait, nameOfEnd(child), timeOfEnd(child) ?? 0);
     return value;
   }
 

@@ -5,6 +5,7 @@ import { Dialog, Loaded, Note } from '../parts.js';
 import { readStep } from '../tasks.js';
 import { HiddenPayload } from '../tokens.js';
 import { ModelCall } from './model-call.js';
+import { RunAgainFrom } from './task-fork.js';
 import { type ChosenStep, Detail } from './task-timeline.js';
 
 export function StepDialog({ address, n, title, onClose }: ChosenStep & { onClose(): void }) {
@@ -23,6 +24,9 @@ export function StepDialog({ address, n, title, onClose }: ChosenStep & { onClos
               ) : (
                 step.usage && <ModelCall address={address} step={step} />
               )}
+              <div class="tools">
+                <RunAgainFrom task={task} before={n} />
+              </div>
             </>
           )
         }

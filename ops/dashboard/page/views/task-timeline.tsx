@@ -20,6 +20,7 @@ import {
   isUnanswered,
   type StepKind,
   type TaskFailure,
+  type TaskRecord,
   type Wait,
 } from '../../../../lib/wire/task.js';
 import { Badge, Note, Opener, Panel, type Tone } from '../parts.js';
@@ -27,6 +28,7 @@ import { type JsonStep, MAX_TEXT, textOf } from '../task-story.js';
 import type { FollowedTask } from '../tasks.js';
 import { ENCRYPTED, showClock } from '../text.js';
 import { QuestionText } from './question.js';
+import { RunAgainFrom } from './task-fork.js';
 
 /** UTF-16 units of a payload in the timeline. */
 const PREVIEW = 2000;
@@ -40,11 +42,19 @@ const TONES: { readonly [Kind in StepKind]?: Tone } = {
   done: 'good',
 };
 
+/** A fork before one of these has a result or an answer to make anew. */
+const CUTS: readonly StepKind[] = ['checkpoint', 'child', 'question', 'note'];
+
 export interface ChosenStep {
   /** The address of its task. */
   readonly address: string;
   readonly n: number;
   readonly title: string;
+}
+
+/** A fork stores its cut as the end of the copied attempt. */
+function isCut({ n, origin }: JsonStep, { forkOf }: TaskRecord): boolean {
+  return origin !== undefined && n === forkOf?.before;
 }
 
 function markOf(step: JsonStep): string {
@@ -140,12 +150,20 @@ export function Timeline({
           .filter((step) => !isBookkeeping(step))
           .map((step) => (
             <li key={step.n}>
-              <time>+{showDuration(Math.max(0, step.at - task.createdAt))}</time>
+              <time>
+                {step.origin && !isCut(step, task)
+                  ? 'copied'
+                  : `+${showDuration(Math.max(0, step.at - task.createdAt))}`}
+              </time>
               <div>
                 <p>
-                  <Badge tone={step.checkpoint?.threw ? 'bad' : (TONES[step.kind] ?? 'plain')}>
-                    {markOf(step)}
-                  </Badge>{' '}
+                  {isCut(step, task) ? (
+                    <Badge tone="plain">forked</Badge>
+                  ) : (
+                    <Badge tone={step.checkpoint?.threw ? 'bad' : (TONES[step.kind] ?? 'plain')}>
+                      {markOf(step)}
+                    </Badge>
+                  )}{' '}
                   {step.checkpoint && !step.usage && !isCleanUp(step) && (
                     <strong>
                       <bdi>{showCheckpoint(step.checkpoint, step.from)}</bdi>{' '}
@@ -166,8 +184,9 @@ export function Timeline({
                     onOpen={() => onStep({ address: task.address, n: step.n, title: 'Question' })}
                   />
                 ) : (
-                  <Detail step={step} isHidden={hidden === true} />
+                  <Detail step={step} isHidden={hidden === true || isCut(step, task)} />
                 )}
+                {CUTS.includes(step.kind) && <RunAgainFrom task={task} before={step.n} />}
               </div>
             </li>
           ))}

@@ -101,6 +101,12 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     Limit: showTenantLimit(task),
     Order: task.replace?.order ?? null,
     'Replaced by': task.replacedBy ? <Parent address={task.replacedBy} /> : null,
+    'Fork of': task.forkOf ? (
+      <>
+        <Parent address={task.forkOf.address} /> before event {task.forkOf.before}
+      </>
+    ) : null,
+    'Copy of': task.copyOf ? <Parent address={task.copyOf.address} /> : null,
     Worker: task.worker && (
       <a href={linkTo('tasks', { worker: task.worker, subtasks: 'true' })}>{task.worker}</a>
     ),

@@ -15,6 +15,8 @@ describe('the command of a call', () => {
     ['passToSubtask', { call: 'read', take: true, parent }],
     ['cancel', { call: 'step', kind: 'cancelled' }],
     ['wake', { call: 'step', kind: 'wake' }],
+    ['fork', { call: 'step', kind: 'fork', before: 1 }],
+    ['copySubtask', { call: 'step', kind: 'fork', endedBy: 1 }, ofParent],
     ['complete', { call: 'step', kind: 'done' }],
     ['read', { call: 'read', wait: 1000, follow: true }],
     ['read', { call: 'read', take: true }],
