@@ -50,7 +50,7 @@ describe('DataDirLock', () => {
   it('writes the format again when a loss of power has left zeros in its file', () => {
     write('format', '\0'.repeat(256));
     new DataDirLock(dir).release();
-    assert.equal(read('format').trim(), '5');
+    assert.equal(read('format').trim(), '6');
   });
 
   it('respects a broker that has no kernel lock, and is named in the file `lock`', () => {
@@ -90,17 +90,17 @@ describe('DataDirLock', () => {
   });
 
   it('marks a directory of an earlier format, or without one, and refuses a newer one', () => {
-    for (const format of ['', '1', '2', '3', '4', '5']) {
+    for (const format of ['', '1', '2', '3', '4', '5', '6']) {
       write('format', `${format}\n`);
       new DataDirLock(dir).release();
-      assert.equal(read('format').trim(), '5');
+      assert.equal(read('format').trim(), '6');
     }
-    write('format', '6\n');
+    write('format', '7\n');
     assert.throws(() => new DataDirLock(dir), {
       code: 'DATA_DIR_TOO_NEW',
-      message: /has format 6, and .* reads the formats 1 to 5/,
+      message: /has format 7, and .* reads the formats 1 to 6/,
     });
-    assert.equal(read('format'), '6\n');
+    assert.equal(read('format'), '7\n');
     write('format', '1\n');
     new DataDirLock(dir).release();
   });
