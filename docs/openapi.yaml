@@ -413,6 +413,10 @@ paths:
           in: query
           description: Makes a durable handler run all failed steps again, even if it has caught their errors and acted.
           schema: { type: boolean, default: false }
+        - name: elsewhere
+          in: query
+          description: Lets any host take a sticky task whose own host has no worker.
+          schema: { type: boolean, default: false }
         - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
         - $ref: '#/components/parameters/budgetTasks'
@@ -2449,6 +2453,15 @@ components:
         tenant: { type: string, description: "Its own tenant, or else its parent's." }
         tenantConcurrency: { type: integer, description: The limit with which it was submitted or which it has inherited. }
         declaredAt: { $ref: '#/components/schemas/Time', description: "For a schedule's run with that limit, when the schedule was declared." }
+        sticky:
+          type: object
+          description: Absent unless a sticky worker has begun it, or a task above it.
+          required: [host, wait, since]
+          properties:
+            host: { type: string, description: 'The name of the host, or `agent:` and an agentId.' }
+            wait: { type: integer, description: The task stops when its host has had no worker for this many milliseconds. }
+            since: { $ref: '#/components/schemas/Time', description: 'When the task, its tree or its conversation first began there.' }
+            status: { enum: [inherited, left], description: "Absent once it has begun there. `inherited` marks its parent's host, and `left` one from which a retry has freed it." }
         replace:
           type: object
           description: Absent unless it was submitted with `replace`.
@@ -2496,7 +2509,7 @@ components:
       properties:
         reason: { $ref: '#/components/schemas/WaitReason' }
         until: { $ref: '#/components/schemas/Time', description: 'When the wait ends, if that is known.' }
-        name: { type: string, description: 'The key, the quota, the budget, the tenant, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
+        name: { type: string, description: 'The key, the quota, the budget, the tenant, the host, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
         stopped: { type: string, description: 'The address of the task that holds the key, if that task has stopped and waits for a retry.' }
     WaitReason:
       type: string
@@ -2511,7 +2524,8 @@ components:
         - `budget`: an LLM call waits for its named budget. Its state is `working`.
         - `room`: its mailbox or node is full, so begun tasks must end first. If it is `working`, a step or a subtask waits.
         - `tenant`: its tenant runs as many tasks as `tenantConcurrency` allows. If it is `working`, its handler waits to go on.
-      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota, budget, room, tenant]
+        - `host`: it must run on one host. With `until`, that host has no worker, and the task stops then.
+      enum: [no-worker, busy, key, delay, backoff, breaker, pause, quota, budget, room, tenant, host]
     Suspension:
       type: object
       description: Present while a durable task waits without occupying a worker.
@@ -3559,7 +3573,7 @@ components:
           type: array
           items: { $ref: '#/components/schemas/Waiting' }
           description: >-
-            The reasons to wait that mean trouble, which are `no-worker`, `breaker`, `backoff`, `pause`, `quota` and `room`.
+            The reasons to wait that mean trouble, which are `no-worker`, `breaker`, `backoff`, `pause`, `quota`, `room` and `host`.
         failing:
           type: [object, 'null']
           description: Null unless at least three, and half, of the last 20 tasks within 15 minutes have failed.

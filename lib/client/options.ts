@@ -11,6 +11,7 @@ import {
   MAX_TOKEN,
 } from '../wire/control.js';
 import { DEFAULT_MAX_PAYLOAD, LANE_NORMAL, type Priority } from '../wire/frame.js';
+import { HOST_RULE, isMachine } from '../wire/sticky.js';
 import { utf8Size } from '../wire/text.js';
 import { badOption, checkAgentId, checkInteger, checkNames, laneOf } from './checks.js';
 import type { EncryptionKey } from './encryption/keys.js';
@@ -50,6 +51,8 @@ export interface ConnectOptions {
    * instead, also at a reconnect. Default true.
    */
   replace?: boolean | undefined;
+  /** Where this agent runs, for `work()` with `sticky`. Agents with one host share its tasks. Default: the machine's name. */
+  host?: string | undefined;
   /** The kind of agent, as shown in the directory. It follows the rules for `agentId`. Default `agent`. */
   agentType?: string | undefined;
   /**
@@ -147,6 +150,7 @@ export interface Settings {
   /** False if the SDK or the token has given the agent its name. */
   readonly hasChosenName: boolean;
   readonly replace: boolean;
+  readonly host: string | undefined;
   readonly agentType: string;
   readonly capabilities: string[];
   /** JSON text. */
@@ -174,6 +178,7 @@ const NAMES: readonly (keyof ConnectOptions)[] = [
   'agentId',
   'owner',
   'replace',
+  'host',
   'agentType',
   'capabilities',
   'metadata',
@@ -299,6 +304,8 @@ export function checkOptions(options: ConnectOptions): Settings {
   const { minDelay, maxDelay, attempts } = checkReconnect(options.reconnect);
   const { replace = true } = options;
   if (typeof replace !== 'boolean') throw badOption('replace', replace, 'true or false');
+  const { host } = options;
+  if (host !== undefined && !isMachine(host)) throw badOption('host', host, HOST_RULE);
   const plainHosts = checkPlainHosts(options.learnAddresses ?? true);
   const maxInFlight = checkInteger('maxInFlight', options.maxInFlight ?? 1024, 1, 1_000_000);
   return {
@@ -306,6 +313,7 @@ export function checkOptions(options: ConnectOptions): Settings {
     owner: options.owner === undefined ? undefined : checkAgentId('owner', options.owner),
     hasChosenName: options.agentId !== undefined && !isGeneratedName(options.agentId),
     replace,
+    host,
     agentType: checkAgentId('agentType', options.agentType ?? DEFAULT_AGENT_TYPE),
     capabilities: checkCapabilities(options.capabilities ?? []),
     metadata: checkMetadata(options.metadata ?? {}),

@@ -4,7 +4,7 @@
  */
 
 import { isWorthRepeating, sleep } from '../repeating.js';
-import { isStopped } from '../wire/stops.js';
+import { isStopped, STOP_CODES } from '../wire/stops.js';
 import {
   callsForCleanUps,
   canRunAgain,
@@ -54,7 +54,8 @@ export function statesFor(action: BulkAction, chosen?: string, error = ''): Task
   const possible = TASK_STATES.filter((state) =>
     action === 'retry'
       ? canRunAgain(state)
-      : !hasEnded(state) || (state === 'failed' && /REPLAY_DIVERGED/i.test(error)),
+      : !hasEnded(state) ||
+        (state === 'failed' && STOP_CODES.some((code) => error.toUpperCase().includes(code))),
   );
   return chosen ? possible.filter((state) => chosen.split(',').includes(state)) : possible;
 }
@@ -105,7 +106,7 @@ export async function planBulk(
     if (state) yield* pagesOf(api, { ...filter, state });
     // A cancel that left the stopped tasks of a tree would let a later retry revive them.
     if (action === 'cancel' && !filter.state && !filter.error)
-      yield* pagesOf(api, { ...filter, state: 'failed', error: 'REPLAY_DIVERGED' });
+      for (const error of STOP_CODES) yield* pagesOf(api, { ...filter, state: 'failed', error });
   }
   for await (const page of pages()) {
     for (const task of page.tasks)

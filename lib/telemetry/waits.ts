@@ -49,7 +49,16 @@ export function showReason({ reason, until, name, stopped }: Waiting, now: numbe
     room:
       name === undefined ? 'a step or a subtask waits for room, until other tasks end' : showShortage(name),
     tenant: `${name === undefined ? 'its asker' : `the tenant ${name}`} runs as many tasks as tenantConcurrency allows`,
+    host:
+      until === undefined
+        ? `waits for a worker on the host ${name}`
+        : `its host ${name} has no worker${left(', and the task stops in')}`,
   }[reason];
+}
+
+/** Null unless the task has begun on a sticky worker, and stays there. */
+export function showHost({ sticky }: TaskRecord): string | null {
+  return sticky === undefined || sticky.status !== undefined ? null : sticky.host;
 }
 
 /** Null if the task has no `tenantConcurrency`. */

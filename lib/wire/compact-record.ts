@@ -64,7 +64,7 @@ export function unpackRecord(from: Unpacker): TaskRecord {
  */
 export function packProgress(out: Packer, task: TaskRecord): void {
   const { createdAt, error, suspended, usage, waiting, unreadNotes, after, afterCreatedAt } = task;
-  const { owner, tenantConcurrency, declaredAt, replace, replacedBy, forkOf, copyOf } = task;
+  const { owner, tenantConcurrency, declaredAt, replace, replacedBy, forkOf, copyOf, sticky } = task;
   out.number(createdAt);
   out.text(task.asker);
   out.text(task.parent);
@@ -79,9 +79,9 @@ export function packProgress(out: Packer, task: TaskRecord): void {
   out.time(task.endedAt, createdAt);
   const hasOptions =
     after !== undefined ||
-    (owner ?? tenantConcurrency ?? replace ?? replacedBy ?? forkOf ?? copyOf) !== undefined;
+    (owner ?? tenantConcurrency ?? replace ?? replacedBy ?? forkOf ?? copyOf ?? sticky) !== undefined;
   const options = hasOptions
-    ? { owner, after, afterCreatedAt, tenantConcurrency, declaredAt, replace, replacedBy, forkOf, copyOf }
+    ? { owner, after, afterCreatedAt, tenantConcurrency, declaredAt, replace, replacedBy, forkOf, copyOf, sticky }
     : undefined;
   const hasRare = (error ?? suspended ?? usage ?? waiting ?? unreadNotes ?? options) !== undefined;
   out.json(hasRare ? { error, suspended, usage, waiting, unreadNotes, ...options } : undefined);

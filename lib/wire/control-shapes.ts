@@ -183,7 +183,7 @@ function breakerSettings(f: Fields | null): BreakerSettings | null {
   };
 }
 
-function consume(f: Fields): Consume {
+export function consumeFrom(f: Fields): Consume {
   return {
     mailbox: f.oneOf('mailbox', MAILBOX_KINDS),
     group: f.textOrNull('group', 1, MAX_AGENT_ID),
@@ -248,7 +248,7 @@ const SHAPES: { readonly [K in ControlKind]: (f: Fields) => ControlPayloads[K] }
   error,
   goaway,
   gap,
-  consume,
+  consume: consumeFrom,
   consuming,
   breaker,
   pressure,

@@ -4,6 +4,7 @@
  */
 import type { MAILBOX_KINDS } from '../mailbox.js';
 import type { Encoding } from './frame.js';
+import type { StickyRequest } from './sticky.js';
 
 /** Size limits are in bytes, unless a comment says otherwise. */
 export const MAX_AGENT_ID = 64;
@@ -212,6 +213,8 @@ export interface Consume {
   begins?: boolean;
   /** In place of `begins` for a durable handler. The flag `retain` says this. */
   beginsDurable?: boolean;
+  /** Its tasks stay on its host. The request then travels as JSON, in the frame `consumeSticky`. */
+  sticky?: StickyRequest;
 }
 
 export interface Consuming {

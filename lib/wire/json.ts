@@ -57,6 +57,7 @@ import { MAX_RETRY_CAP, type Retry, retryFrom } from './retry.js';
 import { SERVICE_NAMES, type ServiceName, type ServiceResult } from './service.js';
 import { SIGNATURE_SIZE } from './signature.js';
 import { MAX_ADDRESS } from './stand-in.js';
+import { stickyRequestFrom } from './sticky.js';
 import type { Body, Step, StepKind, TaskPage, TaskRecord } from './task.js';
 import { fromBase64, readUtf8, toBase64, utf8 } from './text.js';
 
@@ -521,6 +522,7 @@ function consumeOf(f: Fields): Consume | null {
     ...mailboxLimits(f),
     ...(f.boolean('begins', false) && { begins: true }),
     ...(f.boolean('beginsDurable', false) && { beginsDurable: true }),
+    ...stickyRequestFrom(f),
   };
 }
 

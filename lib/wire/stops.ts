@@ -1,12 +1,14 @@
 /**
- * A *stop* is a failure with REPLAY_DIVERGED. It undoes nothing: the task waits for a retry or a cancel. Only its
- * message marks it. Browsers load this file.
+ * A *stop* is a failure with REPLAY_DIVERGED or HOST_GONE. It undoes nothing: the task waits for a retry or a cancel.
+ * Only its message marks it. Browsers load this file.
  */
 import type { TaskFailure, TaskRecord } from './task.js';
 
+export const STOP_CODES = ['REPLAY_DIVERGED', 'HOST_GONE'] as const;
 export const STOP_PREFIX = 'REPLAY_DIVERGED: ';
+export const HOST_GONE_PREFIX = 'HOST_GONE: ';
 /** In the stops that Python has stored under 0.3.0, the class of the error comes first. */
-const STOP = /^(flowbus\.[\w.]+: )?REPLAY_DIVERGED: /;
+const STOP = /^(flowbus\.[\w.]+: )?(REPLAY_DIVERGED|HOST_GONE): /;
 const WITH_SUBTASK = `${STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show `;
 
 export function isStop(failure: TaskFailure | null): boolean {

@@ -5,15 +5,15 @@ import { FlowbusError } from '../../lib/errors.js';
 import { agentIdProblem } from '../../lib/topics/topic.js';
 import type { AttachOptions } from '../doors/attach/worker.js';
 import { EXIT_HELP, type Exit } from './exit.js';
-import { allowPlainOption, parseCapability, parseCount, parseWait } from './options.js';
+import { allowPlainOption, hostWaitOption, parseCapability, parseCount, parseWait } from './options.js';
 import type { Output } from './output.js';
 import { TOOL_KINDS } from './tool-kinds.js';
 
 const EXAMPLES = `
 The program must speak the Agent Client Protocol on its standard input and output. It works in this folder, and
 whoever may submit tasks can read the folder through it. Each task is one turn, whose text is streamed.
-The result is { text, worker, refused }. Tasks of one asker and conversation share a session: address the next
-one to the agentId in "worker". Without a token or --agent-id, that is <capability>-<name of the folder>.
+The result is { text, worker, refused }. Tasks of one asker and conversation share a session, and stay with the
+agentId in "worker". Without a token or --agent-id, that is <capability>-<name of the folder>.
 
 A request for permission is refused, unless --allow names its kind. With --ask, that agent gets the request as a
 task, and only the result "yes" within five minutes allows it. The kinds are:
@@ -74,6 +74,7 @@ export function addAttach(program: Command, output: Output, done: (exit: Exit) =
       parseCount,
     )
     .option('--timeout <duration>', 'how long a task may take, up to 24h (default: 1h)', parseWait)
+    .addOption(hostWaitOption('this worker has been away'))
     .option('--description <text>', 'what the agent does, for the directory')
     .addOption(allowPlainOption())
     .addOption(

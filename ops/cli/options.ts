@@ -7,6 +7,7 @@ import { certificatesIn } from '../../lib/security/pem.js';
 import { bareToken, subjectIn } from '../../lib/security/token-text.js';
 import { capabilityProblem } from '../../lib/topics/topic.js';
 import { LANES, type Priority } from '../../lib/wire/frame.js';
+import { MAX_HOST_WAIT, MIN_HOST_WAIT } from '../../lib/wire/sticky.js';
 import { MAX_DEADLINE, MAX_SLEEP } from '../../lib/wire/task.js';
 import { textOfFile } from '../../lib/wire/text.js';
 import { ENCODINGS, type EncodingChoice } from './input.js';
@@ -257,6 +258,13 @@ export function compressOption(what: string): Option {
 
 export function allowPlainOption(): Option {
   return new Option('--allow-plain', 'with --encryption-key-file, also run tasks that are not encrypted');
+}
+
+export function hostWaitOption(absence: string): Option {
+  const about = `a begun task stops when ${absence} for this long (default: 10min)`;
+  return new Option('--host-wait <duration>', about).argParser((value) =>
+    parseBetween(value, MIN_HOST_WAIT, MAX_HOST_WAIT, 'from 100ms to 30d, such as 90s or 12h'),
+  );
 }
 
 /** Adds the options that every outgoing message has. */

@@ -62,7 +62,7 @@ export async function changeAll(action: BulkAction, options: BulkOptions, output
   if (dryRun || targets.length === 0) return exit;
   if (!yes && !(await confirm(`${action} ${counted(targets.length, 'task')}`, output)))
     return Exit.interrupted;
-  const result = await runBulk(api, plan, Object.fromEntries(queryOf(options, ['failedSteps'])));
+  const result = await runBulk(api, plan, Object.fromEntries(queryOf(options, ['failedSteps', 'elsewhere'])));
   output.line(
     json ? JSON.stringify({ event: 'changed', ...result }) : escapeControl(showResult(action, result)),
   );

@@ -4,7 +4,7 @@ import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/enc
 import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
 import { RunReader } from '../../lib/telemetry/run-reader.js';
 import { showBudget, showUsage } from '../../lib/telemetry/tokens.js';
-import { showSuspension, showTenantLimit, showWaiting } from '../../lib/telemetry/waits.js';
+import { showHost, showSuspension, showTenantLimit, showWaiting } from '../../lib/telemetry/waits.js';
 import { sealedAddressOf } from '../../lib/wire/fork.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
 import { showLabels } from '../../lib/wire/labels.js';
@@ -164,6 +164,7 @@ function fieldsOf(task: TaskRecord): string[][] {
     asker,
     tenant,
     limit: showTenantLimit(task),
+    host: showHost(task),
     order: task.replace?.order ?? null,
     'replaced by': task.replacedBy ?? null,
     'fork of': task.forkOf ? `${task.forkOf.address}, before event ${task.forkOf.before}` : null,

@@ -61,7 +61,8 @@ export class TaskWorker {
       }
     };
     // The agentId comes first, because the first result may already send an asker there.
-    if (direct) await agent.work(counting, { ...options, description: undefined, input: undefined });
+    const { description, input, sticky, hostWait, ...ownOptions } = options;
+    if (direct) await agent.work(counting, ownOptions);
     await agent.work(capability, counting, options);
     const { agentId } = agent;
     this.note('working', { capability, agentId }, `working on ${capability} as ${agentId}`);

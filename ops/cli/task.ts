@@ -149,7 +149,7 @@ async function change(
           context,
         )
       : undefined;
-  const query = queryOf(options, ['question', 'fresh', 'failedSteps', ...BUDGET_OPTIONS]);
+  const query = queryOf(options, ['question', 'fresh', 'failedSteps', 'elsewhere', ...BUDGET_OPTIONS]);
   // The request may go to a second broker of --url. The id makes that a repeat.
   if (deed !== 'cancel') query.set('id', randomUUID());
   const { task } = await client.ask<Answer>('POST', pathOf(name, `/${deed}`), query, payload);
@@ -274,6 +274,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
           '--failed-steps',
           'run all failed steps again, even if the handler has caught their errors and acted',
         )
+        .option('--elsewhere', 'let another host take a sticky task whose host has no worker')
         .addOption(budgetOption('tokens'))
         .addOption(budgetOption('tasks'));
     if (deed === 'answer')

@@ -7,7 +7,7 @@ import type { RunningTask } from '../../lib/client/tasks/running-task.js';
 import type { Tuned } from '../../lib/client/tasks/tuner.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { textOfFile } from '../../lib/wire/text.js';
-import { withAgent } from './client.js';
+import { connectAgent, withAgent } from './client.js';
 import { checkCommand, type ShellCommand, shellCommand, whyBroken } from './command-check.js';
 import { type Ended, Executions, REJECTED } from './execution.js';
 import { EXIT_HELP, Exit } from './exit.js';
@@ -17,6 +17,7 @@ import {
   type ClientOptions,
   compressOption,
   encodingOption,
+  hostWaitOption,
   parseCapability,
   parseWait,
 } from './options.js';
@@ -30,6 +31,9 @@ interface WorkOptions extends ClientOptions {
   readonly direct?: boolean;
   readonly concurrency?: number | { min: number; max: number };
   readonly timeout?: number;
+  readonly sticky?: boolean;
+  readonly host?: string;
+  readonly hostWait?: number;
   readonly later: number;
   readonly description?: string;
   readonly input?: string;
@@ -87,7 +91,8 @@ class ShellWorker {
 
   /** Serves tasks until the command cannot run any more. */
   serve(agent: Agent, capability: string, input: object | undefined): Promise<never> {
-    const { direct, concurrency, timeout, description, compress, allowPlain } = this.#options;
+    const { direct, concurrency, timeout, description, compress, allowPlain, sticky, hostWait } =
+      this.#options;
     const onTuned = (change: Tuned): void =>
       this.#worker.note(
         'tuned',
@@ -104,6 +109,8 @@ class ShellWorker {
       input,
       compress,
       allowPlain,
+      sticky,
+      hostWait,
     };
     return this.#worker.serve(agent, service, (task) => this.#take(task, agent.maxMessage));
   }
@@ -204,6 +211,7 @@ function work(capability: string, options: WorkOptions, output: Output): Promise
   const worker = new ShellWorker(options, output);
   const ended = withAgent(options, output, {
     reconnect: true,
+    connect: (settings) => connectAgent(options, { ...settings, host: options.host }),
     interrupted: (agent) => worker.drain(agent).then(() => Exit.ok),
     killed: () => worker.kill(),
     run: (agent) => worker.serve(agent, capability, input),
@@ -231,6 +239,13 @@ export function addWork(program: Command, output: Output, done: (exit: Exit) => 
         .argParser(parseWait)
         .default(DEFAULT_LATER, '10s'),
     )
+    .option('--sticky', 'keep each task, its subtasks and its conversation on this host')
+    .addOption(
+      new Option('--host <name>', "the host for --sticky (default: the machine's name)").implies({
+        sticky: true,
+      }),
+    )
+    .addOption(hostWaitOption('its host has had no worker'))
     .option('--description <text>', 'what the command does, for the directory')
     .option('--input <file>', 'a JSON Schema of the payload, for the directory')
     .addOption(encodingOption())

@@ -30,6 +30,7 @@ const SEARCH_TIME = 1000;
 const STATES: { readonly [State in EntryState]?: JobState } = {
   [EntryState.ready]: 'waiting',
   [EntryState.setAside]: 'waiting',
+  [EntryState.forHost]: 'waiting',
   [EntryState.parked]: 'blocked',
   [EntryState.delayed]: 'delayed',
   [EntryState.resting]: 'resting',

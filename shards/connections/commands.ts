@@ -16,6 +16,7 @@ import {
 import type { Consume, Hello, WhenSlow } from '../../lib/wire/control.js';
 import type { Filter, Found, ListedAgent, Search } from '../../lib/wire/directory-frames.js';
 import { type JsonAgentRecord, jsonRecord } from '../../lib/wire/json.js';
+import { AGENT_HOST } from '../../lib/wire/sticky.js';
 import type { Opened } from '../agents/sessions.js';
 import { type ConsumeSpec, nameOf } from '../control/consume-spec.js';
 import type { AgentRecord } from '../directory.js';
@@ -25,6 +26,7 @@ import { Session } from '../routing/session.js';
 import { ageOf } from './agent-ages.js';
 import type { ConnectionContext } from './context.js';
 import { shardOfSession } from './sockets.js';
+import { admitSticky } from './sticky-workers.js';
 
 /** Checks an untrusted pattern. Throws BAD_PATTERN or FORBIDDEN_TOPIC. */
 function checkPattern(pattern: string): void {
@@ -228,8 +230,12 @@ export function quoted(text: string): string {
 
 /** Checks a request to consume, and names its mailbox. Throws BAD_CONTROL, BAD_PATTERN or FORBIDDEN_TOPIC. */
 export function specOf(agent: AgentRecord, request: Consume): ConsumeSpec {
-  const { mailbox: kind, group, pattern, capability, ...limits } = request;
+  const { mailbox: kind, group, pattern, capability, sticky, ...options } = request;
   const consumer = agent.agentId;
+  const limits = {
+    ...options,
+    ...(sticky && { sticky: { ...sticky, host: sticky.host ?? AGENT_HOST + consumer } }),
+  };
   if (kind === 'agent') {
     if (group !== null || pattern !== null || capability !== null)
       throw new FlowbusError('BAD_CONTROL', "An agent's own mailbox has no group, pattern or capability.");
@@ -259,6 +265,17 @@ export function specOf(agent: AgentRecord, request: Consume): ConsumeSpec {
 /** Makes the session a consumer, see `Consuming.consume`. Throws like `specOf`, or FORBIDDEN for a group. */
 export function consume(context: ConnectionContext, session: Session, request: Consume): Promise<number> {
   const spec = specOf(session.agent, request);
+  const isAdmitted = (): boolean =>
+    session.jobs.consumes?.values().some((one) => one.name === nameOf(spec) && one.spec.sticky) === true;
+  if (spec.sticky === undefined || isAdmitted()) return attach(context, session, spec);
+  const attached = admitSticky(context, session, spec).then(() => {
+    context.exchange.tick();
+    return attach(context, session, spec);
+  });
+  return session.stayUntil(attached);
+}
+
+function attach(context: ConnectionContext, session: Session, spec: ConsumeSpec): Promise<number> {
   const rights = session.access?.rights;
   if (rights !== undefined && spec.kind === 'group') {
     const refusal = rights.groupRefusal(spec.name);

@@ -1,6 +1,7 @@
 /** A call on its way to the home of a task. */
 import { FlowbusError } from '../../lib/errors.js';
 import type { TaskCall } from '../../lib/wire/calls/tasks.js';
+import type { Sticky } from '../../lib/wire/sticky.js';
 import type { PiecesCall, TaskAnswer } from '../../lib/wire/task.js';
 import type { ByModel } from '../../lib/wire/usage.js';
 
@@ -55,8 +56,11 @@ export interface Caller {
   readonly resumes?: true | undefined;
   /** How many of the parent's latest retries in a row have only ended a stop. */
   readonly resumptions?: number | undefined;
-  /** The parent's latest retry has this option, so a subtask that runs again with it gets the option too. */
+  /** The parent's latest retry has these options, so a subtask that runs again with it gets them too. */
   readonly failedSteps?: true | undefined;
+  readonly elsewhere?: true | undefined;
+  /** The host that the subtask inherits. */
+  readonly sticky?: Sticky | undefined;
   /** The parent cancels because its deadline has passed. */
   readonly isLate?: true | undefined;
   /** The parent cancels because it has failed with this message of a budget. A subtask at work refuses that. */

@@ -9,7 +9,7 @@ import type { Consumer } from './consumer.js';
 import type { MailboxEntry } from './mailbox-entry.js';
 
 /** `least-in-flight` compares at most this many consumers, so a large group does not slow each message. */
-const COMPARED = 16;
+export const COMPARED = 16;
 
 export class Balancer {
   readonly consumers: Consumer[] = [];

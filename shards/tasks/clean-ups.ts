@@ -11,6 +11,7 @@ import type { FinishedTasks } from './finished.js';
 import { answerOf, type Forward, repeat, SMALL_ROOM } from './forward.js';
 import { untilSafe } from './safe-wait.js';
 import type { KeptStep } from './steps.js';
+import { hostBelow } from './sticky.js';
 import type { Task } from './task.js';
 import type { TaskIndex } from './task-index.js';
 
@@ -74,7 +75,7 @@ export class CleanUps {
     const { address, depth, createdAt } = task.record;
     // Without a `round`, no repeat runs a failed clean-up again.
     const parent = { address, depth, createdAt, lineage: { ...lineageBelow(task), hasBudget: undefined } };
-    const caller = { name: asker, parent, cleanUp };
+    const caller = { name: asker, parent, cleanUp, sticky: hostBelow(task) };
     try {
       await answerOf(this.#forward, { mailbox: call.to, caller, call, room: SMALL_ROOM });
       return true;

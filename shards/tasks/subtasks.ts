@@ -10,6 +10,7 @@ import type { FinishedTasks } from './finished.js';
 import { answerOf, type Forward, repeat, SMALL_ROOM } from './forward.js';
 import { canRunAgain, hasFailedBy } from './life.js';
 import { jsonOf } from './messages.js';
+import { hostBelow } from './sticky.js';
 import { retriesOf } from './stops.js';
 import type { Task } from './task.js';
 
@@ -45,7 +46,14 @@ export class Subtasks {
    * One try will do: a home that restarts keeps all subtasks, and the parent's replay resumes a stopped one too.
    */
   keepAll(parent: Task, resumes = retriesOf(parent).resumptions !== undefined): Promise<void> {
-    const caller = { ...callerFor(parent, BUS_NAME), resumes: resumes || undefined };
+    // The subtasks of a parent that leaves its host must wait for its replay, which names the next host.
+    const isMoving = parent.record.sticky?.status === 'left';
+    const caller = {
+      ...callerFor(parent, BUS_NAME),
+      resumes: (resumes && !isMoving) || undefined,
+      elsewhere: retriesOf(parent).elsewhere,
+      sticky: hostBelow(parent),
+    };
     return inBatches(childrenOf(parent), async (task) => {
       // This is the command `readSubtask` or `resumeSubtask`. Without `input`, it would mark a result as read.
       const call = { call: 'read', task, after: 0, input: true } as const;

@@ -35,7 +35,16 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
   if (isAtLimit(job)) return forTenant;
   const shortage = isPaused ? null : mailbox.gate?.shortage;
   if (shortage && mailbox.gate!.verdictOn(job.offset) !== 'pass') return { reason: 'room', name: shortage };
-  return obstacleOf(index, isPaused);
+  const sticky = index.sticky.hostOf(task);
+  if (sticky === undefined) return obstacleOf(index, isPaused);
+  const obstacle = obstacleOf(index, isPaused, mailbox.useHosts().workersOf(sticky.host));
+  if (obstacle.reason === 'pause' || obstacle.reason === 'breaker') return obstacle;
+  const left = index.sticky.timeLeftOf(task, sticky);
+  return {
+    reason: 'host',
+    name: sticky.host,
+    until: Number.isFinite(left) ? Math.round(index.now + left) : undefined,
+  };
 }
 
 /** The address of the stopped task that holds this key. Its placeholder has the offset of its `input`. */
@@ -47,8 +56,7 @@ function stoppedHolderOf({ home: { mailbox }, byAddress }: TaskIndex, key: strin
 }
 
 /** Says why no worker gets a task that is due. */
-function obstacleOf(index: TaskIndex, isPaused: boolean): Waiting {
-  const { consumers } = index.home.mailbox;
+function obstacleOf(index: TaskIndex, isPaused: boolean, consumers = index.home.mailbox.consumers): Waiting {
   if (isPaused) return { reason: 'pause' };
   const serving = consumers.filter(({ isServing }) => isServing);
   if (serving.length === 0) return { reason: consumers.some((one) => one.isPaused) ? 'pause' : 'no-worker' };
@@ -69,9 +77,11 @@ export function troubleOf(
   const obstacle = obstacleOf(index, isPaused);
   const open = mailbox.consumers.find(({ breaker }) => breaker.isCoolingDown(performance.now()));
   const failed = hasDue ? failedJobsOf(index) : [];
+  const missed = mailbox.hosts?.missed;
   const causes: Waiting[] = [];
   if (isPaused || (hasDue && obstacle.reason !== 'busy')) causes.push(obstacle);
   else if (hasDue && mailbox.gate?.shortage) causes.push({ reason: 'room', name: mailbox.gate.shortage });
+  else if (missed !== undefined) causes.push({ reason: 'host', name: missed });
   else if (open) causes.push(breakerOf(index, open));
   else if (failed.some(isBackingOff)) causes.push({ reason: 'backoff' });
   const [last] = failed.flatMap(({ attempts }) => attempts?.at(-1) ?? []).sort((a, b) => b.at - a.at);

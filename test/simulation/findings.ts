@@ -34,6 +34,7 @@ export const RIGHT = {
   'key-shared': 'Only one job of a key runs at a time, as long as its worker keeps its lease.',
   'key-out-of-order': 'The jobs of one key and priority start in the order in which they were stored.',
   'tenant-over-limit': 'No more tasks of a tenant run at a time than its tenantConcurrency allows.',
+  'wrong-host': 'Sticky workers keep a task, its subtasks and its conversation on one host.',
   'delivered-early': 'A delayed message is never delivered early.',
   'critical-waits': 'A critical message overtakes every backlog, including the one inside a busy agent.',
   'background-starves': 'At least 1 in 31 deliveries of a mailbox is a background message while any waits.',

@@ -35,6 +35,15 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'export async function takePlace(task) {',
     wrong: 'export async function takePlace(task) { setIdle(task, false); return true;',
   },
+  /** A subtask goes to any host. */
+  'subtask-without-host': {
+    finding: 'wrong-host',
+    scenario: 'sticky',
+    seed: 1,
+    file: 'shards/tasks/sticky.js',
+    right: 'hosts.areOn("machine");',
+    wrong: 'false;',
+  },
   /** A shard sends a topic id to a peer without announcing it to that peer. */
   'third-shard-deaf': {
     finding: 'deaf-subscriber',

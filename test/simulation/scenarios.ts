@@ -247,6 +247,13 @@ export const SCENARIOS = {
     pace: [50, 700],
     weights: { ...TASKS.weights, part: 0, drain: 1 },
   },
+  /** Durable tasks on sticky workers of two hosts. It has no partitions, in which each side could choose a host. */
+  sticky: {
+    ...TASKS,
+    isDurable: true,
+    agents: [5, 7],
+    weights: { ...TASKS.weights, part: 0, die: 2, drain: 2 },
+  },
   /** Tasks with copies, while nodes are cut off, paused or down. Half of the outages end before the node is called dead. */
   partitions: {
     ...TASKS,
@@ -473,6 +480,7 @@ export const DRAWN = SCENARIO_NAMES.filter(
       'durable',
       'budgets',
       'tenants',
+      'sticky',
       'partitions',
       'stalls',
       'homes',

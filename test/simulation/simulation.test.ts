@@ -70,6 +70,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 2 runs with sticky workers (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'sticky', '--from', '1', '--runs', '2');
+    assert.equal(status, 0, text);
+  });
+
   it('finds nothing in 20 runs with partitions (long)', async () => {
     const { status, text } = await simulate('--scenario', 'partitions', '--from', '1', '--runs', '20');
     assert.equal(status, 0, text);

@@ -4,6 +4,7 @@ import { hasEnded, type TaskPage, type TaskRecord } from '../../lib/wire/task.js
 import type { Budgets } from './budgets.js';
 import { ClientError } from './clients.js';
 import type { FindingKind } from './findings.js';
+import type { Hosts } from './hosts.js';
 import { call } from './http.js';
 import type { Stage } from './member.js';
 import type { Replays } from './replays.js';
@@ -65,6 +66,8 @@ export class Tasks {
   readonly replays: Replays | null;
   /** Null unless the tasks have named budgets. */
   budgets: Budgets | null = null;
+  /** Null unless the workers are sticky. */
+  hosts: Hosts | null = null;
   readonly #stage: Stage;
   /** By id. The id of a subtask is that of its parent, a dot and a number. */
   readonly #known = new Map<string, Known>();

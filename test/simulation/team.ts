@@ -11,6 +11,7 @@ import {
 import { Budgets } from './budgets.js';
 import { REFUSALS, REPEAT, repeat, sleep } from './calls.js';
 import { answerer, DurableRun, resolvePromises, sendNotes } from './durable.js';
+import { Hosts } from './hosts.js';
 import type { Stage } from './member.js';
 import type { AgentAction, AgentPlan, Plan } from './plan.js';
 import { Replays } from './replays.js';
@@ -61,6 +62,7 @@ export class Team {
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
     const ballast = scenario === 'payloads' ? BALLAST : undefined;
     const tenants = scenario === 'tenants' ? new Tenants(stage) : null;
+    if (scenario === 'sticky') this.#tasks.hosts = new Hosts(stage, workers);
     this.#programs = agents.map(
       (plan) => new Program(stage, this.#tasks, plan, workers, config.lease!, ballast, tenants),
     );
@@ -144,8 +146,10 @@ class Program {
       const suspendAfter = SUSPEND_AFTER[Math.floor(this.#plan.work) % SUSPEND_AFTER.length];
       const durable = this.#model.replays && { durable: true, suspendAfter };
       const options = { ...RETRY, concurrency: this.#plan.maxInFlight, ...durable };
+      const sticky = this.#model.hosts !== null;
       const handler = (task: RunningTask): Promise<unknown> => this.#handle(task);
-      for (const capability of CAPABILITIES) await repeat(() => agent.work(capability, handler, options));
+      for (const capability of CAPABILITIES)
+        await repeat(() => agent.work(capability, handler, { ...options, sticky }));
       await repeat(() => agent.work(handler, options));
       this.#model.onWorking(name);
       this.#isWorking = true;
@@ -155,7 +159,8 @@ class Program {
   ask(id: string, drawn: Wish): void {
     const agent = this.#agent;
     // A subtask that stalls would keep the place that its parent needs in order to fail.
-    const wish = this.#tenants === null ? drawn : { ...drawn, script: withoutStalls(drawn.script) };
+    const mayStall = this.#tenants === null && this.#model.hosts === null;
+    const wish = mayStall ? drawn : { ...drawn, script: withoutStalls(drawn.script) };
     this.wishes.set(id, wish);
     if (agent !== null) this.#begin(agent, id, wish);
   }
@@ -212,7 +217,7 @@ class Program {
     const { model, nodes } = this.#stage;
     const { name, node } = this.#plan;
     const urls = nodes.map((_, i) => `ws://127.0.0.1:${nodes[(node + i) % nodes.length].port}`);
-    const agent = await repeat(() => connect(urls, { agentId: name }));
+    const agent = await repeat(() => connect(urls, { agentId: name, host: this.#model.hosts?.of(name) }));
     agent.on('disconnect', () => this.#model.onDisconnect(life));
     agent.on('reconnect', () => this.#model.onReconnect(life));
     agent.on('warning', () => {});
@@ -249,6 +254,7 @@ class Program {
       key,
       deadline,
       budget: model.budgets?.of(id),
+      ...(model.hosts && { conversation: `chat-${script.pause % 3}` }),
     };
     const task = await repeat(() =>
       agent.task(this.#targetOf(script), this.#loaded({ name: id, script }), options),
@@ -306,6 +312,7 @@ class Program {
   async #handle(task: RunningTask): Promise<Output> {
     const { name, script } = this.#unloaded<Payload>(task.json());
     const attempt = this.#model.onBegin(name, this.#life);
+    this.#model.hosts?.onBegin(name, task, script, this.#plan.name);
     task.signal.addEventListener('abort', () => this.#model.onSignal(attempt, task.signal.reason));
     try {
       const result = await this.#perform(task, attempt, script);

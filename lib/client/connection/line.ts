@@ -5,9 +5,10 @@
 import { FlowbusError } from '../../errors.js';
 import { sleep } from '../../repeating.js';
 import { REPLY_PREFIX } from '../../topics/topic.js';
-import type { ControlPayloads, Welcome } from '../../wire/control.js';
+import type { Consume, ControlPayloads, Welcome } from '../../wire/control.js';
 import { TAKES_NOTES } from '../../wire/extensions.js';
 import { Encoding, FrameType, HEADER_SIZE } from '../../wire/frame.js';
+import { STICKY_PROTOCOL } from '../../wire/protocol.js';
 import { utf8 } from '../../wire/text.js';
 import { TimeLimit } from '../clock.js';
 import type { Emitter } from '../events.js';
@@ -152,12 +153,20 @@ export class Line implements CallSender {
     if (connection === null || !connection.isLive) return false;
     if (kind === 'search' || kind === 'update' || kind === 'route' || kind === 'last')
       this.sendJsonCall(connection, kind, payload, ref);
+    else if (kind === 'consume' && (payload as Consume).sticky) this.sendSticky(connection, payload, ref);
     else if (payload === null)
       connection.sendFrame(FrameType.everywhere, Encoding.bytes, new Uint8Array(0), ref);
     else if (typeof payload === 'string')
       connection.sendFrame(FrameType.renew, Encoding.text, utf8(payload), ref);
     else connection.sendControl(kind as AskingKind, payload as ControlPayloads[AskingKind], ref, flags);
     return true;
+  }
+
+  private sendSticky(connection: BrokerConnection, payload: unknown, ref: number): void {
+    const problem = 'Sticky workers need release 0.6.0 on all nodes. Upgrade the brokers first.';
+    if (this.protocol < STICKY_PROTOCOL)
+      queueMicrotask(() => this.calls.fail(ref, new FlowbusError('BROKER_TOO_OLD', problem)));
+    else connection.sendFrame(FrameType.consumeSticky, Encoding.json, utf8(JSON.stringify(payload)), ref);
   }
 
   private sendJsonCall(

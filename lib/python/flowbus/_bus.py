@@ -26,6 +26,7 @@ from ._receiving import Receiving
 from ._sending import Sending
 from ._signals import at_first_signal
 from ._subscriptions import Subscriptions
+from ._sticky import checked_host
 from ._task_calls import PATIENCE, TaskCalls
 from ._threads import Handler, caller_loop, log, on_line, wait
 from ._trace import installed_tracing
@@ -223,6 +224,7 @@ def connect(
     *,
     agent_id: str | None = None,
     owner: str | None = None,
+    host: str | None = None,
     agent_type: str | None = None,
     capabilities: Iterable[str] = (),
     metadata: Mapping[str, Any] | None = None,
@@ -247,6 +249,7 @@ def connect(
         owner: The name under which this agent's tasks and schedules are stored. All instances with one owner
             share them, and each keeps an `agent_id` of its own. Default: the `agent_id`. Without one, ids
             belong to the token's subject, or else to all agents without a name.
+        host: Where this agent runs, for `Bus.work` with `sticky`. Default: the machine's name.
         agent_type: The kind of agent, for the directory.
         capabilities: What the agent can do. `Bus.work` adds to them.
         metadata: Up to 4 KiB of JSON for the directory.
@@ -307,6 +310,7 @@ def connect(
     tracing = installed_tracing() if open_telemetry else None
     if owner is not None:
         check.name("owner", owner)
+    checked_host(host)
     check.seconds("connect_timeout", connect_timeout, 0.001)
     check.seconds("wait_for_broker", wait_for_broker)
 
@@ -324,6 +328,7 @@ def connect(
             yields_name,
             owner,
             tracing,
+            host,
         )
 
     return Connecting(settings)

@@ -13,6 +13,7 @@ from typing import Literal
 
 from ._checks import given
 from ._errors import FlowbusError
+from ._sticky import check_broker
 from ._line import CALL_TIMEOUT, Event, Line
 from ._repeating import is_outage, is_worth_repeating
 
@@ -176,6 +177,7 @@ class _Mailbox:
         if len(self.consumers) == 1 and (begins := self.consumers[0].begins):
             op[begins] = True
         try:
+            check_broker(op, self.line.welcome)
             await self.line.repeating(
                 lambda _: self.line.start(op, timeout=None, each=self._joined),
                 timeout=None if self.answered.is_set() else CALL_TIMEOUT,

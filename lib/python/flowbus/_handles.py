@@ -78,6 +78,8 @@ class TaskRecord:
     """The address of the task that has cancelled it with `replace`."""
     after: str | None = None
     """The id of the turn that it follows, if it was submitted with one."""
+    sticky: dict[str, Any] | None = None
+    """The `host` that it stays on, the seconds that it would `wait` for that, and `since` when it is there."""
     fork_of: dict[str, Any] | None = None
     """For a fork: the `address` of the task whose events it has got, and the number `before` of the cut."""
     copy_of: dict[str, Any] | None = None
@@ -300,6 +302,8 @@ class TaskHandle(Generic[Data]):
             fields["suspended"] = suspended | {"until": suspended["until"] / 1000}
         if original := fields["copy_of"]:
             fields["copy_of"] = original | {"endedAt": original["endedAt"] / 1000}
+        if sticky := fields["sticky"]:
+            fields["sticky"] = sticky | {name: sticky[name] / 1000 for name in ("wait", "since")}
         fields.update(budget=parse(Budget, fields["budget"]), usage=parse(TaskUsage, fields["usage"]))
         return TaskRecord(**fields)
 
@@ -455,18 +459,20 @@ class TaskHandle(Generic[Data]):
 
     @on_line
     async def retry(
-        self, *, fresh: bool = False, failed_steps: bool = False, budget: Budget | None = None
+        self, *, fresh: bool = False, failed_steps: bool = False, elsewhere: bool = False, budget: Budget | None = None
     ) -> None:
         """Runs a failed or cancelled task again. Raises TASK_NOT_FAILED.
 
         A durable task keeps its checkpoints and answers, unless it is `fresh`.
         `failed_steps` runs all failed steps again, even if the handler has caught their errors and acted.
+        With `elsewhere`, any host may take a sticky task whose own host has no worker.
         `budget` replaces the limits that it names. What the task has used so far still counts.
         """
         await self._step(
             "retry",
             fresh=bool(fresh) or None,
             failedSteps=bool(failed_steps) or None,
+            elsewhere=bool(elsewhere) or None,
             budget=budget_field(budget),
         )
         self._thrown = None

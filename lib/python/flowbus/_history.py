@@ -255,7 +255,8 @@ class History:
     def _apply_retry(self, n: int, retry: Event) -> None:
         failures = self._failures
         failures.failed_at = self.retried_at = n
-        failures.stopped_run = self._guard.runs[-1]["n"] if is_stop(retry) else 0
+        # A task may have stopped for its host before its first run.
+        failures.stopped_run = self._guard.runs[-1]["n"] if is_stop(retry) and self._guard.runs else 0
         if retry.get("failedSteps") or retry.get("fresh"):
             # The handler may now leave its path, so it need not come to any earlier action.
             failures.released_at, self.late = n, LateActions()

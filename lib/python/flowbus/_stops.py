@@ -1,4 +1,4 @@
-"""A stop is a failure with REPLAY_DIVERGED. Only its message marks it, as in lib/wire/stops.ts."""
+"""A stop is a failure with REPLAY_DIVERGED or HOST_GONE. Only its message marks it. See lib/wire/stops.ts."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ._line import Event
 
 STOP_PREFIX = "REPLAY_DIVERGED: "
 # In the stops that release 0.3.0 has stored, the class of the error comes first.
-_STOP = re.compile(r"(flowbus\.[\w.]+: )?REPLAY_DIVERGED: ")
+_STOP = re.compile(r"(flowbus\.[\w.]+: )?(REPLAY_DIVERGED|HOST_GONE): ")
 _WITH_SUBTASK = f"{STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show "
 
 

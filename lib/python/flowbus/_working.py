@@ -23,6 +23,7 @@ from ._line import Event
 from ._pieces import PieceWindow
 from ._schemas import encode_result
 from ._slots import Slots
+from ._sticky import Sticky, sticky_options
 from ._task import BlockingTask, Task
 from ._task_calls import TaskCalls
 from ._threads import Handler
@@ -106,6 +107,8 @@ def work(
     timeout: float | None = ...,
     durable: bool = False,
     suspend_after: float | None = None,
+    sticky: Sticky = False,
+    host_wait: float | None = None,
     allow_plain: bool = False,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
@@ -121,6 +124,8 @@ def work(
     timeout: float | None = ...,
     durable: bool = False,
     suspend_after: float | None = None,
+    sticky: Sticky = False,
+    host_wait: float | None = None,
     allow_plain: bool = False,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
@@ -135,6 +140,8 @@ def work(
     timeout: float | None = 3600.0,
     durable: bool = False,
     suspend_after: float | None = None,
+    sticky: Sticky = False,
+    host_wait: float | None = None,
     allow_plain: bool = False,
     description: str | None = None,
     input: Mapping[str, Any] | type | None = None,
@@ -154,6 +161,10 @@ def work(
             only waits. After a crash or a suspension it runs again from its first line. So put all that is
             slow, random or has effects into steps.
         suspend_after: A durable task leaves its worker when it has only waited for these seconds. Default 5.
+        sticky: A task that begins here resumes and retries only on the `host` of this bus. Later turns of its
+            conversation run there too, and so do its subtasks on sticky workers. With "agent", the task and
+            its conversation stay with this `agent_id`.
+        host_wait: A task stops with HOST_GONE when its host has had no worker for these seconds. Default 600.
         allow_plain: A bus that encrypts also runs the tasks that are not encrypted. By default they fail.
         description: The directory shows what the agent does.
         input: The directory shows this JSON Schema, or that of a pydantic model. That checks nothing.
@@ -186,6 +197,7 @@ def work(
         )
     elif suspend_after is not None:
         raise FlowbusError("BAD_OPTION", "suspend_after needs durable=True.")
+    options = sticky_options(sticky, host_wait, name, line.host)
 
     def register(function: F) -> F:
         if workers.is_draining:
@@ -196,7 +208,10 @@ def work(
         if worker is new or worker.may_change_to(handler):
             worker.needs_key = line.keys.encrypts and allow_plain is not True
         if worker is new:
+            worker.options = options
             line.soon(lambda: worker.start(offer))
+        elif worker.may_change_to(handler) and worker.options != options:
+            raise FlowbusError("BAD_OPTION", "To change sticky or host_wait, connect anew.")
         elif worker.may_change_to(handler):
             line.soon(lambda: worker.change(declared, handler, size, seconds, suspend_after, offer))
         else:
@@ -220,6 +235,8 @@ class _Worker:
     ) -> None:
         self.attempts: set[Attempt] = set()
         self.needs_key = True
+        self.options: Event = {}
+        """Further fields of its subscribe."""
         self._owner, self._name, self._handler, self._line = owner, name, handler, owner.calls.line
         self._declared = declared
         slots, pieces = Slots(concurrency, self._fit), PieceWindow(owner.calls)
@@ -297,7 +314,7 @@ class _Worker:
             # A start that meets a break of the connection waits for the next one.
             await self._line.repeating(lambda _: self._claim(offer), timeout=None)
             self._consumer = self._owner.consumers.consume(
-                mailbox, {}, self._wanted(), self._take, self._fail, for_tasks=True
+                mailbox, self.options, self._wanted(), self._take, self._fail, for_tasks=True
             )
             self._fit()
             await self._consumer.ready()

@@ -241,6 +241,8 @@ export const RETRY_OPTIONS = {
   fresh: on(['retry'], flag),
   /** The handler shall run all failed steps again, also those whose errors it has caught. */
   failedSteps: on(['retry'], flag),
+  /** If the task's host has no worker, any other host may take it. */
+  elsewhere: on(['retry'], flag),
   /** Replaces these limits. What the task has used so far still counts. */
   budget: on(['retry'], BUDGET),
 };

@@ -12,6 +12,7 @@ export interface AttachOptions extends ClientOptions {
   readonly ask?: string;
   readonly concurrency?: number;
   readonly timeout?: number;
+  readonly hostWait?: number;
   readonly description?: string;
   readonly allowPlain?: boolean;
   readonly a2a?: URL;
@@ -71,8 +72,19 @@ export function attach(
     const attached = create({ agent, output, note, giveUp: (error) => serving.giveUp(error) });
     created = attached;
     const found = await attached.start();
-    const { concurrency, timeout, allowPlain, description = found?.description } = options;
-    const service = { capability, direct: true, concurrency, timeout, description, allowPlain };
+    const { concurrency, timeout, hostWait, allowPlain, description = found?.description } = options;
+    // Two workers on one machine share neither their folders nor their sessions.
+    const sticky = 'agent' as const;
+    const service = {
+      capability,
+      direct: true,
+      concurrency,
+      timeout,
+      description,
+      allowPlain,
+      sticky,
+      hostWait,
+    };
     return serving.serve(agent, service, (task) => take(attached, task, serving));
   };
   // The name stays the same after a restart, so that askers and sessions find the worker again.

@@ -144,10 +144,12 @@ function submitAgain(
   if (returnsFromArchiveFirst(index, task, query, reply, parts)) return;
   if (waitsForPayload(index, null, query, reply, parts)) return;
   const budget = largerOf(call.budget, task.record.budget);
+  const { name: from, failedSteps, elsewhere } = caller;
+  const sticky = index.sticky.atRetry(task, elsewhere, caller.sticky);
   index.runAgain(
     task,
     call,
-    { kind: 'retry', from: caller.name, budget, fresh, failedSteps: caller.failedSteps },
+    { kind: 'retry', from, budget, fresh, failedSteps, elsewhere, sticky },
     caller.parent,
   );
   whenSafe(index, task, reply);
@@ -192,8 +194,16 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
   const task = taskToChange(index, query, reply);
   if (task === null) return;
   const { input, record } = task;
-  const { token, fresh, failedSteps, budget } = query.call;
-  const event: TaskEvent = { kind: 'retry', from: query.caller.name, token, fresh, failedSteps, budget };
+  const { token, fresh, failedSteps, budget, elsewhere = query.caller.elsewhere } = query.call;
+  const event: TaskEvent = {
+    kind: 'retry',
+    from: query.caller.name,
+    token,
+    fresh,
+    failedSteps,
+    elsewhere,
+    budget,
+  };
   checkTaken(task, event);
   checkNotOutdated(index, task);
   checkRunningAgain(index, task, fresh, parts);
@@ -212,7 +222,8 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
       `The payload of the task ${record.id} is lost. Submit it with another id.`,
     );
   const { parent, resumes } = query.caller;
-  index.runAgain(task, inputOf(input, mark.lane!, mark.deadline), event, resumes && parent);
+  const sticky = index.sticky.atRetry(task, elsewhere, query.caller.sticky);
+  index.runAgain(task, inputOf(input, mark.lane!, mark.deadline), { ...event, sticky }, resumes && parent);
   if (isStopped(record) && record.parent !== null && parent === undefined)
     untilSafe(index, task).then(() => resumeParent(parts.forward, record.parent!), ignoreRefusal);
   whenSafe(index, task, reply);

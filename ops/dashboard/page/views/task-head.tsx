@@ -2,7 +2,7 @@
 import { useId, useState } from 'preact/hooks';
 import { idOfRetry } from '../../../../lib/telemetry/bulk.js';
 import { showWaiting } from '../../../../lib/telemetry/waits.js';
-import { isStopped } from '../../../../lib/wire/stops.js';
+import { HOST_GONE_PREFIX, isStopped } from '../../../../lib/wire/stops.js';
 import { canRunAgain, hasEnded, splitTarget, type TaskRecord } from '../../../../lib/wire/task.js';
 import { hasLimit, MAX_TREE } from '../../../../lib/wire/usage.js';
 import { ask, brokerTime } from '../api.js';
@@ -27,9 +27,13 @@ function doubledBudgetOf({ error, budget = {} }: TaskRecord): Record<string, num
   };
 }
 
-async function runAgain(task: TaskRecord): Promise<string> {
+async function runAgain(task: TaskRecord, elsewhere = false): Promise<string> {
   const { address, id, steps } = task;
-  const parameters = { ...doubledBudgetOf(task), id: idOfRetry(steps) };
+  const parameters = {
+    ...doubledBudgetOf(task),
+    ...(elsewhere && { elsewhere: 'true' }),
+    id: idOfRetry(steps),
+  };
   const { duplicate } = await ask<{ duplicate?: boolean }>(pathOf(address, '/retry'), parameters, {
     method: 'POST',
   });
@@ -39,9 +43,14 @@ async function runAgain(task: TaskRecord): Promise<string> {
 export function RunAgain({ task }: { task: TaskRecord }) {
   const { change } = usePageState();
   return (
-    <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
-      {doubledBudgetOf(task) ? 'Run again with twice the budget' : 'Run again'}
-    </ChangeButton>
+    <>
+      {isStopped(task) && task.error!.message.startsWith(HOST_GONE_PREFIX) && (
+        <ChangeButton onClick={() => change(() => runAgain(task, true))}>Run on another host</ChangeButton>
+      )}
+      <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
+        {doubledBudgetOf(task) ? 'Run again with twice the budget' : 'Run again'}
+      </ChangeButton>
+    </>
   );
 }
 

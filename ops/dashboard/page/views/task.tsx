@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
 import { isEncryptedValue } from '../../../../lib/telemetry/model-call-reader.js';
 import { showBudget, showUsage } from '../../../../lib/telemetry/tokens.js';
-import { showTenantLimit, showWaiting } from '../../../../lib/telemetry/waits.js';
+import { showHost, showTenantLimit, showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
 import { canRunAgain, type TaskFailure, type TaskRecord, topicOfTarget } from '../../../../lib/wire/task.js';
 import { ask, brokerTime } from '../api.js';
@@ -99,6 +99,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
     Asker: task.asker,
     Tenant: task.tenant ?? null,
     Limit: showTenantLimit(task),
+    Host: showHost(task),
     Order: task.replace?.order ?? null,
     'Replaced by': task.replacedBy ? <Parent address={task.replacedBy} /> : null,
     'Fork of': task.forkOf ? (
