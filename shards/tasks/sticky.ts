@@ -70,7 +70,7 @@ export class StickyTasks {
     const watch = this.#watchOf(task);
     if (sticky !== undefined && sticky.status === undefined) {
       task.home.mailbox.useHosts();
-      if (watch.conversation !== null) moveTo(watch.conversation, sticky);
+      if (watch.conversation !== null) this.#moveTo(watch.conversation, sticky);
     }
     if (hasEnded(task.record)) this.#looks.delete(watch);
     else if (task.home.mailbox.hosts !== null) this.#lookSoon(watch);
@@ -110,7 +110,7 @@ export class StickyTasks {
       conversation.hasAskedArchive = true;
       home.dormant?.loadTied('conversation', record.conversation!);
       const archived = this.#archived.latestHostOf(home, conversation.name);
-      if (archived !== undefined) moveTo(conversation, archived);
+      if (archived !== undefined) this.#moveTo(conversation, archived);
     }
     const { sticky, pioneer } = conversation;
     const leftAt = record.sticky?.status === 'left' ? record.sticky.since : 0;
@@ -174,6 +174,19 @@ export class StickyTasks {
     return sticky.wait;
   }
 
+  /** Does nothing unless `sticky` is later than the conversation's host. Its open tasks are then routed anew. */
+  #moveTo(conversation: Conversation, sticky: Sticky): void {
+    const before = conversation.sticky;
+    if (before !== undefined && before.since >= sticky.since) return;
+    conversation.sticky = sticky;
+    if (before?.host === sticky.host) return;
+    for (const task of conversation.tasks) {
+      const watch = this.#watches.get(task)!;
+      this.#looks.delete(watch);
+      this.#lookSoon(watch);
+    }
+  }
+
   #lookSoon(watch: Watch): void {
     if (!this.#looks.has(watch)) this.#looks.push(watch, 0);
   }
@@ -191,15 +204,6 @@ export class StickyTasks {
 
 function newConversation(name: string): Conversation {
   return { name, tasks: new Set(), sticky: undefined, hasAskedArchive: false, pioneer: null };
-}
-
-/** Does nothing unless `sticky` is later than the conversation's host. Its waiting tasks are then routed anew. */
-function moveTo(conversation: Conversation, sticky: Sticky): void {
-  const before = conversation.sticky;
-  if (before !== undefined && before.since >= sticky.since) return;
-  conversation.sticky = sticky;
-  if (before?.host !== sticky.host)
-    for (const { home, job } of conversation.tasks) home.mailbox.reroute(job, sticky.host);
 }
 
 /** The `since` of a new host. It must be later than that of the host before, whatever the clocks say. */

@@ -25,8 +25,8 @@ from ._quotas import Quota, QuotaTicket
 from ._receiving import Receiving
 from ._sending import Sending
 from ._signals import at_first_signal
-from ._subscriptions import Subscriptions
 from ._sticky import checked_host
+from ._subscriptions import Subscriptions
 from ._task_calls import PATIENCE, TaskCalls
 from ._threads import Handler, caller_loop, log, on_line, wait
 from ._trace import installed_tracing

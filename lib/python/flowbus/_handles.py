@@ -79,7 +79,7 @@ class TaskRecord:
     after: str | None = None
     """The id of the turn that it follows, if it was submitted with one."""
     sticky: dict[str, Any] | None = None
-    """The `host` that it stays on, the seconds that it would `wait` for that, and `since` when it is there."""
+    """Its `host`, the seconds that it would `wait` for that, and `since` when it is there."""
     fork_of: dict[str, Any] | None = None
     """For a fork: the `address` of the task whose events it has got, and the number `before` of the cut."""
     copy_of: dict[str, Any] | None = None
@@ -459,7 +459,12 @@ class TaskHandle(Generic[Data]):
 
     @on_line
     async def retry(
-        self, *, fresh: bool = False, failed_steps: bool = False, elsewhere: bool = False, budget: Budget | None = None
+        self,
+        *,
+        fresh: bool = False,
+        failed_steps: bool = False,
+        elsewhere: bool = False,
+        budget: Budget | None = None,
     ) -> None:
         """Runs a failed or cancelled task again. Raises TASK_NOT_FAILED.
 

@@ -34,9 +34,13 @@ def sticky_options(sticky: Sticky, host_wait: float | None, capability: str, hos
             raise FlowbusError("BAD_OPTION", "host_wait needs the option sticky.")
         return {}
     if not capability:
-        raise FlowbusError("BAD_OPTION", "sticky needs a capability. An agent's own tasks stay with it anyway.")
+        raise FlowbusError(
+            "BAD_OPTION", "sticky needs a capability. An agent's own tasks stay with it anyway."
+        )
     wait = check.millis("host_wait", host_wait, 30 * 86_400, 0.1)
-    return {"sticky": check.given(host=None if sticky == "agent" else host or socket.gethostname(), wait=wait)}
+    return {
+        "sticky": check.given(host=None if sticky == "agent" else host or socket.gethostname(), wait=wait)
+    }
 
 
 def check_broker(subscribe: Event, welcome: Event) -> None:
