@@ -174,10 +174,10 @@ export class StickyTasks {
     return sticky.wait;
   }
 
-  /** Does nothing unless `sticky` is later than the conversation's host. Its open tasks are then routed anew. */
+  /** Does nothing if the conversation has a later host. After a move, its open tasks are routed anew. */
   #moveTo(conversation: Conversation, sticky: Sticky): void {
     const before = conversation.sticky;
-    if (before !== undefined && before.since >= sticky.since) return;
+    if (before !== undefined && before.since > sticky.since) return;
     conversation.sticky = sticky;
     if (before?.host === sticky.host) return;
     for (const task of conversation.tasks) {
