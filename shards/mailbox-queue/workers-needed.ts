@@ -1,5 +1,4 @@
 /** How many workers a mailbox needs. Supervisors and autoscalers follow this figure. */
-import type { Consumer } from './consumer.js';
 
 export interface Demand {
   /** Waiting jobs that are due, and not known to wait for their key. */
@@ -14,13 +13,6 @@ export interface Capacity {
   readonly prefetch: number;
   /** Its tasks that have subtasks. Such a task gives up its slot while it waits, and raises the prefetch by one. */
   readonly parents: number;
-}
-
-export function capacityOf(consumer: Consumer): Capacity {
-  let parents = 0;
-  for (let entry = consumer.leases.head; entry !== null; entry = entry.next)
-    if (consumer.isParent(entry)) parents++;
-  return { prefetch: consumer.prefetch, parents };
 }
 
 /** So many workers would run all jobs at once. */
