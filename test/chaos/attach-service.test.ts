@@ -21,7 +21,7 @@ describe('flowbus attach as a service', function () {
     await node.stop();
   });
 
-  it('leaves a task to the next worker if the stop breaks its turn', async () => {
+  it('leaves a task to the next worker of its name if the stop breaks its turn', async () => {
     node = await startBroker({ shards: 1, dataDir: tempDir('attach-service') });
     desk = new Desk();
     const boss = await join(node.url, 'boss');
@@ -32,7 +32,8 @@ describe('flowbus attach as a service', function () {
     await run.until('notice', () => run.err.includes('waiting for 1 task'));
     desk.release('stop');
     assert.equal(await run.exit(), 0, run.err);
-    await boss.work('fix', ({ attempt }) => `attempt ${attempt}`);
+    const next = await join(node.url, (await task.refresh()).worker!);
+    await next.work('fix', ({ attempt }) => `attempt ${attempt}`, { sticky: 'agent' });
     assert.equal((await task.result()).text(), 'attempt 1');
   });
 });
