@@ -81,7 +81,18 @@ export function packProgress(out: Packer, task: TaskRecord): void {
     after !== undefined ||
     (owner ?? tenantConcurrency ?? replace ?? replacedBy ?? forkOf ?? copyOf ?? sticky) !== undefined;
   const options = hasOptions
-    ? { owner, after, afterCreatedAt, tenantConcurrency, declaredAt, replace, replacedBy, forkOf, copyOf, sticky }
+    ? {
+        owner,
+        after,
+        afterCreatedAt,
+        tenantConcurrency,
+        declaredAt,
+        replace,
+        replacedBy,
+        forkOf,
+        copyOf,
+        sticky,
+      }
     : undefined;
   const hasRare = (error ?? suspended ?? usage ?? waiting ?? unreadNotes ?? options) !== undefined;
   out.json(hasRare ? { error, suspended, usage, waiting, unreadNotes, ...options } : undefined);

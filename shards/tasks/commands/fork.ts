@@ -115,8 +115,10 @@ function headOfFork(
     record.parent === null ? record : {};
   const options = { id, to, labels, tenant, tenantConcurrency, conversation: conversation ?? undefined };
   const call = { call: 'ask', lane: LANE_NORMAL, body: NO_BODY, ...options } as const;
+  // The copied checkpoints may name files on the source's host.
+  const caller = { ...asker, sticky: record.sticky };
   // A limit that the tenant has got since stays.
-  const first = firstRecordOf(address, asker, { ...call, declaredAt: declaredAt ?? createdAt }, budget, now);
+  const first = firstRecordOf(address, caller, { ...call, declaredAt: declaredAt ?? createdAt }, budget, now);
   // In a conversation, the fork takes the place of its source.
   const turn = conversation && { after, afterCreatedAt: afterCreatedAt ?? createdAt - 1 };
   const retries = stepsBefore(source, before).filter(({ kind }) => kind === 'retry').length;

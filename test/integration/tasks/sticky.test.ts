@@ -73,6 +73,15 @@ describe('Sticky workers', () => {
     capability = `skill-${++serial}`;
     asker = await join(node.url, `asker-${serial}`);
   });
+
+  it("run a task's fork on that task's host", async () => {
+    await worker('a');
+    const task = await submit();
+    await task.result();
+    await worker('b');
+    const forks = await Promise.all([1, 2, 3, 4].map(() => task.fork({ before: 2 })));
+    assert.deepEqual(await Promise.all(forks.map(textOf)), ['a', 'a', 'a', 'a']);
+  });
   afterEach(closeAgents);
 
   it('keep a task through a deploy, and let it hold up only its own key', async () => {
