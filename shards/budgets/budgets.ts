@@ -13,7 +13,8 @@ import type { Home } from '../mailboxes/home.js';
 import { DeadlineHeap } from '../queues/deadline-heap.js';
 import { KeptWriter } from '../tasks/kept-writer.js';
 import { NO_BODY } from '../tasks/messages.js';
-import type { KeptHooks, Tasks } from '../tasks/tasks.js';
+import type { TaskPart } from '../tasks/parts.js';
+import type { Tasks } from '../tasks/tasks.js';
 import { Counter, type State, type Stored } from './counter.js';
 import { pageOfBudgets } from './list.js';
 import { judge, refusalOfTask, type Share, type Totals, usedOf, withLimit } from './rules.js';
@@ -28,7 +29,7 @@ const MARKER: Totals = { owner: '', name: '', tokens: 0, models: {} };
 
 type Key = Pick<Totals, 'owner' | 'name'>;
 
-export class Budgets implements KeptHooks {
+export class Budgets implements TaskPart {
   readonly #tasks: Tasks;
   readonly #writer: KeptWriter;
   /** By `keyOf`. The bytes of the mailbox bound each map. A shard has two homes only while one replaces the other. */
@@ -40,7 +41,7 @@ export class Budgets implements KeptHooks {
   constructor(tasks: Tasks) {
     this.#tasks = tasks;
     this.#writer = new KeptWriter(tasks);
-    tasks.keptStores.push(this);
+    tasks.parts.add(this);
   }
 
   async answer({ op, request }: Query<'budget'>): Promise<Answer<'budget'>> {
@@ -153,7 +154,6 @@ export class Budgets implements KeptHooks {
     this.#byHome.delete(home);
   }
 
-  /** Call this periodically. */
   check(): void {
     if (!this.#tasks.writer.isOpen) return;
     for (let left = EXPIRED_PER_CHECK; left > 0; left--) {

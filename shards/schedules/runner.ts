@@ -51,7 +51,7 @@ export class Runner {
     let notBefore = 0;
     this.#running++;
     try {
-      await schedule.lock.run(() => this.#runDue(schedule));
+      await this.#store.change(schedule, () => this.#runDue(schedule));
       notBefore = schedule.state?.nextAt ?? 0;
     } catch (error) {
       if (!(error instanceof FlowbusError)) throw error;

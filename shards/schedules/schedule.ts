@@ -2,12 +2,9 @@
  * One schedule at the home of its target. It is one kept message there, so it is journaled, copied and moved with the
  * mailbox. The message's mark has its state, and its payload is the template. Each change replaces the message.
  */
-import { Semaphore } from '../../lib/queues/semaphore.js';
 import type { ScheduleRun, Timing } from '../../lib/wire/schedule.js';
 import { addressOf } from '../control/task-address.js';
-import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
-import type { Home } from '../mailboxes/home.js';
-import type { HeapItem } from '../queues/deadline-heap.js';
+import { Row } from '../tasks/kept-table.js';
 
 export type StoredRun = Omit<ScheduleRun, 'task'> & { readonly id?: string };
 
@@ -33,24 +30,10 @@ export interface State {
 
 const MAX_RUNS = 10;
 
-export class Schedule implements HeapItem {
-  readonly home: Home;
-  /** Names the schedule in the cluster, and gives lists their order. */
-  readonly key: string;
-  /** Its changes and runs go one at a time. */
-  readonly lock = new Semaphore(1);
-  /** Null before its first message has entered the mailbox, and after its last has left. */
-  stored: { readonly state: State; readonly entry: MailboxEntry } | null = null;
-  /** The message that is being stored. It has an `entry` once it has entered the mailbox. */
-  pendingWrite: { readonly offset: number; entry: MailboxEntry | null } | null = null;
+/** Its key names the schedule in the cluster, and gives lists their order. */
+export class Schedule extends Row<State> {
   /** Why the due run could not be submitted yet. */
   lateReason: string | null = null;
-  heapAt = -1;
-
-  constructor(home: Home, key: string) {
-    this.home = home;
-    this.key = key;
-  }
 
   /** Null if the schedule is not stored yet, or was removed. */
   get state(): State | null {

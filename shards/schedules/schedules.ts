@@ -7,7 +7,7 @@ import type { ScheduleAnswer } from '../../lib/wire/schedule.js';
 import { checkTenant } from '../../lib/wire/tenants.js';
 import type { Declaration, Template } from '../control/queries/schedules.js';
 import type { Answer, Query, QueryTo } from '../control/query.js';
-import { neverServed, notServedHere } from '../mailboxes/errors.js';
+import { neverServed } from '../mailboxes/errors.js';
 import { jsonBody, jsonOf, NO_BODY } from '../tasks/messages.js';
 import type { Tasks } from '../tasks/tasks.js';
 import { pageOfShard, recordOf } from './lists.js';
@@ -25,16 +25,13 @@ export class Schedules {
 
   constructor(tasks: Tasks) {
     this.#tasks = tasks;
-    this.#store = new ScheduleStore(tasks);
+    this.#store = new ScheduleStore('schedule', tasks);
     this.runner = new Runner(tasks, this.#store);
-    tasks.keptStores.push(this.#store);
   }
 
   /** Call this periodically. */
   check(): void {
-    if (!this.#tasks.writer.isOpen) return;
-    this.#store.check();
-    this.runner.check();
+    if (this.#tasks.writer.isOpen) this.runner.check();
   }
 
   async answer(query: QueryTo<'schedules'>): Promise<Answer<'schedule' | 'schedules' | 'schedule-count'>> {
@@ -53,18 +50,13 @@ export class Schedules {
       return { op, count: others.reduce((sum, [, count]) => sum + count, 0) };
     }
     const schedule = store.open(this.#tasks.servedIndex(query.mailbox).home, query);
-    try {
-      return { op, answer: await schedule.lock.run(() => this.#change(schedule, query)) };
-    } finally {
-      store.release(schedule);
-    }
+    return { op, answer: await store.change(schedule, () => this.#change(schedule, query)) };
   }
 
   async #change(schedule: Schedule, query: Query<'schedule'>): Promise<ScheduleAnswer> {
     const { change, name, owner, mailbox } = query;
     const { state } = schedule;
     const store = this.#store;
-    if (!store.has(schedule)) throw notServedHere(schedule.home.notice.name);
     const shown = () => recordOf(this.#tasks, schedule);
     if (change.action === 'set') {
       await this.#set(schedule, query, change);

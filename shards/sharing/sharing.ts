@@ -17,14 +17,8 @@ export class Sharing {
 
   constructor(tasks: Tasks) {
     this.#tasks = tasks;
-    this.#store = new ShareStore(tasks);
-    tasks.keptStores.push(this.#store);
+    this.#store = new ShareStore('link', tasks);
     tasks.admitShare = (index, query, reply) => this.#admit(index, query, reply);
-  }
-
-  /** Call this periodically. */
-  check(): void {
-    if (this.#tasks.writer.isOpen) this.#store.check();
   }
 
   async answer({ op, mailbox, request }: Query<'share'>): Promise<Answer<'share'>> {
@@ -50,7 +44,7 @@ export class Sharing {
       const { encoding, data } = bodyOf(entry);
       if (isEncrypted(encoding, data)) throw encryptedRefusal();
     }
-    const expiresAt = this.#store.find(index.home, hash)?.state.expiresAt ?? Date.now() + ttl;
+    const expiresAt = this.#store.valid(index.home, hash)?.state.expiresAt ?? Date.now() + ttl;
     const answersAfter = answer ? task.safe.steps : null;
     const question = task.safe.question ?? undefined;
     const state = {
@@ -75,7 +69,7 @@ export class Sharing {
   }
 
   #find(index: TaskIndex, hash: string) {
-    const stored = this.#store.find(index.home, hash);
+    const stored = this.#store.valid(index.home, hash);
     const task = stored && index.find(stored.state.address);
     if (!task || task.record.createdAt !== stored.state.createdAt) throw new FlowbusError('UNKNOWN_LINK');
     return { ...stored, task };
@@ -93,7 +87,7 @@ export class Sharing {
       return reply;
     }
     const isValid = (): boolean => {
-      if (this.#store.find(index.home, link) !== null) return true;
+      if (this.#store.valid(index.home, link) !== null) return true;
       reply.fail(new FlowbusError('UNKNOWN_LINK'));
       return false;
     };

@@ -185,7 +185,7 @@ export const RELAPSES: Record<string, Relapse> = {
     seed: 1,
     file: 'shards/tasks/promises/values.js',
     right: 'return value.stored.state;',
-    wrong: 'this.#replace(value, null);',
+    wrong: 'this.drop(value);',
   },
   /** A value reaches only the tasks that wait already. */
   'early-value-lost': {

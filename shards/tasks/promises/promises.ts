@@ -13,7 +13,7 @@ import { neverServed } from '../../mailboxes/errors.js';
 import type { Home } from '../../mailboxes/home.js';
 import type { Mark } from '../../marks/mark.js';
 import { confirmHome } from '../confirming.js';
-import type { KeptWriter } from '../kept-writer.js';
+import type { KeptServices } from '../kept-writer.js';
 import { hasEnded } from '../life.js';
 import { bodyOf } from '../messages.js';
 import type { Task } from '../task.js';
@@ -37,8 +37,8 @@ export class Promises implements PromiseHooks, ValueListener {
   /** The ids of the waits that may have a value. An id stays until its wait has ended safely, or the value is gone. */
   readonly #due = new Map<Task, Set<string>>();
 
-  constructor(writer: KeptWriter, host: PromiseHost) {
-    this.values = new Values(writer, this);
+  constructor(tasks: KeptServices, host: PromiseHost) {
+    this.values = new Values(tasks, this);
     this.#host = host;
   }
 
@@ -146,7 +146,7 @@ export class Promises implements PromiseHooks, ValueListener {
   #valueFor(wait: PromiseWait): StoredValue | undefined {
     const { task, groups, name } = wait;
     return groups
-      .flatMap((group) => this.values.find(task.home, group, name) ?? [])
+      .flatMap((group) => this.values.find(task.home, { group, name })?.stored ?? [])
       .filter(({ state }) => endsWait(state, wait))
       .sort((a, b) => a.state.at - b.state.at)[0];
   }
