@@ -172,7 +172,7 @@ paths:
         If older tasks match too, it is refused unless it has `history`, `since` or `until`. It needs an admin, and
         either filters or `all`. An empty filter is refused, and `state` may name only `done`, `failed` and
         `cancelled`. One request works for about a second, so repeat it with its `cursor` until that is null.
-        With `tenant` and no other filter but the target, it also deletes the values of that tenant's promises.
+        With `tenant` and no other filter but the target, it also deletes the values of that tenant's promises and states.
         With `tenant` alone, an admin of all topics deletes the tenant's named budgets too.
       parameters:
         - $ref: '#/components/parameters/filterState'
@@ -584,6 +584,145 @@ paths:
         '400': { $ref: '#/components/responses/BadRequest' }
         '404': { $ref: '#/components/responses/NoReceiver' }
         '409': { $ref: '#/components/responses/TaskConflict' }
+        default: { $ref: '#/components/responses/OtherError' }
+
+  /v1/states:
+    parameters:
+      - $ref: '#/components/parameters/capability'
+      - $ref: '#/components/parameters/agent'
+      - $ref: '#/components/parameters/stateTenant'
+      - $ref: '#/components/parameters/stateOwner'
+      - $ref: '#/components/parameters/stateTask'
+    get:
+      operationId: listStates
+      tags: [tasks]
+      summary: List the shared states of a place
+      description: Name the place with `capability`, `agent` or `task`.
+      parameters:
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: One page of the states that have entries, ordered by name.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [states, cursor]
+                properties:
+                  states:
+                    type: array
+                    items:
+                      type: object
+                      required: [name, entries]
+                      properties:
+                        name: { type: string }
+                        entries: { type: integer }
+                  cursor: { $ref: '#/components/schemas/Cursor' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+
+  /v1/states/{name}:
+    parameters:
+      - name: name
+        in: path
+        required: true
+        description: The name of the state, of up to 128 bytes.
+        schema: { type: string }
+      - $ref: '#/components/parameters/capability'
+      - $ref: '#/components/parameters/agent'
+      - $ref: '#/components/parameters/stateTenant'
+      - $ref: '#/components/parameters/stateOwner'
+      - $ref: '#/components/parameters/stateTask'
+    get:
+      operationId: showState
+      tags: [tasks]
+      summary: Read or watch a shared state
+      description: With `key` it gives that entry, or `NOT_FOUND`. Otherwise it gives the present entries, and then the changes.
+      parameters:
+        - name: key
+          in: query
+          description: The key of one entry.
+          schema: { type: string }
+        - name: prefix
+          in: query
+          description: Selects the keys that begin with this.
+          schema: { type: string }
+        - $ref: '#/components/parameters/cursor'
+        - name: watch
+          in: query
+          description: With a cursor, waits up to 5 s for a change.
+          schema: { type: boolean, default: false }
+      responses:
+        '200':
+          description: One entry, or a page.
+          content:
+            application/json:
+              schema:
+                oneOf:
+                  - $ref: '#/components/schemas/StateEntry'
+                  - $ref: '#/components/schemas/StatePage'
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+    post:
+      operationId: setStateEntry
+      tags: [tasks]
+      summary: Set an entry of a shared state
+      description: The body is the value, of up to 45 KiB.
+      parameters:
+        - name: key
+          in: query
+          required: true
+          description: The key of the entry, of up to 512 bytes.
+          schema: { type: string }
+        - name: id
+          in: query
+          description: For ten minutes, a repeat with this id changes nothing. Another write with it gives `NAME_TAKEN`.
+          schema: { type: string }
+        - name: ifVersion
+          in: query
+          description: Gives `STATE_CHANGED` unless the entry has this version. 0 means that there is no entry.
+          schema: { type: integer, format: int64, minimum: 0 }
+        - name: ttl
+          in: query
+          description: Deletes the entry after this time.
+          schema: { type: integer, format: int64, minimum: 1, maximum: 31622400000 }
+        - $ref: '#/components/parameters/contentEncoding'
+      requestBody: { $ref: '#/components/requestBodies/Payload' }
+      responses:
+        '200':
+          description: The write is stored.
+          content:
+            application/json:
+              schema: { $ref: '#/components/schemas/StateWrite' }
+        '409': { $ref: '#/components/responses/TaskConflict' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+    delete:
+      operationId: deleteStateEntry
+      tags: [tasks]
+      summary: Delete an entry of a shared state
+      parameters:
+        - name: key
+          in: query
+          required: true
+          description: The key of the entry, of up to 512 bytes.
+          schema: { type: string }
+        - name: id
+          in: query
+          description: For ten minutes, a repeat with this id changes nothing. Another write with it gives `NAME_TAKEN`.
+          schema: { type: string }
+        - name: ifVersion
+          in: query
+          description: Gives `STATE_CHANGED` unless the entry has this version. 0 means that there is no entry.
+          schema: { type: integer, format: int64, minimum: 0 }
+      responses:
+        '200':
+          description: The write is stored.
+          content:
+            application/json:
+              schema: { $ref: '#/components/schemas/StateWrite' }
+        '409': { $ref: '#/components/responses/TaskConflict' }
+        '400': { $ref: '#/components/responses/BadRequest' }
         default: { $ref: '#/components/responses/OtherError' }
 
   /v1/schedules:
@@ -1856,6 +1995,21 @@ components:
       in: query
       description: The `agentId` of the one agent that is to do the work, in place of `capability`.
       schema: { type: string }
+    stateTenant:
+      name: tenant
+      in: query
+      description: The tenant of the root tasks that share the state.
+      schema: { type: string }
+    stateOwner:
+      name: owner
+      in: query
+      description: Their asker or owner. Only an admin may name another than itself.
+      schema: { type: string }
+    stateTask:
+      name: task
+      in: query
+      description: The id or the address of any task of the tree, in place of the target, the tenant and the owner.
+      schema: { type: string }
     waitForWorker:
       name: waitForWorker
       in: query
@@ -2219,7 +2373,7 @@ components:
       description: >-
         Several tasks have this id, so use the address (`AMBIGUOUS_TASK`). Or the id was submitted with another input (`TASK_ID_TAKEN`),
         or a name was used again with another content (`NAME_TAKEN`). Or the task's state does not allow the change
-        (`NO_QUESTION`, `NO_TIMED_WAIT`, `TASK_ENDED`, `TASK_NOT_FAILED`, `TASK_CLEANED_UP`, `TASK_OPEN`, `TASK_FULL`, `LINK_USED`, `TOO_MANY_LINKS`, `TOO_MANY_PROMISES`).
+        (`NO_QUESTION`, `NO_TIMED_WAIT`, `TASK_ENDED`, `TASK_NOT_FAILED`, `TASK_CLEANED_UP`, `TASK_OPEN`, `TASK_FULL`, `LINK_USED`, `TOO_MANY_LINKS`, `TOO_MANY_PROMISES`, `STATE_FULL`, `STATE_CHANGED`).
       content:
         application/json:
           schema: { $ref: '#/components/schemas/ErrorBody' }
@@ -2746,7 +2900,7 @@ components:
         kept: { type: integer, description: 'The number of matching tasks that remain because they, their parents or tasks below them are open, stopped or beyond the admin''s rights. The deletion is complete only if it is 0.' }
         refusal: { type: string, description: Names a right whose lack has kept a task. }
         budgets: { type: integer, description: "On the last page of a deletion that covers a tenant's named budgets, their number." }
-        values: { type: integer, description: The same for the values of its promises. }
+        values: { type: integer, description: The same for the values of its promises and states. }
         schedules: { type: array, items: { type: string }, description: "On that page, the names of up to ten of the tenant's schedules. They stay, so remove them." }
         cursor: { $ref: '#/components/schemas/Cursor' }
         missing: { $ref: '#/components/schemas/Missing' }
@@ -2761,6 +2915,31 @@ components:
           description: What the deletion of a tenant covers besides tasks. Absent if nothing.
           items: { type: string, enum: [budgets, values] }
         missing: { $ref: '#/components/schemas/Missing' }
+    StateEntry:
+      type: object
+      required: [key, version]
+      properties:
+        key: { type: string }
+        version: { type: integer, format: int64, description: Grows with each write. }
+        data: { $ref: '#/components/schemas/JsonValue' }
+        encoding: { type: string, enum: [base64], description: Says that `data` is the base64 of bytes. }
+        expiresAt: { type: integer, format: int64, description: When its ttl ends. }
+        deleted: { type: boolean, description: The entry was deleted or has expired. }
+    StatePage:
+      type: object
+      required: [entries, cursor, hasMore, reset]
+      properties:
+        entries: { type: array, items: { $ref: '#/components/schemas/StateEntry' } }
+        cursor: { type: string, description: Gives the entries and changes behind these. }
+        hasMore: { type: boolean, description: The next page is ready. }
+        reset: { type: boolean, description: This page begins the present entries anew. }
+    StateWrite:
+      type: object
+      required: [version, duplicate]
+      properties:
+        version: { type: [integer, 'null'], format: int64, description: Null if there was nothing to delete. }
+        duplicate: { type: boolean, description: An earlier request with this id has made the write. }
+        warning: { type: string, description: Says that the body is almost JSON. }
     Link:
       type: object
       required: [path, expiresAt]

@@ -56,7 +56,7 @@ import type { Stored } from './requests/requests.js';
 import type { OutgoingTopic } from './sending/outgoing-topics.js';
 import { CLOSE_LIMIT, type ClientSession } from './session.js';
 import type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
-import { ASK_PATIENCE } from './tasks/asker.js';
+import { ASK_PATIENCE, mailboxOf } from './tasks/asker.js';
 import {
   type Capability,
   type IfDeclared,
@@ -67,6 +67,8 @@ import {
 } from './tasks/capability.js';
 import { type ResolveOptions, resolve } from './tasks/resolving.js';
 import type { OneTiming, Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/schedules.js';
+import { type AskerStateOptions, SharedState } from './tasks/state.js';
+import { lineOfAsker } from './tasks/state-lines.js';
 import type { Task } from './tasks/task.js';
 import { type AskedTurn, type AskedTurnOptions, askedTurns, type Turns } from './tasks/turns.js';
 import { type TaskHandler, type TypedHandler, withCheckedInput } from './tasks/typed-handler.js';
@@ -430,6 +432,24 @@ export class Agent {
     options?: ResolveOptions,
   ): Promise<Resolution> {
     return resolve(this.session.services, this.session.asker, to, name, value, options);
+  }
+
+  /**
+   * The state with this name that this agent shares with its tasks for `to`, and with their subtasks. Its calls need the
+   * right to submit such tasks. Throws BAD_OPTION.
+   */
+  state<Values = unknown>(
+    to: string | CapabilityTarget,
+    name: string,
+    options: AskerStateOptions = {},
+  ): SharedState<Values> {
+    checkCallOptions(options, ['tenant', 'plain']);
+    const { services, asker, keyring } = this.session;
+    return new SharedState(
+      lineOfAsker(services, asker, keyring.encryption, mailboxOf(to), options.tenant, name),
+      name,
+      options,
+    );
   }
 
   /**

@@ -75,6 +75,13 @@ export type {
 } from './tasks/running-task.js';
 export type { Schedule, ScheduleListOptions, ScheduleOptions } from './tasks/schedules.js';
 export type { ShareOptions } from './tasks/sharing.js';
+export type {
+  AskerStateOptions,
+  EntryOptions,
+  SharedState,
+  StateChange,
+  StateOptions,
+} from './tasks/state.js';
 export type { OnQuestion, Task } from './tasks/task.js';
 export type { Tuned } from './tasks/tuner.js';
 export type { AskedTurn, AskedTurnOptions, Turn, TurnOptions, Turns } from './tasks/turns.js';

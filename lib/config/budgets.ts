@@ -72,7 +72,7 @@ export function budgetsFor(memory: number): Budgets {
 }
 
 /**
- * How many promise values, budgets, schedules and links a shard may keep, at about 2.5 kB each. A shard gets half of its
+ * How many promise values, budgets, schedules, links and state entries a shard may keep, at about 2.5 kB each. A shard gets half of its
  * part of `memory`, and at most a quarter of the whole.
  */
 export function keptMessagesFor(memory: number, shards: number): number {

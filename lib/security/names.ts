@@ -90,6 +90,19 @@ export function ownerOfMessageIds(name: string): string {
 }
 
 /**
+ * Stands for the owner of shared states. The record of a task may have only the generated name of its asker, so that gives
+ * the same as the owner's name. See `followsFromName`.
+ */
+export function holderOf(name: string): string {
+  return isGeneratedName(name) ? (suffixIn(name) ?? suffixOf(HTTP_SENDER)) : suffixOf(name);
+}
+
+/** Whether `holderOf` gives the same for an agent's name and for its owner. */
+export function followsFromName(name: string, owner: string): boolean {
+  return isGeneratedName(name) && !DERIVED.test(owner);
+}
+
+/**
  * The name of a token's holder. `agentId` is the name that it asks for, and null over HTTP.
  * Throws UNAUTHORIZED if the token may not take that name.
  */

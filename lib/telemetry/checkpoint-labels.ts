@@ -1,5 +1,13 @@
 /** Says what a checkpoint is, in the command line and the dashboard. Browsers load this file. */
-import { AWAITED, ON_CANCEL, RESOLVED, REUSED, TIMED_OUT, TOOL_STEP } from '../wire/checkpoint-names.js';
+import {
+  AWAITED,
+  ON_CANCEL,
+  RESOLVED,
+  REUSED,
+  STATE,
+  TIMED_OUT,
+  TOOL_STEP,
+} from '../wire/checkpoint-names.js';
 import { promiseEventOf, shortNameIn } from '../wire/promise-waits.js';
 import type { Checkpoint, ChildLink, Step } from '../wire/task.js';
 import { showDuration } from './format.js';
@@ -12,6 +20,7 @@ export function isBookkeeping({ checkpoint, usage }: Pick<Step, 'checkpoint' | '
   return (
     checkpoint.name.startsWith('@') &&
     checkpoint.name !== ON_CANCEL &&
+    !checkpoint.name.startsWith(STATE) &&
     !isReuse(checkpoint) &&
     !isOfPromise(checkpoint)
   );
@@ -48,6 +57,7 @@ export function isWake({
 export function labelOf(checkpoint: Checkpoint): string {
   const event = promiseEventOf(checkpoint.name);
   if (event !== null) return `the promise ${shortNameIn(checkpoint.name)} ${PROMISE_EVENTS[event.prefix]}`;
+  if (checkpoint.name.startsWith(STATE)) return `state ${shortNameIn(checkpoint.name)}`;
   if (!isReuse(checkpoint)) return checkpoint.name.replace(TOOL_STEP, '$1');
   const calls = checkpoint.name.slice(REUSED.length);
   return calls.includes(',')

@@ -675,6 +675,7 @@ export function parseOp(text: string, raw: Uint8Array | null = null): JsonOp {
     case 'schedule':
     case 'schedules':
     case 'share':
+    case 'state':
     case 'unshare':
     case 'usage':
     case 'tasks': {

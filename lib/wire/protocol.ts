@@ -17,6 +17,9 @@ export const FORK_PROTOCOL = 3;
 /** From this number on, a broker keeps tasks on the hosts of sticky workers. */
 export const STICKY_PROTOCOL = 3;
 
+/** From this number on, a node keeps shared state. */
+export const STATE_PROTOCOL = 3;
+
 /** The number of release 0.5.0. Earlier releases send none. */
 export const OLDEST_PROTOCOL = 2;
 

@@ -22,11 +22,12 @@ import {
   type UnshareCall,
   unshareCallFrom,
 } from './share.js';
+import { MAX_STATE_WAIT, mayWait, type StateAnswer, type StateCall, stateCallFrom } from './state.js';
 import type { Body } from './task.js';
 import { type UsageCall, type UsagePage, usageCallFrom } from './usage-sums.js';
 
 export type ServiceCall =
-  BudgetCall | QuotaCall | ResolveCall | ScheduleCall | SchedulesCall | ShareCall | UnshareCall | UsageCall;
+  BudgetCall | QuotaCall | ResolveCall | ScheduleCall | SchedulesCall | ShareCall | StateCall | UnshareCall | UsageCall;
 export type ServiceName = ServiceCall['call'];
 
 export interface ServiceResults {
@@ -36,6 +37,7 @@ export interface ServiceResults {
   schedule: ScheduleAnswer;
   schedules: SchedulePage;
   share: ShareAnswer;
+  state: StateAnswer;
   unshare: { withdrawn: true };
   usage: UsagePage;
 }
@@ -53,6 +55,7 @@ export const SERVICE_PARSERS: Record<ServiceName, (f: Fields, body?: Body) => Se
   schedule: scheduleCallFrom,
   schedules: schedulesCallFrom,
   share: shareCallFrom,
+  state: stateCallFrom,
   unshare: unshareCallFrom,
   usage: usageCallFrom,
 };
@@ -68,5 +71,6 @@ export function isServiceCall(call: { readonly call: string }): call is ServiceC
 
 /** How long the broker may keep the call before it answers (ms). */
 export function waitOf(call: ServiceCall): number {
+  if (call.call === 'state') return mayWait(call) ? MAX_STATE_WAIT : 0;
   return call.call === 'quota' && call.action === 'take' ? MAX_TAKE_WAIT : 0;
 }

@@ -23,6 +23,7 @@ import { addRequest } from './request.js';
 import { addRevoke } from './revoke.js';
 import { addRoute } from './route.js';
 import { addSchedule } from './schedule.js';
+import { addState } from './state.js';
 import { addSub } from './sub.js';
 import { addSupervise } from './supervise.js';
 import { addTask } from './task.js';
@@ -118,6 +119,7 @@ export async function createProgram(
   addReply(program, output, done);
   addTask(program, output, done);
   addSchedule(program, output, done);
+  addState(program, output, done);
   addWork(program, output, done);
   addMcp(program, output, done);
   addAttach(program, output, done);

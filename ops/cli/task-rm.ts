@@ -22,8 +22,8 @@ It needs an admin right, and takes the finished tasks that "task ls" shows, with
 older tasks match too, it asks for --history. Deleted tasks cannot be restored, and their ids can run again. It
 exits with 1 if a task stays, because that task, its parent or a task below it is open.
 
---tenant alone erases the tenant: it also deletes the values of its promises and, for an admin of all topics, its
-named budgets. With a target, the budgets stay. With any other filter, such as --until, the values stay too.
+--tenant alone erases the tenant: it also deletes the values of its promises and states and, for an admin of all topics,
+its named budgets. With a target, the budgets stay. With any other filter, such as --until, the values stay too.
 
 Examples:
   flowbus task rm review-17
@@ -35,7 +35,7 @@ ${EXIT_HELP}`;
 /** The singular and the plural of what goes with a tenant's tasks. */
 const OTHERS: Record<'budgets' | 'values', readonly [string, string]> = {
   budgets: ['named budget', 'named budgets'],
-  values: ['value of a promise', 'values of promises'],
+  values: ['value of a promise or state', 'values of promises and states'],
 };
 
 export async function removeTasks(

@@ -13,6 +13,7 @@ import { RunningTask } from '../../lib/client/tasks/running-task.js';
 import type { Proposal } from '../../lib/client/tasks/step-writer.js';
 import { type TaskHandler, withCheckedInput } from '../../lib/client/tasks/typed-handler.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
+import { STATE } from '../../lib/wire/checkpoint-names.js';
 import { LANE_NORMAL } from '../../lib/wire/frame.js';
 import { isStop, isStopped, STOP_PREFIX } from '../../lib/wire/stops.js';
 import { hasEnded, type TaskRecord } from '../../lib/wire/task.js';
@@ -174,7 +175,7 @@ class DryRun {
     const call = steps.call.bind(steps);
     // Sleeps and the SDK's own steps have no effect, and the line drops their checkpoints.
     steps.call = (plan) =>
-      plan.name.startsWith('@') || plan.until !== undefined
+      (plan.name.startsWith('@') && !plan.name.startsWith(STATE)) || plan.until !== undefined
         ? call(plan)
         : call({ name: plan.name, fn: () => this.#park(nameOfStep(plan.name)) });
     const task = Object.defineProperty(new RunningTask(attempt, parts), 'verified', {

@@ -121,6 +121,7 @@ export class JsonOperations {
       case 'schedule':
       case 'schedules':
       case 'share':
+      case 'state':
       case 'unshare':
       case 'usage':
         this.#call(operation);

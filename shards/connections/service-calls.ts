@@ -11,16 +11,19 @@ import type { ConnectionContext } from './context.js';
 import { resolvePromise } from './promise-calls.js';
 import { callSchedule, listSchedules } from './schedule-calls.js';
 import { share, unshare } from './share-calls.js';
+import { callState } from './state-calls.js';
 import type { TaskClient } from './task-calls.js';
 import { usagePage } from './usage-calls.js';
 
 export async function callService(
   context: ConnectionContext,
   session: Session,
-  { name, owner }: TaskClient,
+  given: TaskClient,
   call: ServiceCall,
 ): Promise<ServiceResult> {
   if (call.call === 'quota') return callQuota(context, session, call);
+  if (call.call === 'state') return callState(context, given, call);
+  const { name, owner } = given;
   const client = { name, owner, rights: context.guard.rightsOf(session.identity!), session };
   if (call.call === 'budget') return readBudget(context, client, call);
   if (call.call === 'usage')

@@ -1,5 +1,5 @@
 /**
- * A few queries and answers carry a payload: archived tasks, a part of a large message, or a dead letter. In a record
+ * A few queries and answers carry a payload: archived tasks, a part of a large message, a dead letter, or the value of a state. In a record
  * it follows the JSON as plain bytes, behind a zero byte, which no JSON contains.
  */
 import { Packer } from '../../lib/wire/packing.js';
@@ -12,6 +12,7 @@ const PATHS = new Map<Query['op'] | Answer['op'] | undefined, Path>([
   ['archive-piece', ['ask', 'data']],
   ['archive-references', ['ask', 'data']],
   ['put', ['ask', 'letter', 'frame']],
+  ['state', ['ask', 'value']],
   ['part', ['answer', 'part', 'data']],
   ['show', ['answer', 'letter', 'frame']],
 ]);

@@ -4,6 +4,7 @@
  * routes a query by its row, and admin/answers.ts merges the answers to one that goes to all shards.
  */
 import { USAGE_PROTOCOL } from '../../lib/wire/protocol.js';
+import { MAX_STATE_WAIT } from '../../lib/wire/state.js';
 import * as agents from './queries/agents.js';
 import * as budgets from './queries/budgets.js';
 import * as figures from './queries/figures.js';
@@ -17,6 +18,7 @@ import { scope } from './queries/rights.js';
 import * as schedules from './queries/schedules.js';
 import * as shares from './queries/shares.js';
 import * as standbys from './queries/standbys.js';
+import * as state from './queries/state.js';
 import * as supervisors from './queries/supervisors.js';
 import * as tasks from './queries/tasks.js';
 import * as usage from './queries/usage.js';
@@ -55,6 +57,7 @@ interface Row {
     | 'schedules'
     | 'shares'
     | 'standbys'
+    | 'states'
     | 'tasks'
     | 'work';
   /**
@@ -135,6 +138,7 @@ const QUERIES = {
   share: { ask: shares.request, by: 'shares', at: 'named', needsMajority: true },
   budget: { ask: budgets.request, by: 'budgets', at: 'named', needsMajority: true },
   budgets: { ask: budgets.page, by: 'budgets', at: 'named', needsMajority: true, protocol: USAGE_PROTOCOL },
+  state: { ask: state.request, by: 'states', at: 'named', timeout: USUAL_TIMEOUT + MAX_STATE_WAIT },
   quota: { ask: quotas.ticket, by: 'quotas', at: 'quotaShard' },
   quotas: { ask: none, by: 'quotas', at: 'quotaShard' },
 
@@ -188,6 +192,7 @@ const ANSWERS = {
   share: shares.answer,
   budget: budgets.answer,
   budgets: budgets.pageAnswer,
+  state: state.answer,
   quota: quotas.ticketAnswer,
   quotas: quotas.pageAnswer,
   part: payloads.partAnswer,

@@ -277,7 +277,7 @@ export class StoredLimit {
 }
 
 /**
- * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule, a link, a value or a budget.
+ * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule, a link, a value, an entry or a budget.
  * A part stays with the bus, because its stand-in counts for it.
  */
 export function payerOf({ from, bytes, start, end }: Sent): string {
@@ -288,7 +288,8 @@ export function payerOf({ from, bytes, start, end }: Sent): string {
   if (budget !== null) return budget.totals.owner || from;
   const kept =
     keptMarkOf<{ owner: string }>('link', bytes, start, end) ??
-    keptMarkOf<{ owner: string }>('promise', bytes, start, end);
+    keptMarkOf<{ owner: string }>('promise', bytes, start, end) ??
+    keptMarkOf<{ owner: string }>('state', bytes, start, end);
   return kept?.owner ?? readMark({ bytes, start, end })?.task.asker ?? from;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Counts the promise values, budgets, schedules and links of a shard towards `memory`. They stay for days, and no consumer
+ * Counts the promise values, budgets, schedules, links and state entries of a shard towards `memory`. They stay for days, and no consumer
  * frees them. An account may have only as many as it leaves free, so the others always find room.
  */
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
@@ -17,6 +17,7 @@ export interface KeptMark {
   readonly budget?: { readonly totals: { readonly owner: string; readonly tenant?: string | undefined } };
   readonly schedule?: { readonly owner: string };
   readonly link?: { readonly owner: string };
+  readonly state?: { readonly owner: string; readonly holder: string; readonly tenant?: string | undefined };
 }
 
 const KINDS: Record<keyof KeptMark, { readonly code: ErrorCode; readonly plural: string }> = {
@@ -24,6 +25,7 @@ const KINDS: Record<keyof KeptMark, { readonly code: ErrorCode; readonly plural:
   budget: { code: 'TOO_MANY_BUDGETS', plural: 'named budgets' },
   schedule: { code: 'TOO_MANY_SCHEDULES', plural: 'schedules' },
   link: { code: 'TOO_MANY_LINKS', plural: 'links' },
+  state: { code: 'STATE_FULL', plural: 'entries of states' },
 };
 
 /** The messages of one kind that a tenant has, or an owner without a tenant. */
@@ -92,9 +94,9 @@ export class KeptMemory {
 }
 
 function holderOf(mark: KeptMark): { kind: keyof KeptMark; owner: string; name: string } {
-  const { promise, budget, schedule, link } = mark;
+  const { promise, budget, schedule, link, state } = mark;
   const kind = Object.keys(mark)[0] as keyof KeptMark;
-  const { owner } = (promise ?? budget?.totals ?? schedule ?? link)!;
-  const tenant = promise?.group ?? budget?.totals.tenant;
-  return { kind, owner, name: tenant ? `${kind}\n\n${tenant}` : `${kind}\n${owner}` };
+  const { owner } = (promise ?? budget?.totals ?? schedule ?? link ?? state)!;
+  const tenant = promise?.group ?? budget?.totals.tenant ?? state?.tenant;
+  return { kind, owner, name: tenant ? `${kind}\n\n${tenant}` : `${kind}\n${state?.holder ?? owner}` };
 }

@@ -28,6 +28,8 @@ export class Row<State> implements Kept, HeapItem {
   isAwaited = false;
   /** Exists while changes run or wait, see `KeptTable.change`. */
   lock: Semaphore | null = null;
+  /** False once it has left the table, or its mailbox has moved. */
+  isListed = true;
   heapAt = -1;
 
   constructor(home: Home, key: string) {
@@ -44,6 +46,8 @@ export abstract class KeptTable<Name, State extends Name, R extends Row<State>> 
   readonly #kind: keyof KeptMark;
   readonly #tasks: KeptServices;
   readonly #writer: KeptWriter;
+  /** The row of the latest write. Without a copy its message enters at once, and so need not be parsed. */
+  #latest: R | null = null;
 
   constructor(kind: keyof KeptMark, tasks: KeptServices) {
     this.#kind = kind;
@@ -88,35 +92,31 @@ export abstract class KeptTable<Name, State extends Name, R extends Row<State>> 
 
   /** Throws, and resolves, like `KeptWriter.write`. */
   protected put(row: R, state: State, body: Body, payer: string | null): Promise<void> {
-    return this.#writer.write(
-      this.#checked(row),
-      { [this.#kind]: state },
-      body,
-      payer,
-      (entry, isRefused) => {
-        if (entry === null) row.isAwaited ||= !isRefused;
-        else if (this.#has(row)) this.#offer(row, state, entry, false);
-      },
-    );
+    this.#latest = this.#checked(row);
+    return this.#writer.write(row, { [this.#kind]: state }, body, payer, (entry, isRefused) => {
+      if (entry === null) row.isAwaited ||= !isRefused;
+      else if (row.isListed) this.#offer(row, state, entry, false);
+    });
   }
 
   entered(home: Home, entry: MailboxEntry, isRestored: boolean): boolean {
+    if (this.#latest?.home === home && this.#isPending(this.#latest, entry)) return true;
     const state = keptMarkOf<State>(this.#kind, entry.bytes, entry.start, entry.end);
     if (state === null) return false;
     const row = this.open(home, state);
-    // The journal may yet refuse this message, so the one before it must stay.
-    if (row.pendingWrite?.offset === entry.offset) row.pendingWrite.entry = entry;
-    else this.#offer(row, state, entry, isRestored);
+    if (!this.#isPending(row, entry)) this.#offer(row, state, entry, isRestored);
     this.release(row);
     return true;
   }
 
   close(home: Home): void {
     for (const row of this.byHome.get(home)?.values() ?? []) {
+      row.isListed = false;
       this.set(row, null);
       this.forget(row);
     }
     this.byHome.delete(home);
+    this.#latest = null;
   }
 
   check(now: number): void {
@@ -141,12 +141,15 @@ export abstract class KeptTable<Name, State extends Name, R extends Row<State>> 
     row.stored = stored;
     this.expiries.delete(row);
     const expiresAt = this.index(row, before);
+    // `index` may have set the row again.
+    this.expiries.delete(row);
     if (row.stored !== null) this.expiries.push(row, expiresAt);
   }
 
   protected release(row: R): void {
-    if ((row.stored ?? row.pendingWrite ?? row.lock) !== null || row.isAwaited || !this.#has(row)) return;
+    if ((row.stored ?? row.pendingWrite ?? row.lock) !== null || row.isAwaited || !row.isListed) return;
     this.byHome.get(row.home)!.delete(row.key);
+    row.isListed = false;
     this.forget(row);
   }
 
@@ -158,13 +161,15 @@ export abstract class KeptTable<Name, State extends Name, R extends Row<State>> 
     if (isTaken) this.set(row, { state, entry });
   }
 
-  /** False once its mailbox has moved. */
-  #has(row: R): boolean {
-    return this.byHome.get(row.home)?.get(row.key) === row;
+  /** The journal may yet refuse such a message, so the one before it must stay. */
+  #isPending({ pendingWrite, isListed }: R, entry: MailboxEntry): boolean {
+    if (!isListed || pendingWrite?.offset !== entry.offset) return false;
+    pendingWrite.entry = entry;
+    return true;
   }
 
   #checked(row: R): R {
-    if (!this.#has(row)) throw notServedHere(row.home.notice.name);
+    if (!row.isListed) throw notServedHere(row.home.notice.name);
     return row;
   }
 }

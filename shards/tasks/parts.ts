@@ -12,6 +12,8 @@ export interface TaskPart {
   entered?(home: Home, entry: MailboxEntry, isRestored: boolean): boolean;
   /** The home is outranked or shut. */
   close?(home: Home): void;
+  /** The homes in which the part keeps values of this tenant, each with a function that deletes and counts them. */
+  erasures?(tenant: string): Map<Home, (now: number) => Promise<number>>;
   /** Called periodically. */
   check?(now: number): void;
 }
@@ -23,6 +25,7 @@ export class TaskParts {
     adopted: [],
     entered: [],
     close: [],
+    erasures: [],
     check: [],
   };
 

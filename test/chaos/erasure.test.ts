@@ -69,6 +69,10 @@ describe('A deleted tenant without a finished task', () => {
   const leaves: Record<string, (agent: Agent) => Promise<unknown>> = {
     'value of a promise': (agent) =>
       agent.resolve(to, 'paid', 'private', { tenant: 'acme', waitForWorker: true }),
+    'entry of a state': async (agent) => {
+      await agent.work('a', () => {});
+      await agent.state(to, 'board', { tenant: 'acme' }).set('key', 'private');
+    },
     // A limit is stored even if it leaves no tokens for its own task.
     budget: (agent) => {
       const options = { tenant: 'acme', budget: { name: 'private', tokens: 0 }, waitForWorker: true };

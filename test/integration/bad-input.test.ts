@@ -481,6 +481,7 @@ describe('bad input', function () {
       'TOO_MANY_LINKS',
       'TOO_MANY_BUDGETS',
       'TOO_MANY_PROMISES',
+      'STATE_FULL',
       'UNKNOWN_SCHEDULE',
       'SCHEDULE_BUSY',
       'TOO_MANY_SCHEDULES',

@@ -38,7 +38,7 @@ import {
 
 /** The files of shards/connections/http/ that name the parameters of these routes. */
 const PARSERS =
-  'tasks task-query task-deletion sharing share-links schedules budgets promises publish request payloads query'.split(
+  'tasks task-query task-deletion sharing share-links schedules budgets promises state publish request payloads query'.split(
     ' ',
   );
 const WAIT = 30_000;
@@ -248,6 +248,17 @@ describe('docs/openapi.yaml', function () {
     const large = { text: 'x'.repeat(2_000_000) };
     const { result } = await call('submitTask', 200, { capability: 'echo', wait: WAIT }, large);
     assert.deepEqual(await call('downloadPayload', 200, { address: result.payload.address }), large);
+  });
+
+  it('describes shared state', async () => {
+    const place = { capability: 'review', tenant: 'acme' };
+    const entry = { ...place, name: 'board', key: 'plan' };
+    await call('setStateEntry', 200, { ...entry, ttl: 60_000 }, { steps: 3 });
+    await call('setStateEntry', 409, { ...entry, ifVersion: 0 }, {});
+    assert.deepEqual((await call('showState', 200, entry)).data, { steps: 3 });
+    await call('showState', 200, { ...place, name: 'board' });
+    await call('listStates', 200, place);
+    for (const _ of [1, 2]) await call('deleteStateEntry', 200, entry);
   });
 
   it('describes the value of a promise', async () => {

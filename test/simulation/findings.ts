@@ -60,6 +60,8 @@ export const RIGHT = {
   'suspension-counts': 'A suspension uses no attempt.',
   'budget-miscounts':
     'A named budget counts each stored call once, and an attempt that has ended holds no reservation.',
+  'update-lost': 'An update of a shared state that has resolved stays, in its place.',
+  'update-doubled': 'Each update of a durable handler is applied once, whatever crashes.',
   'budget-exceeded': 'A named budget is exceeded by at most the error of its estimates.',
   orphan: 'The children of a cancelled or failed task end too.',
   'task-leftovers': 'An ended task leaves no job behind, and the gauges count the tasks that exist.',

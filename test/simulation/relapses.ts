@@ -178,6 +178,15 @@ export const RELAPSES: Record<string, Relapse> = {
     right: 'hooks && new hooks.AsyncLocalStorage()',
     wrong: 'undefined',
   },
+  /** A replay does not find the receipt of its update, and applies it again. */
+  'write-without-receipt': {
+    finding: 'update-doubled',
+    scenario: 'state',
+    seed: 1,
+    file: 'shards/state/states.js',
+    right: 'return this.#repeat(known, query);',
+    wrong: 'this.#store.drop(known);',
+  },
   /** A second value of a promise replaces the first. */
   'last-value-wins': {
     finding: 'promise-lost',

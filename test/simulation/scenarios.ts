@@ -321,6 +321,29 @@ export const SCENARIOS = {
     outages: [2000, 15_000],
     copyShare: 1,
   },
+  /** Durable tasks that add to counters in shared states. */
+  state: {
+    ...TASKS,
+    isDurable: true,
+    nodes: [3, 3],
+    agents: [2, 3],
+    actions: [30, 45],
+    pace: [20, 600],
+    weights: {
+      task: 20,
+      isolate: 1,
+      freeze: 0.5,
+      fall: 1.5,
+      crash: 3,
+      disk: 0.5,
+      retire: 0.5,
+      die: 3,
+      drain: 1,
+      cut: 2,
+    },
+    outages: [2000, 15_000],
+    copyShare: 1,
+  },
   /** Tasks with copies, while nodes cannot store. In slow runs a sickness often comes alone, and must end in a takeover. */
   sick: {
     ...TASKS,
@@ -479,6 +502,7 @@ export const DRAWN = SCENARIO_NAMES.filter(
       'payloads',
       'durable',
       'budgets',
+      'state',
       'tenants',
       'sticky',
       'partitions',

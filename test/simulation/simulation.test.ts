@@ -65,6 +65,11 @@ describe('the simulator', function () {
     assert.equal(status, 0, text);
   });
 
+  it('finds nothing in 3 runs with shared state (long)', async () => {
+    const { status, text } = await simulate('--scenario', 'state', '--from', '1', '--runs', '3');
+    assert.equal(status, 0, text);
+  });
+
   it('finds nothing in 2 runs with limited tenants (long)', async () => {
     const { status, text } = await simulate('--scenario', 'tenants', '--from', '1', '--runs', '2');
     assert.equal(status, 0, text);

@@ -3,6 +3,7 @@ import type { FlowbusError, TaskStep } from '../../lib/client/index.js';
 import { hasEnded, type TaskPage, type TaskRecord } from '../../lib/wire/task.js';
 import type { Budgets } from './budgets.js';
 import { ClientError } from './clients.js';
+import type { Counters } from './counters.js';
 import type { FindingKind } from './findings.js';
 import type { Hosts } from './hosts.js';
 import { call } from './http.js';
@@ -68,6 +69,8 @@ export class Tasks {
   budgets: Budgets | null = null;
   /** Null unless the workers are sticky. */
   hosts: Hosts | null = null;
+  /** Null unless the tasks share state. */
+  counters: Counters | null = null;
   readonly #stage: Stage;
   /** By id. The id of a subtask is that of its parent, a dot and a number. */
   readonly #known = new Map<string, Known>();
@@ -340,6 +343,7 @@ export class Tasks {
     }
     await this.#checkGauges([...records.values()]);
     await this.budgets?.checkAtRest(records, (path) => this.#get(0, path));
+    await this.counters?.checkAtRest(records, (path) => this.#get(0, path));
   }
 
   async #checkGauges(records: readonly TaskRecord[]): Promise<void> {

@@ -10,6 +10,7 @@ import {
 } from '../../lib/client/index.js';
 import { Budgets } from './budgets.js';
 import { REFUSALS, REPEAT, repeat, sleep } from './calls.js';
+import { Counters } from './counters.js';
 import { answerer, DurableRun, resolvePromises, sendNotes } from './durable.js';
 import { Hosts } from './hosts.js';
 import type { Stage } from './member.js';
@@ -59,6 +60,7 @@ export class Team {
       ['partitions', 'damage', 'second-faults'].includes(scenario),
     );
     if (scenario === 'budgets') this.#tasks.budgets = new Budgets(stage);
+    if (scenario === 'state') this.#tasks.counters = new Counters(stage, this.#tasks.replays!);
     const workers = agents.filter(({ work }) => work > 0).map(({ name }) => name);
     const ballast = scenario === 'payloads' ? BALLAST : undefined;
     const tenants = scenario === 'tenants' ? new Tenants(stage) : null;
@@ -331,7 +333,9 @@ class Program {
     const output = (): Output => ({ attempt: attempt.id, index: attempt.outputs++ });
     const children = new Map<string, Task>();
     const durable = model.replays && new DurableRun(task, attempt, model, model.replays, pause);
+    const additions = moves.map((_, i) => model.counters?.nameOf(attempt.task, i));
     for (const [i, move] of moves.entries()) {
+      if (model.counters !== null) await model.counters.add(task, additions[i]!, () => this.die(false));
       const began = this.#stage.world.now;
       if (durable !== null && typeof move === 'string' && (await durable.make(move, i))) {
         if (children.size === 0) this.#tenants?.onMove(attempt.task, task.tenant, script, move, began);

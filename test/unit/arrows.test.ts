@@ -18,7 +18,7 @@ const ARROWS: Record<string, string[]> = {
 
 /** The rooms of four folders, top first. A room is a folder or a loose file, and may import only rooms after it. Types count too. */
 const ROOMS: Record<string, string> = {
-  shards: `worker processes recovery figures open-connections shard shard-control connections handover security cluster admin resharding budgets quotas schedules sharing tasks payloads archive
+  shards: `worker processes recovery figures open-connections shard shard-control connections handover security cluster admin resharding state budgets quotas schedules sharing tasks payloads archive
     replication mailboxes marks dead-letters history agents routing control directory journal links runtime telemetry memory mailbox-queue queues`,
   lib: `client telemetry config security mesh dead-letter queues wire mailbox topics write-at-once flush aead libc large-map
     repeating errors error-codes`,

@@ -56,6 +56,11 @@ export function contextOfValue(from: string, shortName: string, to: string): str
   return `${from} promise ${shortName} ${to}`;
 }
 
+/** Many agents write one entry, and a handler does not know the mailbox of its state. */
+export function contextOfEntry(state: string, key: string): string {
+  return `state\n${state}\n${key}`;
+}
+
 /** The keys are in private fields, so that `console.log(agent)` cannot show them. */
 export class Encryption {
   /** False for an agent that sends plain payloads. It may still have keys to read with. */

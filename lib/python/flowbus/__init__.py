@@ -14,6 +14,7 @@ from ._resolving import Resolution
 from ._schedules import Schedule, ScheduleRun
 from ._schemas import capability
 from ._sending import Reply, Stored
+from ._state import State, StateChange
 from ._subscription import INBOX, Subscription
 from ._task import Task
 from ._trace import traceparent
@@ -44,6 +45,8 @@ __all__ = [
     "Resolution",
     "Schedule",
     "ScheduleRun",
+    "State",
+    "StateChange",
     "Step",
     "Stored",
     "Subscription",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import NamedTuple
 
-from ._checkpoint_names import AWAITED, MODEL, NOW, TOOL_STEP, short_name_in
+from ._checkpoint_names import AWAITED, MODEL, NOW, STATE, TOOL_STEP, short_name_in
 
 A_TOOL = "a tool"
 """The LLM chooses among tools, so any tool may stand for any other. Children may if they have one target."""
@@ -36,6 +36,8 @@ def action_of_step(name: str, n: float, at: float) -> Action:
 def name_of_step(name: str) -> str:
     if name.startswith(AWAITED):
         return f"the wait for the promise {short_name_in(name)}"
+    if name.startswith(STATE):
+        return f"the call {short_name_in(name)}"
     found = TOOL_STEP.fullmatch(name)
     return f"the tool {found['tool']}" if found else f"the step {name}"
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable,
 from ssl import SSLContext
 from typing import Any
 
-from . import _asking, _resolving, _schedules, _turns, _usage_sums, _working
+from . import _asking, _resolving, _schedules, _state, _turns, _usage_sums, _working
 from . import _checks as check
 from ._consumers import Consumers
 from ._content import dumps
@@ -74,6 +74,7 @@ class Bus(Sending, Receiving):
     usage = _usage_sums.usage
     turns = _turns.turns
     resolve = _resolving.resolve
+    state = _state.state
     schedule = _schedules.schedule
     schedules = _schedules.schedules
     unschedule = _schedules.unschedule

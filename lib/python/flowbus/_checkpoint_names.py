@@ -44,6 +44,8 @@ AWAITED = "@promise "
 RESOLVED = "@resolved "
 TIMED_OUT = "@timed-out "
 """One of these two ends that wait. The name goes on with the same id."""
+STATE = "@state "
+"""Holds the result of a call of a shared state. The name goes on with the call, a digest and a count."""
 ON_CANCEL = "@on-cancel"
 """The broker stores a clean-up under this name."""
 TOOL_STEP = re.compile(r"((?P<tool>.+) (?P<scope>[0-9a-f]{4})[0-9a-f]{16}-\d+)(?: [0-9a-f]{8})?")

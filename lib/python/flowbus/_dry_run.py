@@ -192,6 +192,9 @@ class _DryTask(Task):
     def _new_tool_run(self, *given: Any) -> StepRun:
         return self._parking(super()._new_tool_run(*given))
 
+    def _new_state_run(self, *given: Any) -> StepRun:
+        return self._parking(super()._new_state_run(*given))
+
     def _parking(self, run: StepRun) -> StepRun:
         begin = run.begin
 

@@ -147,6 +147,11 @@ def value_context(sender: str, short_name: str, mailbox: str) -> str:
     return f"{sender} promise {short_name} {mailbox}"
 
 
+def entry_context(state: str, key: str) -> str:
+    """Many agents write one entry, and a handler does not know the mailbox of its state."""
+    return f"state\n{state}\n{key}"
+
+
 def _parse(key: object) -> bytes:
     if isinstance(key, str):
         with contextlib.suppress(ValueError):

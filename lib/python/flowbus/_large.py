@@ -9,7 +9,7 @@ import zlib
 
 from ._checkpoint_names import short_name_of
 from ._content import Content, decode, encode, message_of
-from ._encryption import full_kind, step_context, topic_context, value_context
+from ._encryption import entry_context, full_kind, step_context, topic_context, value_context
 from ._errors import FlowbusError
 from ._line import CALL_TIMEOUT, Event, Line
 from ._names import needs_digest
@@ -59,6 +59,8 @@ def _context(sender: str, op: Event) -> str:
     """Where the receiver will find the payload of `op`. It cannot be decrypted anywhere else."""
     if op["op"] == "step":
         return step_context(sender, full_kind(op), op["task"])
+    if op["op"] == "state":
+        return entry_context(op["name"], op["key"])
     if topic := op.get("topic") or op.get("replyTo"):
         return topic_context(sender, topic)
     to = op.get("to", op)

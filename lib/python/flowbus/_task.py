@@ -28,6 +28,8 @@ from ._questions import Questions
 from ._quotas import Quota, QuotaTicket
 from ._resolving import MOST_NAME
 from ._spending import Spending
+from ._state import BlockingState, State
+from ._state_lines import AttemptLine
 from ._step_call import run_blocking_step, run_step
 from ._step_run import StepRun, Tries
 from ._threads import Blocking, R, blocking, blocking_as, on_line
@@ -411,6 +413,18 @@ class Task(Content[Data]):
         """The time in UTC at which the first run of a durable handler made this call."""
         return await self._durable_for("now", "now").now()
 
+    def state(self, name: str, *, plain: bool = False) -> State:
+        """The state with this name that the task's whole tree shares with the asker of its root.
+
+        With `plain`, it accepts unencrypted values although the agent encrypts.
+        """
+        if self.address is None:
+            raise _no_task("state")
+        return State(AttemptLine(self._scope, self._new_state_run), name, plain)
+
+    def _new_state_run(self, durable: Durable, name: str) -> StepRun:
+        return StepRun(durable, name)
+
     def _durable_for(self, call: str, name: str) -> Durable:
         if self.address is None:
             raise _no_task("checkpoints")
@@ -502,6 +516,10 @@ class BlockingTask(Blocking[Task[Data]]):
     on_cancel = blocking(Task.on_cancel)
     add_usage = blocking(Task.add_usage)
     check_budget = blocking(Task.check_budget)
+
+    def state(self, name: str, *, plain: bool = False) -> BlockingState:
+        """See `flowbus.Task.state`."""
+        return BlockingState(self._inner.state(name, plain=plain))
 
     def quota(self, quota: Quota, *, tokens: float = 0) -> QuotaTicket:
         """See `flowbus.Task.quota`. Use it in `with`."""

@@ -7,19 +7,20 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _bus
-from ._checks import Capability, Priority
+from ._checks import Capability, Priority, Target
 from ._generics import Result
 from ._handles import BlockingTaskHandle as TaskHandle
 from ._messages import BlockingMessage as Message
 from ._quotas import Quota, QuotaTicket
 from ._schedules import BlockingSchedule as Schedule
 from ._signals import at_first_signal
+from ._state import BlockingState as State
 from ._subscription import BlockingSubscription as Subscription
 from ._task import BlockingTask as Task
 from ._threads import Blocking, P, blocking, blocking_as, wait
 from ._turns import AskedTurn, Turns
 
-__all__ = ["Bus", "Message", "Schedule", "Subscription", "Task", "TaskHandle", "connect"]
+__all__ = ["Bus", "Message", "Schedule", "State", "Subscription", "Task", "TaskHandle", "connect"]
 
 
 class Bus(Blocking[_bus.Bus]):
@@ -59,6 +60,10 @@ class Bus(Blocking[_bus.Bus]):
         """See `flowbus.Bus.find_task`."""
         found = wait(self._inner.find_task(to, id))
         return None if found is None else TaskHandle(found)
+
+    def state(self, to: Target, name: str, *, tenant: str | None = None, plain: bool = False) -> State:
+        """See `flowbus.Bus.state`."""
+        return State(self._inner.state(to, name, tenant=tenant, plain=plain))
 
     def quota(self, quota: Quota, *, tokens: float = 0, priority: Priority | None = None) -> QuotaTicket:
         """See `flowbus.Bus.quota`. Use it in `with`."""

@@ -49,6 +49,7 @@ import { askAgent } from './request.js';
 import { listRevocations, revoke } from './revocations.js';
 import { changeSchedule, findSchedules, setSchedule, showSchedule } from './schedules.js';
 import { shareTask, unshareTask } from './sharing.js';
+import { deleteEntry, listStates, setEntry, showState } from './state.js';
 import * as figures from './stats.js';
 import { takeReport } from './supervisors.js';
 import { serveTap } from './tap.js';
@@ -117,6 +118,15 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/budgets', needs: 'token', GET: listBudgets, cors: true },
   { path: '/v1/budgets/:name', needs: 'token', GET: showBudget, cors: true },
   { path: '/v1/promises/:name', needs: 'token', POST: postValue, cors: true },
+  { path: '/v1/states', needs: 'token', GET: listStates, cors: true },
+  {
+    path: '/v1/states/:name',
+    needs: 'token',
+    GET: showState,
+    POST: setEntry,
+    DELETE: deleteEntry,
+    cors: true,
+  },
   { path: '/v1/schedules', needs: 'token', GET: findSchedules, cors: true },
   { path: '/v1/schedules/:name/pause', needs: 'token', POST: changeSchedule('pause'), cors: true },
   { path: '/v1/schedules/:name/resume', needs: 'token', POST: changeSchedule('resume'), cors: true },

@@ -3,16 +3,13 @@
  * it with another, which holds a copy of the value. So a task that has its value no longer depends on the stored one.
  */
 import { FlowbusError } from '../../../lib/errors.js';
-import { insideOf } from '../../../lib/security/admin-rights.js';
 import { RESOLVED } from '../../../lib/wire/checkpoint-names.js';
 import type { Resolution } from '../../../lib/wire/promise.js';
-import { topicOfTarget } from '../../../lib/wire/task.js';
 import type { Query } from '../../control/query.js';
 import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
 import { neverServed } from '../../mailboxes/errors.js';
 import type { Home } from '../../mailboxes/home.js';
 import type { Mark } from '../../marks/mark.js';
-import { confirmHome } from '../confirming.js';
 import type { KeptServices } from '../kept-writer.js';
 import { hasEnded } from '../life.js';
 import { bodyOf } from '../messages.js';
@@ -26,8 +23,6 @@ export interface PromiseHost {
   servedIndex(mailbox: string): TaskIndex;
   /** The task needs a call of `deliver`. */
   onDue(task: Task): void;
-  /** See `Deletions.eraseJournals`. */
-  eraseJournals(): Promise<void>;
 }
 
 export class Promises implements PromiseHooks, ValueListener {
@@ -66,23 +61,6 @@ export class Promises implements PromiseHooks, ValueListener {
     const data = Buffer.from(body.data, 'base64');
     const first = await this.values.add(home, state, { encoding: body.encoding, data });
     return { duplicate: first.token !== token || first.owner !== owner, expiresAt: first.expiresAt };
-  }
-
-  /** Deletes a tenant's values in the mailboxes of this shard. Resolves with their number. */
-  async deleteValues({ tenant, to, scope }: Query<'promise-delete'>): Promise<number> {
-    const [group, isInside] = [groupOf(tenant), insideOf(scope)];
-    let count = 0;
-    const homes = this.values.homesWith(group);
-    for (const found of homes) {
-      const { name, placement } = found.notice;
-      if ((to ?? name) !== name || !isInside(topicOfTarget(name))) continue;
-      if (placement) await confirmHome(found);
-      const { home, now } = this.#host.servedIndex(name);
-      count += await this.values.deleteGroup(home, group, now);
-    }
-    // A repeat after a failure finds no values, but must still erase them.
-    if (homes.length > 0) await this.#host.eraseJournals();
-    return count;
   }
 
   applied(task: Task, mark: Mark, entry: MailboxEntry): void {

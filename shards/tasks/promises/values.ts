@@ -8,6 +8,7 @@ import { BUS_NAME } from '../../routing/sender-ids.js';
 import { EXPIRY_PAUSE, KeptTable, Row } from '../kept-table.js';
 import type { KeptServices } from '../kept-writer.js';
 import { bodyOf, NO_BODY, payloadSizeOf } from '../messages.js';
+import { groupOf } from './waits.js';
 
 /** The rest of a mailbox's bytes is left for its tasks. */
 const MAX_MAILBOX_FRACTION = 1 / 2;
@@ -115,8 +116,10 @@ export class Values extends KeptTable<Name, ValueState, Value> {
     else this.expiries.push(value, now + EXPIRY_PAUSE);
   }
 
-  homesWith(group: string): Home[] {
-    return [...this.byHome.keys()].filter((home) => this.#shelves.get(home)!.groups.has(group));
+  erasures(tenant: string): Map<Home, (now: number) => Promise<number>> {
+    const group = groupOf(tenant);
+    const homes = this.byHome.keys().filter((home) => this.#shelves.get(home)!.groups.has(group));
+    return new Map(homes.map((home) => [home, (now) => this.#deleteGroup(home, group, now)]));
   }
 
   /** Stores the value unless the promise has it. Resolves with the state of the first, once that is safe. Rejects with NAME_TAKEN. */
@@ -139,7 +142,7 @@ export class Values extends KeptTable<Name, ValueState, Value> {
   }
 
   /** Deletes the values of a group. Resolves with their number, once the deletion is safe. */
-  deleteGroup(home: Home, group: string, now: number): Promise<number> {
+  #deleteGroup(home: Home, group: string, now: number): Promise<number> {
     return this.change(this.open(home, { group, name: TOMBSTONE }), async (tombstone) => {
       let [count, at, expiresAt] = [0, now, now];
       for (const { stored, name } of tombstone.group.values.values()) {

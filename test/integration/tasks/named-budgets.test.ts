@@ -178,11 +178,11 @@ describe('A named budget', () => {
     assert.equal(await flowbus('task rm --tenant acme --state done --yes'), '0 tasks deleted\n');
     assert.match(
       await flowbus('task rm --tenant acme --dry-run'),
-      /would also delete the tenant's named budgets and values of promises/,
+      /would also delete the tenant's named budgets and values of promises and states/,
     );
     assert.equal(
       await flowbus('task rm --tenant acme --yes'),
-      '0 tasks, 1 named budget and 2 values of promises deleted\n',
+      '0 tasks, 1 named budget and 2 values of promises and states deleted\n',
     );
     assert.equal(await desk.budget(name), null);
     assert.doesNotMatch(await flowbus('mailbox ls'), /budgets/);

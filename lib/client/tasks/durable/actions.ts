@@ -1,5 +1,5 @@
 /** What a replay must come to again. Each action has a key: the name of its step, or one of the keys below. */
-import { AWAITED, MODEL, NOW, TOOL_STEP } from '../../../wire/checkpoint-names.js';
+import { AWAITED, MODEL, NOW, STATE, TOOL_STEP } from '../../../wire/checkpoint-names.js';
 import { shortNameIn } from '../../../wire/promise-waits.js';
 import type { Step } from '../../../wire/task.js';
 import { digestOf } from '../digest.js';
@@ -34,12 +34,14 @@ export function actionOfStep(key: string, n: number, at: number): Action {
 
 export function nameOfStep(name: string): string {
   if (name.startsWith(AWAITED)) return `the wait for the promise ${shortNameIn(name)}`;
+  if (name.startsWith(STATE)) return `the call ${shortNameIn(name)}`;
   return TOOL_STEP.test(name) ? `the tool ${name.replace(TOOL_STEP, '$1')}` : `the step ${name}`;
 }
 
 /** For error messages. `flowbus task show` prints the numbers of events. */
 export function nameOfAction({ key, n, effect }: Action): string {
-  if (!key.startsWith('@') || key.startsWith(AWAITED)) return `${nameOfStep(key)} (event ${n})`;
+  if (!key.startsWith('@') || key.startsWith(AWAITED) || key.startsWith(STATE))
+    return `${nameOfStep(key)} (event ${n})`;
   if (key.startsWith(NOW)) return `a call of task.now() (event ${n})`;
   if (key.startsWith(MODEL)) return `an LLM call (event ${n})`;
   return `${effect ?? (key.startsWith(QUESTION) ? 'a question' : 'a wait for notes')} (event ${n})`;

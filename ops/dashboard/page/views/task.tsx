@@ -20,6 +20,7 @@ import { HiddenPayload } from '../tokens.js';
 import { QuestionText } from './question.js';
 import { RunAgain, TaskHead } from './task-head.js';
 import { RunPanel } from './task-run.js';
+import { StatesPanel } from './task-states.js';
 import { StepDialog } from './task-step.js';
 import { type ChosenStep, Failure, Timeline } from './task-timeline.js';
 
@@ -247,6 +248,7 @@ function Details({ followed }: { followed: FollowedTask }) {
         <div>
           <Payloads followed={followed} />
           <Summary followed={followed} />
+          {!followed.hidden && <StatesPanel task={address} />}
         </div>
         <div>
           <Timeline followed={followed} onStep={setStep} />

@@ -1,0 +1,132 @@
+"""How the calls of a `State` reach the broker: in the name of an asker, or as part of an attempt."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import secrets
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from . import _checks as check
+from ._actions import digest_of
+from ._asking import submit, target_field
+from ._attempt import Attempt
+from ._checkpoint_names import STATE, short_name_of
+from ._content import Content
+from ._durable import Durable
+from ._errors import FlowbusError
+from ._handles import Scope
+from ._line import Event
+from ._step_call import run_step
+from ._step_run import StepRun
+from ._task_calls import PATIENCE, TaskCalls
+from ._threads import R
+
+# The receipts of this many seconds share a call, up to this number.
+_FORGET_PAUSE = 0.01
+_MOST_RECEIPTS = 64
+
+_unforgotten: WeakKeyDictionary[TaskCalls, dict[str, list[str]]] = WeakKeyDictionary()
+"""By mailbox: the receipts that wait for their call."""
+
+Send = Callable[[Event, Content | None], Awaitable[Event]]
+
+
+class Operation:
+    """One call of a `State`. A write has the same `names` in each repeat and replay."""
+
+    def __init__(self, send: Send, token: str | None = None) -> None:
+        self._send = send
+        self.names: Event = {"token": token, "durable": True} if token else {"token": secrets.token_hex(12)}
+        self.last: Event = {}
+
+    async def send(self, op: Event, content: Content | None = None) -> Event:
+        self.last = await self._send(op, content)
+        return self.last
+
+
+Work = Callable[[Operation], Coroutine[Any, Any, R]]
+
+
+class StateLine:
+    def __init__(self, scope: Scope, place: Event) -> None:
+        self.scope, self.place = scope, place
+
+    async def send(self, op: Event, content: Content | None) -> Event:
+        return await self.scope.act(self.scope.calls.call(op, content))
+
+    async def run(self, verb: str, what: str, work: Work[R]) -> R:
+        """`verb` and `what` tell the operation from others in a replay. `work` must return plain data."""
+        result = await self.scope.change(work(operation := Operation(self.send)))
+        self._forget(operation.last)
+        return result
+
+    async def poll(self, op: Event) -> Event:
+        """Sends a read of a watcher."""
+        return await self.send(op, None)
+
+    def _forget(self, answer: Event) -> None:
+        """Tells the broker that nobody will repeat a write. If that call fails, the receipt expires."""
+        if "receipt" not in answer:
+            return
+        calls = self.scope.calls
+        if calls not in _unforgotten:
+            calls.line.spawn(_forget_soon(calls))
+        _unforgotten.setdefault(calls, {}).setdefault(answer["to"], []).append(answer["receipt"])
+
+
+async def _forget_soon(calls: TaskCalls) -> None:
+    await asyncio.sleep(_FORGET_PAUSE)
+    for mailbox, receipts in _unforgotten.pop(calls).items():
+        kind, _, name = mailbox.partition(":")
+        op = {"op": "state", "action": "forget", "to": name if kind == "agent" else {"capability": name}}
+        for at in range(0, len(receipts), _MOST_RECEIPTS):
+            with contextlib.suppress(FlowbusError):
+                await calls.call(op | {"receipts": receipts[at : at + _MOST_RECEIPTS]}, patience=PATIENCE)
+
+
+class AskerLine(StateLine):
+    def __init__(self, scope: Scope, to: check.Target, tenant: str | None) -> None:
+        super().__init__(scope, {"to": target_field(to), "tenant": tenant})
+        self._to = to
+
+    async def send(self, op: Event, content: Content | None) -> Event:
+        patience = math.inf if "watch" in op else PATIENCE
+        return await submit(self._to, lambda: self.scope.calls.call(op, content, patience=patience))
+
+
+class AttemptLine(StateLine):
+    def __init__(self, attempt: Attempt, new_run: Callable[[Durable, str], StepRun]) -> None:
+        super().__init__(attempt, {"parent": attempt.parent})
+        self._record, self._new_run = attempt.record, new_run
+
+    @property
+    def _durable(self) -> Durable | None:
+        """None unless a replay repeats the caller. An `on_question` is never replayed."""
+        durable = self.scope.durable
+        return (
+            None if durable is None or any(scope.step is None for scope in durable.around[-1:]) else durable
+        )
+
+    async def run(self, verb: str, what: str, work: Work[R]) -> R:
+        if (durable := self._durable) is None:
+            return await super().run(verb, what, work)
+        durable.check_caller("a state")
+        stem = f"{STATE}{short_name_of(f'{verb} {what}')} {digest_of(f'{durable.step_name} {what}')}"
+        name, record = f"{stem}-{durable.count(stem)}", self._record
+        # `createdAt` tells apart two tasks with one id, and `fresh_at` lets a fresh retry write again.
+        unique = digest_of(f"{record['createdAt']} {durable.history.fresh_at} {name}")
+        operation = Operation(self.send, record["address"].partition("@")[0] + unique)
+        result: R = await run_step(self._new_run(durable, name), work, (operation,))
+        # Only now has the checkpoint taken the place of the receipt.
+        self._forget(operation.last)
+        return result
+
+    async def poll(self, op: Event) -> Event:
+        if (durable := self._durable) is not None and not durable.steps:
+            remedy = "In a durable handler, watch a state inside task.step()."
+            raise FlowbusError("BAD_OPTION", f"A replay could not see the same changes. {remedy}")
+        return await super().poll(op)

@@ -1,0 +1,83 @@
+"""Shared state, in both forms, against a real broker."""
+
+import asyncio
+import secrets
+
+import pytest
+from support import until
+
+import flowbus
+from flowbus import FlowbusError, StateChange, capability
+
+
+def add_one(old):
+    return old + 1
+
+
+async def test_a_tree_and_its_asker_share_an_encrypted_state_and_lose_no_update(url, name):
+    to, peer = capability(name), capability(f"{name}-peer")
+    async with flowbus.connect(url, encryption_key=secrets.token_bytes(32)) as bus:
+
+        @bus.work(peer.name, durable=True, concurrency=10)
+        def add(task):
+            return task.state("board").update("count", add_one, default=0)
+
+        @bus.work(name)
+        async def lead(task):
+            children = [await task.subtask(peer, n) for n in range(10)]
+            counts = [(await child.result()).data for child in children]
+            await task.state("board").set("finding/otters", b"\0\xff")
+            return sorted(counts)
+
+        assert (await (await bus.task(to, 0, tenant="acme")).result()).data == list(range(1, 11))
+        board = bus.state(to, "board", tenant="acme")
+        assert await board.entries() == {"count": 10, "finding/otters": b"\0\xff"}
+        assert await bus.state(to, "board").get("count", "none") == "none"
+        with pytest.raises(FlowbusError, match="delete it"):
+            await board.update("count", lambda old: None)
+
+
+async def test_a_replay_reads_the_same_and_writes_nothing_again(url, name):
+    to, seen = capability(name), []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True, suspend_after=0)
+        async def work(task):
+            board = task.state("board")
+            seen.append([await board.get("count"), await board.update("count", add_one, default=0)])
+            with pytest.raises(ZeroDivisionError):
+                await board.update("count", lambda old: 1 / (old - 1))
+            with pytest.raises(FlowbusError, match=r"inside task\.step"):
+                await anext(board.watch())
+            return await task.ask("go on?")
+
+        task = await bus.task(to, 0)
+
+        async def is_suspended():
+            return (await task.refresh()).suspended
+
+        await until(is_suspended)
+        await bus.state(to, "board").update("count", lambda old: asyncio.sleep(0, old + 10))
+        await task.answer("yes")
+        await task.result()
+        assert seen == [[None, 1], [None, 1]]
+        assert await bus.state(to, "board").get("count") == 11
+
+
+def test_a_watcher_gets_the_entries_and_then_each_change(url, name):
+    with flowbus.sync.connect(url) as bus:
+        bus.work(name)(lambda task: None)
+        board = bus.state(capability(name), "board")
+        board.set("k/old", "text")
+        changes = board.watch("k/")
+        assert next(changes) == StateChange("k/old", "text")
+        board.set("other", 0)
+        board.set("k/new", {"n": 1})
+        board.set("k/new", {"n": 2}, ttl=1)
+        board.delete("k/old")
+        assert [next(changes) for _ in range(4)] == [
+            StateChange("k/new", {"n": 1}),
+            StateChange("k/new", {"n": 2}),
+            StateChange("k/old", None, deleted=True),
+            StateChange("k/new", None, deleted=True),
+        ]
