@@ -70,6 +70,8 @@ const LABELS: Readonly<Record<string, string>> = {
   coldTasks: 'finished tasks in the first 3 s',
   cpuPerCall: 'CPU of all servers per call',
   cpuPerRecovered: 'broker CPU of the start, per message',
+  cpuPerWrite: 'broker CPU per write',
+  allCpuPerWrite: 'CPU per write, with the clients',
   cpuPerTask: 'broker CPU per task',
   allCpuPerTask: 'CPU of all processes per task',
   latenessP50: 'of which: sent late, P50',

@@ -15,6 +15,7 @@ export type RoleName =
   | 'streamer'
   | 'subscriber'
   | 'swarm'
+  | 'sharer'
   | 'tasker'
   | 'durable'
   | 'http-publisher'

@@ -102,6 +102,8 @@ export interface ServerOptions extends StartOptions {
   data: string | null;
   /** Default: `always`, as in flowbus. JetStream ignores it. */
   fsync?: Fsync;
+  /** Only for JetStream: it flushes before each ack, which is not its default. */
+  syncsAlways?: boolean;
   /** The cluster to join, or null. */
   cluster: Membership | null;
   /** Only for flowbus: it requires the tokens of `tokenOf`, and has these settings. */

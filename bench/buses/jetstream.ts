@@ -55,8 +55,9 @@ class JetStreamAssured implements AssuredClient {
 }
 
 export const jetstream: Bus = {
-  start({ program, data, cluster }) {
-    const more = data === null ? [] : [`jetstream { store_dir: ${JSON.stringify(data)} }`];
+  start({ program, data, cluster, syncsAlways }) {
+    const sync = syncsAlways ? ', sync_interval: always' : '';
+    const more = data === null ? [] : [`jetstream { store_dir: ${JSON.stringify(data)}${sync} }`];
     return cluster === null ? startNats(program, false, more) : startMember(program, cluster, more);
   },
   async connect(url, name) {

@@ -86,6 +86,18 @@ async function taskersOn(stage: Stage, load: Load): Promise<Taskers> {
   );
   await worker.ask('work', Math.max(outstanding, MANY));
   await asker.ask('fill', { outstanding: MANY, payload, count: finished }, FILL_TIMEOUT);
+  return contestantOf(stage, {
+    begin: () => asker.ask('begin', { outstanding, payload }),
+    take: () => asker.ask('take', null),
+    finish: () => asker.ask('finish', null, TIMEOUT),
+  });
+}
+
+/** `load` is a process that keeps calls in flight, and gives their times. */
+export function contestantOf(
+  stage: Stage,
+  load: { begin(): Promise<void>; take(): Promise<number[]>; finish(): Promise<void> },
+): Taskers {
   const cpu = (): number[] => [stage.cpu().cpu ?? Number.NaN, stage.cpuWithClients() ?? Number.NaN];
   let before: number[] = [];
   return {
@@ -94,18 +106,18 @@ async function taskersOn(stage: Stage, load: Load): Promise<Taskers> {
       stage.release();
       if (before.length > 0) return;
       before = cpu();
-      // If the asker has failed, `take` reports it.
-      asker.ask('begin', { outstanding, payload }).catch(() => {});
+      // If the process has failed, `take` reports it.
+      load.begin().catch(() => {});
     },
     async take() {
-      const delays = await asker.ask('take', null);
+      const delays = await load.take();
       // Each reading also starts the next sample, so that the coarse steps of the CPU time do not add up.
       const after = cpu();
       const [broker, all] = after.map((time, at) => time - before[at]);
       before = after;
       return { delays, broker, all };
     },
-    finish: () => asker.ask('finish', null, TIMEOUT),
+    finish: load.finish,
   };
 }
 
