@@ -27,7 +27,15 @@ import type { Body } from './task.js';
 import { type UsageCall, type UsagePage, usageCallFrom } from './usage-sums.js';
 
 export type ServiceCall =
-  BudgetCall | QuotaCall | ResolveCall | ScheduleCall | SchedulesCall | ShareCall | StateCall | UnshareCall | UsageCall;
+  | BudgetCall
+  | QuotaCall
+  | ResolveCall
+  | ScheduleCall
+  | SchedulesCall
+  | ShareCall
+  | StateCall
+  | UnshareCall
+  | UsageCall;
 export type ServiceName = ServiceCall['call'];
 
 export interface ServiceResults {

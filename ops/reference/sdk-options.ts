@@ -8,7 +8,14 @@ import { type ListedOption, OptionLists } from './option-lists.js';
 const TYPES = [
   ...['ConnectOptions', 'ReconnectOptions', 'TaskOptions', 'Retry', 'Budget'],
   ...['MailboxOptions', 'BreakerOptions', 'WorkOptions', 'StepOptions', 'ToolOptions', 'AskOptions'],
-  ...['PromiseOptions', 'ResolveOptions', 'StateOptions', 'AskerStateOptions', 'EntryOptions', 'UsageOptions'],
+  ...[
+    'PromiseOptions',
+    'ResolveOptions',
+    'StateOptions',
+    'AskerStateOptions',
+    'EntryOptions',
+    'UsageOptions',
+  ],
   ...['FetchOptions', 'Quota', 'QuotaOptions', 'TurnOptions', 'AskedTurnOptions', 'ShareOptions'],
   ...['ScheduleOptions', 'ScheduleListOptions', 'SendOptions', 'AssuredOptions', 'PublishOptions'],
   ...['RequestOptions', 'ReplyOptions', 'ServeOptions', 'SubscribeOptions', 'FlushOptions', 'DrainOptions'],
