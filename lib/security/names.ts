@@ -90,8 +90,8 @@ export function ownerOfMessageIds(name: string): string {
 }
 
 /**
- * Stands for the owner of shared states. The record of a task may have only the generated name of its asker, so that gives
- * the same as the owner's name. See `followsFromName`.
+ * The digest under which an owner's shared states are stored. A task's record may have no owner, but only the generated
+ * name of its asker. So a generated name gives the same digest as its owner. `followsFromName` says when that holds.
  */
 export function holderOf(name: string): string {
   return isGeneratedName(name) ? (suffixIn(name) ?? suffixOf(HTTP_SENDER)) : suffixOf(name);

@@ -17,7 +17,7 @@ export async function previewFork(api: TaskApi, task: string, before: number): P
   const counts = new Map<string, number>();
   const only = 'checkpoint,child,usage';
   let first: TaskRecord | undefined;
-  // A task that goes on must not keep this reading.
+  // Stops at the events that the first page knew of, because a running task keeps adding more.
   for (let after = before - 1; first === undefined || after < first.steps;) {
     const page = await api<{ task: TaskRecord; steps: Event[]; after: number }>(
       'GET',
@@ -32,6 +32,7 @@ export async function previewFork(api: TaskApi, task: string, before: number): P
   return { task: first, repeats };
 }
 
+/** Names the work that an event records, if a fork would repeat it. */
 function deedOf({ kind, checkpoint, usage, data }: Event): string[] {
   if (kind === 'child') return [`a subtask for ${(data as ChildLink).to}`];
   if (usage !== undefined) return [`a call of ${usage.model}`];

@@ -18,7 +18,7 @@ export const STATE_ACTIONS = [
 ] as const;
 export type StateAction = (typeof STATE_ACTIONS)[number];
 
-/** How long the broker keeps a `lock`, or a `read` with `watch`, before it answers (ms). */
+/** The longest wait of a `lock`, or of a `read` with `watch`, before the broker answers (ms). */
 export const MAX_STATE_WAIT = 5000;
 /** The receipts of one `forget`. They fit into the smallest frame. */
 export const MAX_RECEIPTS = 64;
@@ -98,7 +98,7 @@ export interface StateSummary {
 export interface StateAnswer {
   /** For a write: `duplicate`, or `conflict` if its condition has failed. For `lock`: `duplicate`, or `busy`. */
   readonly outcome?: 'duplicate' | 'conflict' | 'busy' | undefined;
-  /** For `get` and `lock`, unless there is none. A duplicate gets what it has written. */
+  /** For `get` and `lock`, if the key has a value. For a duplicate, the entry that the first call wrote. */
   readonly entry?: StoredEntry | undefined;
   readonly lock?: string | undefined;
   /** For a write: its version, and what `forget` needs. */

@@ -12,7 +12,7 @@ export const DEFAULT_HOST_WAIT = 600_000;
 /** A worker that keeps its tasks to itself has the host `agent:<agentId>`. No machine may have such a name. */
 export const AGENT_HOST = 'agent:';
 
-/** A sticky worker consumes with this. With null as the host, its tasks stay with its agentId. */
+/** What a sticky worker adds to its request to consume. With null as the host, its tasks stay with its agentId. */
 export interface StickyRequest {
   readonly host: string | null;
   readonly wait: number;

@@ -66,7 +66,7 @@ function groupsFrom(f: Fields, name: string): UsageGroup[] {
 }
 
 export class UsageSums {
-  /** At least the size of the rows as JSON. */
+  /** An upper bound for the size of the rows as JSON. */
   bytes = 0;
   readonly #by: readonly UsageGroup[];
   readonly #rows = new Map<string, Writable<UsageRow>>();
@@ -88,7 +88,7 @@ export class UsageSums {
   }
 
   #rowOf(names: UsageNames): Writable<UsageRow> {
-    // No name has a control character, or is empty.
+    // The key is unambiguous, because names are never empty and have no control characters.
     const key = this.#by.map((group) => names[group]).join('\n');
     const known = this.#rows.get(key);
     if (known !== undefined) return known;

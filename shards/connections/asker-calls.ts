@@ -1,5 +1,5 @@
 /** Adds the door's part to three calls of askers: a submission under a chosen id, an answer and a fork. */
-import { FlowbusError } from '../../lib/errors.js';
+import type { FlowbusError } from '../../lib/errors.js';
 import type { AskCall, ReadCall, StepCall, TaskCall } from '../../lib/wire/calls/tasks.js';
 import { FORK_PROTOCOL } from '../../lib/wire/protocol.js';
 import type { TaskAnswer } from '../../lib/wire/task.js';
@@ -7,6 +7,7 @@ import { isGeneratedId } from '../../lib/wire/task-ids.js';
 import { type Reply, replyWith } from '../control/task-query.js';
 import type { ConnectionContext } from './context.js';
 import { checkSameInput } from './known-ids.js';
+import { refuseOldNodes } from './old-nodes.js';
 import { refuseAnswer } from './open-question.js';
 import { callTask, callTaskOnce, type TaskClient } from './task-calls.js';
 
@@ -37,10 +38,7 @@ export function callForClient(
 
 /** A node of an earlier release would misread the copied events when it takes over. */
 async function checkNodesKeepForks({ cluster, exchange }: ConnectionContext): Promise<void> {
-  if (exchange.gateway === null) return;
-  const old = (await cluster.nodes())?.find(({ protocol = FORK_PROTOCOL }) => protocol < FORK_PROTOCOL);
-  if (old !== undefined)
-    throw new FlowbusError('BAD_OPTION', `Forks need release 0.6.0 on all nodes. Upgrade ${old.node} first.`);
+  if (exchange.gateway !== null) refuseOldNodes(await cluster.nodes(), FORK_PROTOCOL, 'forks');
 }
 
 /** It is a class, because closures for each call would be much garbage. */

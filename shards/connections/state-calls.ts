@@ -11,6 +11,7 @@ import { neverServed, unavailable } from '../mailboxes/errors.js';
 import { recordOf } from '../tasks/forward.js';
 import type { ConnectionContext } from './context.js';
 import { mayExist } from './empty-mailboxes.js';
+import { isIntroduced, refuseOldNodes } from './old-nodes.js';
 import { adminOf, callTaskOnce, checkSending, pay, type TaskClient } from './task-calls.js';
 
 /** The shard remembers the roots of this many subtasks, and the holders of as many names. */
@@ -169,14 +170,8 @@ function remember<T>(map: Map<string, T>, key: string, value: T): T {
 /** A node of an earlier release would drop the entries when it takes over. */
 function checkReleases({ cluster }: ConnectionContext, memory: Memory): Promise<void> {
   const check = async (): Promise<void> => {
-    const old = (await cluster.nodes().catch(() => null))?.find(
-      ({ protocol = 0 }) => protocol > 0 && protocol < STATE_PROTOCOL,
-    );
-    if (old !== undefined)
-      throw new FlowbusError(
-        'BAD_OPTION',
-        `Shared state needs release 0.6.0 on all nodes. Upgrade ${old.node} first.`,
-      );
+    const nodes = await cluster.nodes().catch(() => []);
+    refuseOldNodes(nodes.filter(isIntroduced), STATE_PROTOCOL, 'shared state');
   };
   if (memory.releases === undefined || performance.now() - memory.releases.at > RELEASES_AGE)
     memory.releases = { at: performance.now(), check: check() };

@@ -6,6 +6,7 @@ import { ignoreRefusal } from '../control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';
 import type { Session } from '../routing/session.js';
 import type { ConnectionContext } from './context.js';
+import { isIntroduced, refuseOldNodes } from './old-nodes.js';
 
 /** Rejects unless the session can be a sticky worker of this mailbox. */
 export async function admitSticky(
@@ -24,13 +25,7 @@ export async function admitSticky(
   // An agent that has reconnected must get its running tasks back, also while the mesh worker restarts.
   if ((nodes === undefined && !session.isBack) || session.sink !== sink || session.ended)
     throw unavailable('The releases of the other nodes are not known yet.');
-  // Such a node would give a task to any host.
-  const old = nodes?.find(
-    ({ state, protocol = 0 }) => state !== 'left' && protocol > 0 && protocol < STICKY_PROTOCOL,
-  );
-  if (old !== undefined)
-    throw new FlowbusError(
-      'BAD_OPTION',
-      `Sticky workers need release 0.6.0 on all nodes. Upgrade ${old.node} first.`,
-    );
+  // A node of an earlier release would give a task to any host.
+  const members = nodes?.filter((node) => node.state !== 'left' && isIntroduced(node));
+  refuseOldNodes(members ?? [], STICKY_PROTOCOL, 'sticky workers');
 }

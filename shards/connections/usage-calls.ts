@@ -45,7 +45,7 @@ export async function usagePage(
   for (let i = 0; i < mailboxes.length;) {
     const mailbox = mailboxes[i];
     const query = { mailbox, by, since, until, tenant, askers, room: Math.max(0, room - sums.bytes) };
-    // The sign sorts behind all addresses that begin with these digits.
+    // A cursor has only the start of an address. With "~", it sorts behind all addresses that begin so.
     const batch = await askHome(context, {
       op: 'usage',
       ...query,
@@ -56,7 +56,7 @@ export async function usagePage(
     if (last === null) i++;
     if (i < mailboxes.length && (2 * sums.bytes >= room || performance.now() >= endAt))
       return { usage: sums.rows, cursor: cursorOf(mailboxes[i], last) };
-    // An empty mailbox of this shard answers within the turn.
+    // An empty mailbox of this shard answers at once, so many of them would make one long turn.
     await new Promise((resolve) => setImmediate(resolve));
   }
   return { usage: sums.rows, cursor: null };

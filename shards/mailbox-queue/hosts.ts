@@ -43,7 +43,7 @@ class HostQueue {
     this.size++;
   }
 
-  /** It also ends the turn of the job's party. */
+  /** Also ends the turn of the job's asker or tenant. */
   remove(entry: MailboxEntry): void {
     const lane = this.#lanes[entry.lane]!;
     const party = nameOfParty(entry.party!);
@@ -249,7 +249,7 @@ export class Hosts {
   }
 }
 
-/** What the workers of a host keep their tasks to. */
+/** Whether the workers of a host keep their tasks on a machine, with one agent, or not at all. */
 type Kind = 'plain' | 'machine' | 'agent';
 
 function kindOf({ name }: Host): Kind {

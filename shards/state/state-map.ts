@@ -25,11 +25,11 @@ interface Logged {
 export class Slot<Write extends Logged> {
   readonly map: StateMap<Write>;
   readonly key: string;
-  /** The latest that is safe. */
+  /** The latest write that is safe. */
   current: Write | null = null;
   /** Those that are being stored, oldest first. */
   readonly pending: Write[] = [];
-  /** All that are in the table. */
+  /** The number of its writes in the table, including receipts. */
   count = 0;
 
   constructor(map: StateMap<Write>, key: string) {
@@ -65,7 +65,7 @@ export class StateMap<Write extends Logged> {
     this.name = { holder, tenant, name };
   }
 
-  /** A write that expires is added again. */
+  /** A write is added a second time when it expires, so that watchers see the expiry. */
   add(write: Write): void {
     if (this.#log.length >= this.#compactAt) this.#compact();
     write.position = ++this.#last;

@@ -60,7 +60,10 @@ export class States {
     return action === 'forget' ? {} : this.#read(home, query);
   }
 
-  /** No token of a client has a control character. So a packed write appends its index, and its receipt their number. */
+  /**
+   * Each packed write gets the call's token and its index. The one receipt for them all has the token and their number.
+   * Control characters separate these, because no token of a client has any.
+   */
   async #writeAll(
     home: Home,
     { mailbox, holder, tenant, owner, from, isOfTask, request, value: data }: Asked,
@@ -114,7 +117,7 @@ export class States {
     const { holder, tenant, request, encoding, value: data } = query;
     const { name = '', key = '', token = '', ttl, ifVersion, lock } = request;
     const now = this.#now;
-    // Its next holder goes on only after this write has begun.
+    // The lock can be freed already, because the next updater goes on only after this write has begun.
     if (lock !== undefined) this.#locks.free(lockIdOf(query), token, performance.now());
     const known = this.#store.find(home, { holder, token });
     const body = data === undefined ? undefined : { encoding: encoding!, data };
@@ -179,7 +182,7 @@ export class States {
     return { lock, entry: head?.hasValue(this.#now) ? head.shown(true) : undefined };
   }
 
-  /** The updater has thrown because of the value that it got. That stands only if the value becomes safe. */
+  /** The updater has thrown, perhaps because of the value that it got. Its error counts only if that value becomes safe. */
   async #unlock(home: Home, query: Asked): Promise<StateAnswer> {
     const head = this.#headOf(home, query);
     const holds = this.#holds(home, head, query);

@@ -12,8 +12,9 @@ import { Write, type WriteState } from './write.js';
 const MAX_MAILBOX_FRACTION = 1 / 4;
 /** The bytes that a write counts for beyond its key and its value. */
 const OVERHEAD = 256;
-/** A watched map keeps this many writes for its watchers, for at most this long (ms). It counts as watched for as long. */
+/** A watched map keeps this many writes for its watchers. */
 const MAX_RECENT = 1000;
+/** How long (ms) it keeps such a write, and how long it counts as watched after a read. */
 const RECENT_AGE = 15_000;
 const MAX_WATCHED = 100_000;
 /** No client has this holder. Its writes mark the erasure of a tenant, so that a node that returns cannot bring entries back. */

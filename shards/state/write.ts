@@ -10,15 +10,16 @@ import { Row } from '../tasks/kept-table.js';
 import { bodyOf } from '../tasks/messages.js';
 import type { MapName, Slot } from './state-map.js';
 
-/** A receipt lasts this long (ms) if its writer has died: longer than an SDK repeats a call, or than a task waits for a replay. */
+/** How long (ms) a receipt lasts if its writer never forgets it. That is longer than an SDK repeats a call. */
 const RECEIPT_AGE = 10 * 60_000;
+/** The same for a durable handler, whose replay may come much later. */
 const DURABLE_RECEIPT_AGE = 30 * 86_400_000;
 
 /** The mark of a write. */
 export interface WriteState extends MapName {
   readonly key: string;
   readonly token: string;
-  /** Whose limit `stored` it counts for. */
+  /** The write counts towards this agent's limit `stored`. */
   readonly owner: string;
   /** The time of the write in microseconds. It increases strictly within a mailbox. */
   readonly version: number;

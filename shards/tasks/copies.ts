@@ -28,7 +28,7 @@ export interface Plan<T> {
   readonly frames: readonly Uint8Array[];
   /** The bodies whose large payloads the new task needs. */
   readonly bodies: readonly Body[];
-  /** Makes the task of the stored frames. */
+  /** Builds the new task from the stored frames. */
   complete(entries: readonly MailboxEntry[]): T;
 }
 

@@ -60,7 +60,7 @@ export abstract class KeptTable<Name, State extends Name, R extends Row<State>> 
   protected abstract create(home: Home, key: string, name: Name): R;
   /** Whether the row takes this message. Messages come in any order, and a node that returns brings outdated ones. */
   protected abstract takes(row: R, state: State, isRestored: boolean): boolean;
-  /** The row has another message, or none. Returns when it expires. */
+  /** Called when the row has got another message, or has lost its last. Returns the time at which the row expires. */
   protected abstract index(row: R, before: R['stored']): number;
   /** The row has left the table. */
   protected forget(_row: R): void {}

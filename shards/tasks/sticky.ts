@@ -33,7 +33,7 @@ interface Conversation {
   readonly tasks: Set<Task>;
   sticky: Sticky | undefined;
   hasAskedArchive: boolean;
-  /** The latest task that was free to go anywhere. Between its lease and its begin, the others follow its worker. */
+  /** The latest task that was free to go anywhere. Once it is leased, the other tasks follow its worker, even before it begins. */
   pioneer: Task | null;
 }
 
@@ -53,7 +53,7 @@ export class StickyTasks {
   /** The tasks in memory bound both maps. */
   readonly #watches = new Map<Task, Watch>();
   readonly #conversations = new Map<string, Conversation>();
-  /** The open tasks that may have a host, by the earliest time at which they could stop. It leaves out clock changes. */
+  /** The open tasks that may have a host, by the earliest time at which they could stop. These times ignore clock changes. */
   readonly #looks = new DeadlineHeap<Watch>();
   readonly #archived: ArchivedTasks;
   readonly #onStop: (task: Task, failure: TaskFailure) => void;

@@ -7,15 +7,15 @@ import { confirmHome } from './confirming.js';
 import type { TaskParts } from './parts.js';
 import type { TaskIndex } from './task-index.js';
 
-interface Host {
+interface ErasureParts {
   readonly parts: TaskParts;
   readonly archive: { readonly deletions: { eraseJournals(): Promise<void> } };
   servedIndex(mailbox: string): TaskIndex;
 }
 
-/** Resolves with their number in the mailboxes of this shard. */
+/** Resolves with the number of values that it has erased in the mailboxes of this shard. */
 export async function eraseValues(
-  tasks: Host,
+  tasks: ErasureParts,
   { tenant, to, scope }: Query<'promise-delete'>,
 ): Promise<number> {
   const isInside = insideOf(scope);

@@ -21,7 +21,7 @@ interface Waiting {
   reject(error: unknown): void;
 }
 
-const all = new WeakMap<ServiceLine, StateWrites>();
+const byLine = new WeakMap<ServiceLine, StateWrites>();
 
 export class StateWrites {
   readonly #line: ServiceLine;
@@ -35,10 +35,10 @@ export class StateWrites {
   }
 
   static of(line: ServiceLine): StateWrites {
-    return all.getOrInsertComputed(line, () => new StateWrites(line));
+    return byLine.getOrInsertComputed(line, () => new StateWrites(line));
   }
 
-  /** If the call fails, the receipt expires. */
+  /** Tells the broker soon that this write will not be repeated. If that call fails, the receipt expires by itself. */
   forget({ to, receipt }: StateAnswer): void {
     if (to === undefined) return;
     if (this.#receipts.size === 0) setTimeout(() => this.#forgetAll(), FORGET_PAUSE);

@@ -117,7 +117,7 @@ function headOfFork(
   const call = { call: 'ask', lane: LANE_NORMAL, body: NO_BODY, ...options } as const;
   // The copied checkpoints may name files on the source's host.
   const caller = { ...asker, sticky: record.sticky };
-  // A limit that the tenant has got since stays.
+  // With the source's `declaredAt`, the fork does not override a later limit of its tenant.
   const first = firstRecordOf(address, caller, { ...call, declaredAt: declaredAt ?? createdAt }, budget, now);
   // In a conversation, the fork takes the place of its source.
   const turn = conversation && { after, afterCreatedAt: afterCreatedAt ?? createdAt - 1 };
@@ -151,7 +151,7 @@ async function makeFork(
       for (const entry of task.kept) index.home.remove(entry);
     throw error;
   }
-  // Their homes may have looked for the fork before it existed.
+  // The homes of the copied subtasks may have looked for the fork before it existed.
   void parts.subtasks.keepAll(task, false);
   return { task: task.safe!, steps: [], after: task.safe!.steps };
 }

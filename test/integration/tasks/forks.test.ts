@@ -181,7 +181,7 @@ describe('A fork', function () {
     assert.equal((await call(node, root, `DELETE /v1/tasks?tenant=t${serial}&history=true`)).body.deleted, 2);
   });
 
-  it('takes a task on that a deploy has stopped, and passes a check of its replay', async () => {
+  it('continues a task that a deploy has stopped, and passes a check of its replay', async () => {
     const versionOf =
       (tool: string): TaskHandler =>
       async (task) => {

@@ -225,7 +225,7 @@ describe('Shared state', function () {
     await assert.rejects(agent.state({ capability: 'nobody' }, 'board').get('k'), { code: 'NO_MAILBOX' });
   });
 
-  it('encrypts values where the agents do, and then takes no plain one unasked', async () => {
+  it('encrypts values where the agents do, and then refuses plain ones by default', async () => {
     const keys = { encryptionKey: randomBytes(32).toString('base64') };
     await agent.close();
     agent = await joinWith(node, agent.agentId, undefined, keys);
@@ -280,7 +280,7 @@ describe('Shared state', function () {
     assert.equal((await http('GET', 'key=k')).status, 404);
   });
 
-  it('has commands', async () => {
+  it('is read and written from the command line', async () => {
     const token = await tokenFor(agent.agentId);
     const command = async (verb: string, ...words: string[]): Promise<string> => {
       const run = new Run([

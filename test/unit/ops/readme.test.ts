@@ -22,7 +22,9 @@ describe('the documents for operators', () => {
       ...['waiting', 'longest_wait_seconds', 'paused_seconds', 'used', 'limit'].map(
         (name) => `quota_${name}`,
       ),
-      ...['calls', 'input_tokens', 'output_tokens', 'estimated_tokens'].map((name) => `model_${name}_total`),
+      ...['calls', 'input_tokens', 'cached_tokens', 'output_tokens', 'estimated_tokens'].map(
+        (name) => `model_${name}_total`,
+      ),
     ];
     const names = [
       ...Object.values(METRICS).map(({ metric }) => metric),
