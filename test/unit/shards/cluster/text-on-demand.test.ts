@@ -191,14 +191,14 @@ describe('the home of a task with live text', () => {
     assert.deepEqual(await stored(), ['a', 'bc', 'd', 'e', '<cancelled>']);
   });
 
-  it('stores the remaining text although progress has evicted the text before it', async () => {
+  it('stores the remaining text behind more progress than a task keeps', async () => {
     await store('a', 1);
     const body = bodyOf('.'.repeat(60_000));
     for (let n = 0; n < 18; n++)
       await answered(step(node, 'ann', { task, kind: 'progress', run: 'r', seq: ++seq, body }));
     piece('b', 2);
     await answered(step(node, 'boss', { task, kind: 'cancelled' }));
-    assert.deepEqual(await stored({ only: ['text'] }), ['b', '<cancelled>']);
+    assert.deepEqual(await stored({ only: ['text'] }), ['a', 'b', '<cancelled>']);
   });
 
   it('stores the pieces before the step of a new subtask', async () => {

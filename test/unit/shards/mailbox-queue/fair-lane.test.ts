@@ -172,7 +172,10 @@ describe('turns in a mailbox', () => {
     rig.mailbox.find(rig.submit('a', 'red'))!.failures = 1;
     rig.submit('b', 'red');
     const fresh = rig.submit('c');
-    Object.defineProperty(rig.worker.breaker, 'state', { value: 'half-open' });
+    const { breaker } = rig.worker;
+    breaker.adopt({ failures: 1, window: 1000, coolDown: 0, slowAck: 0 });
+    breaker.failed(0, 'nack', false, 0);
+    assert.ok(breaker.admits(0) && breaker.state === 'half-open');
     assert.equal(rig.next(), fresh);
   });
 });
