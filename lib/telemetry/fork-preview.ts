@@ -1,10 +1,14 @@
 /** Says what a fork would do again, for the command line and the dashboard. Browsers load this file. */
+import { STATE } from '../wire/checkpoint-names.js';
+import { shortNameIn } from '../wire/promise-waits.js';
 import type { ChildLink, Step, TaskRecord } from '../wire/task.js';
 import { isTool, labelOf } from './checkpoint-labels.js';
 import { counted } from './format.js';
 import { type TaskApi, taskPath } from './task-api.js';
 
 type Event = Pick<Step<unknown>, 'kind' | 'checkpoint' | 'usage' | 'data'>;
+
+const STATE_WRITES = ['set', 'update', 'delete'].map((verb) => `${STATE}${verb} `);
 
 export interface ForkPreview {
   readonly task: TaskRecord;
@@ -38,11 +42,13 @@ function deedOf({ kind, checkpoint, usage, data }: Event): string[] {
   if (usage !== undefined) return [`a call of ${usage.model}`];
   if (checkpoint === undefined || checkpoint.until !== undefined) return [];
   if (isTool(checkpoint)) return [`the tool ${labelOf(checkpoint)}`];
+  if (STATE_WRITES.some((start) => checkpoint.name.startsWith(start)))
+    return [`a write to the state ${shortNameIn(checkpoint.name).replace(/^\S+ |: .*/g, '')}`];
   return checkpoint.name.startsWith('@') ? [] : [`the step ${checkpoint.name}`];
 }
 
 export function showRepeats({ repeats }: ForkPreview, before: number): string {
   return repeats.length === 0
-    ? `The task has stored no tool, step, subtask or model call from event ${before} on.`
+    ? `The task has stored no tool, step, subtask, model call or write to a state from event ${before} on.`
     : `From event ${before} on, the fork may repeat these, with new idempotency keys:`;
 }

@@ -294,6 +294,9 @@ describe('A fork', function () {
     const first = await finished(async (task) => {
       await step(task, 'a');
       for (const n of [1, 2]) await task.tool('mail', { n }, () => ran.push('mail'));
+      const plan = task.state('the plan');
+      await plan.set('sent', (await plan.get('sent')) ?? 0);
+      await plan.update<number>('sent', (old) => old! + 2);
     });
     const flowbus = async (line: string, exit: number): Promise<Command> => {
       const command = new Command([...line.split(' '), '--token', root], node.url);
@@ -301,7 +304,9 @@ describe('A fork', function () {
       return command;
     };
     const line = `task fork ${first.id} --before ${await numberOf(first, 'mail')} --id again`;
-    assert.match((await flowbus(line, 2)).err, /:\n {2}the tool mail \(2 times\)\n.*--yes/s);
+    const repeats =
+      /:\n {2}the tool mail \(2 times\)\n {2}a write to the state the plan \(2 times\)\n.*--yes/s;
+    assert.match((await flowbus(line, 2)).err, repeats);
     assert.equal(await found('again'), undefined);
     const { out } = await flowbus(`${line} --yes`, 0);
     await (await found('again')).result();
