@@ -49,7 +49,16 @@ export function lineOfAttempt(
   /** An `onQuestion` is never replayed. */
   const isReplayed = (): boolean => durable !== null && durable.scopes.around.at(-1)?.step !== null;
 
-  const operate: StateLine['run'] = async (verb, what, work) => {
+  /** The next try of a step may set another value. That is a new write, and the entry's later calls are new too. */
+  const valuesOf = (what: string, value: Uint8Array | undefined): string => {
+    const step = durable!.scopes.steps.at(-1);
+    const before = step?.valuesSet?.get(what) ?? '';
+    if (step === undefined || value === undefined) return before;
+    step.valuesSet ??= new Map();
+    return step.valuesSet.set(what, digestOf(before + digestOf(encryption.disguise(value)))).get(what)!;
+  };
+
+  const operate: StateLine['run'] = async (verb, what, work, value) => {
     let last: StateAnswer = {};
     const send = async (call: StateCall): Promise<StateAnswer> => {
       last = await line.service(call, { signal: end.signal });
@@ -60,7 +69,8 @@ export function lineOfAttempt(
       result = await attempt.fetch(() => work({ token: asker.newName(), durable: undefined, send }));
     else {
       const { scopes, steps, replay } = durable!;
-      const stem = `${STATE}${shortNameOf(`${verb} ${what}`)} ${digestOf(`${scopes.names.at(-1) ?? ''} ${what}`)}`;
+      const digest = digestOf(`${scopes.names.at(-1) ?? ''} ${what}${valuesOf(what, value)}`);
+      const stem = `${STATE}${shortNameOf(`${verb} ${what}`)} ${digest}`;
       const name = `${stem}-${scopes.count(stem)}`;
       // `createdAt` tells apart two tasks with one id, and `freshAt` lets a fresh retry write again.
       const token =
@@ -75,7 +85,7 @@ export function lineOfAttempt(
   return {
     place: { parent: { task: record!.address, run } },
     encryption,
-    run: (verb, what, work) => untilEnd(() => attempt.beforeResult(operate(verb, what, work))),
+    run: (verb, what, work, value) => untilEnd(() => attempt.beforeResult(operate(verb, what, work, value))),
     poll: (call, signal) =>
       untilEnd(() => {
         if (isReplayed() && !durable!.scopes.isInStep)

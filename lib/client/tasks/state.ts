@@ -55,12 +55,14 @@ export interface Operation {
   send(call: StateCall): Promise<StateAnswer>;
 }
 
+type Work<T> = (operation: Operation) => Promise<T>;
+
 /** Internal: how an asker, or a handler, reaches its states. */
 export interface StateLine {
   readonly place: StatePlace;
   readonly encryption: Encryption;
-  /** `what` tells the operation from others in a replay. The result of `work` must be plain data. */
-  run<T>(verb: string, what: string, work: (operation: Operation) => Promise<T>): Promise<T>;
+  /** `what`, and the `value` of a `set`, tell the operation from others in a replay. The result of `work` must be plain data. */
+  run<T>(verb: string, what: string, work: Work<T>, value?: Uint8Array): Promise<T>;
   /** Sends a read of a watcher. */
   poll(call: StateCall, signal: AbortSignal | undefined): Promise<StateAnswer>;
 }
@@ -91,8 +93,9 @@ export class SharedState<Values = unknown> {
   /** Resolves when the value is safe. */
   async set(key: string, value: Values & Payload, options?: EntryOptions): Promise<void> {
     const call = this.#callOf('set', key, options);
-    call.body = this.#encode(key, value);
-    await this.#write(call);
+    const plain = plainOf(value);
+    call.body = this.#encrypt(key, plain);
+    await this.#write(call, plain.data);
   }
 
   /** Does nothing if there is no such entry. */
@@ -121,7 +124,7 @@ export class SharedState<Values = unknown> {
         const ifVersion = entry?.version ?? 0;
         let body: Body;
         try {
-          body = this.#encode(key, (await change(this.#decode(key, entry))) as Payload);
+          body = this.#encrypt(key, plainOf((await change(this.#decode(key, entry))) as Payload));
         } catch (error) {
           if ((await send(callOf('unlock', { ifVersion, lock }))).outcome === 'conflict') continue;
           throw error;
@@ -185,16 +188,17 @@ export class SharedState<Values = unknown> {
     }
   }
 
-  #write(call: Writable<StateCall>): Promise<void> {
-    return this.#run(call.action, call.key!, async ({ token, durable, send }) => {
+  #write(call: Writable<StateCall>, value?: Uint8Array): Promise<void> {
+    const work: Work<void> = async ({ token, durable, send }) => {
       call.token = token;
       call.durable = durable;
       await send(call);
-    });
+    };
+    return this.#run(call.action, call.key!, work, value);
   }
 
-  #run<T>(verb: string, key: string, work: (operation: Operation) => Promise<T>): Promise<T> {
-    return this.#line.run(verb, `${this.name}: ${key}`, work);
+  #run<T>(verb: string, key: string, work: Work<T>, value?: Uint8Array): Promise<T> {
+    return this.#line.run(verb, `${this.name}: ${key}`, work, value);
   }
 
   #callOf(
@@ -209,11 +213,8 @@ export class SharedState<Values = unknown> {
     return { call: 'state', action, to, tenant, parent, name: this.name, key, ttl };
   }
 
-  #encode(key: string, value: Payload): Body {
-    if (value === undefined)
-      throw badOption('The value', value, 'text, JSON or bytes. To remove an entry, delete it');
-    const { encoding, data } = encodeBody(value);
-    return this.#line.encryption.encrypt({ encoding, data }, contextOfEntry(this.name, key));
+  #encrypt(key: string, plain: Body): Body {
+    return this.#line.encryption.encrypt(plain, contextOfEntry(this.name, key));
   }
 
   #decode<T>(key: string, value: Value | undefined): T | undefined {
@@ -229,6 +230,13 @@ export class SharedState<Values = unknown> {
     return (exactDataOf({ encoding: ENCODING_NAMES[body.encoding], payload: body.data }) ??
       nullOrBytes(body)) as T;
   }
+}
+
+function plainOf(value: Payload): Body {
+  if (value === undefined)
+    throw badOption('The value', value, 'text, JSON or bytes. To remove an entry, delete it');
+  const { encoding, data } = encodeBody(value);
+  return { encoding, data };
 }
 
 /** Empty bytes are a value too. */

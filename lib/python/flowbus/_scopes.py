@@ -43,6 +43,8 @@ class Scope:
     """It has begun with the context of its handler."""
     counts: Counter[str] = dataclasses.field(default_factory=Counter)
     """See `Durable.count`."""
+    values_set: dict[str, str] = dataclasses.field(default_factory=dict)
+    """By entry of a state: a digest of the values that this try has set."""
 
     @property
     def has_used(self) -> bool:
@@ -51,6 +53,7 @@ class Scope:
     def restart(self) -> None:
         """A try begins."""
         self.counts.clear()
+        self.values_set.clear()
         for shared in filter(None, self.resets):
             shared.pop()()
         self.resets.clear()

@@ -146,7 +146,7 @@ class State:
         async def work(operation: Operation) -> None:
             await operation.send(op | operation.names, content)
 
-        await self._line.run(op["action"], f"{self.name}: {op['key']}", work)
+        await self._line.run(op["action"], f"{self.name}: {op['key']}", work, content)
 
     def _op(self, action: str, **fields: object) -> Event:
         return check.given(op="state", action=action, name=self.name, **self._line.place, **fields)

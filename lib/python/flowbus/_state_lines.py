@@ -58,8 +58,11 @@ class StateLine:
     async def send(self, op: Event, content: Content | None) -> Event:
         return await self.scope.act(self.scope.calls.call(op, content))
 
-    async def run(self, verb: str, what: str, work: Work[R]) -> R:
-        """`verb` and `what` tell the operation from others in a replay. `work` must return plain data."""
+    async def run(self, verb: str, what: str, work: Work[R], value: Content | None = None) -> R:
+        """`verb`, `what` and the `value` of a `set` tell it from others in a replay.
+
+        `work` must return plain data.
+        """
         result = await self.scope.change(work(operation := Operation(self.send)))
         self._forget(operation.last)
         return result
@@ -111,11 +114,12 @@ class AttemptLine(StateLine):
             None if durable is None or any(scope.step is None for scope in durable.around[-1:]) else durable
         )
 
-    async def run(self, verb: str, what: str, work: Work[R]) -> R:
+    async def run(self, verb: str, what: str, work: Work[R], value: Content | None = None) -> R:
         if (durable := self._durable) is None:
             return await super().run(verb, what, work)
         durable.check_caller("a state")
-        stem = f"{STATE}{short_name_of(f'{verb} {what}')} {digest_of(f'{durable.step_name} {what}')}"
+        digest = digest_of(f"{durable.step_name} {what}{self._values_of(durable, what, value)}")
+        stem = f"{STATE}{short_name_of(f'{verb} {what}')} {digest}"
         name, record = f"{stem}-{durable.count(stem)}", self._record
         # `createdAt` tells apart two tasks with one id, and `fresh_at` lets a fresh retry write again.
         unique = digest_of(f"{record['createdAt']} {durable.history.fresh_at} {name}")
@@ -124,6 +128,16 @@ class AttemptLine(StateLine):
         # Only now has the checkpoint taken the place of the receipt.
         self._forget(operation.last)
         return result
+
+    def _values_of(self, durable: Durable, what: str, value: Content | None) -> str:
+        """The next try of a step may set another value. That write is new, like the entry's later calls."""
+        if not (steps := durable.steps):
+            return ""
+        values = steps[-1].values_set
+        if value is not None:
+            disguised = self.scope.calls.line.keys.digestibles(value.payload)[0]
+            values[what] = digest_of(values.get(what, "") + digest_of(disguised))
+        return values.get(what, "")
 
     async def poll(self, op: Event) -> Event:
         if (durable := self._durable) is not None and not durable.steps:

@@ -64,6 +64,31 @@ async def test_a_replay_reads_the_same_and_writes_nothing_again(url, name):
         assert await bus.state(to, "board").get("count") == 11
 
 
+async def test_the_next_try_of_a_step_sets_another_value_and_repeats_no_other_write(url, name):
+    to, drafts, seen = capability(name), ["bad", "good"], []
+    async with flowbus.connect(url, encryption_key=secrets.token_bytes(32)) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            board = task.state("board")
+
+            async def write():
+                await board.set("count", 10)
+                await board.update("count", add_one)
+                await board.set("draft", drafts.pop(0))
+                seen.append(await board.get("draft"))
+                await board.delete("draft")
+                if drafts:
+                    await bus.state(to, "board").update("count", add_one)
+                    raise ValueError("rejected")
+
+            await task.step("write", write, retry=True)
+
+        await (await bus.task(to, 0)).result()
+        assert seen == ["bad", "good"]
+        assert await bus.state(to, "board").entries() == {"count": 12}
+
+
 def test_a_watcher_gets_the_entries_and_then_each_change(url, name):
     with flowbus.sync.connect(url) as bus:
         bus.work(name)(lambda task: None)

@@ -185,6 +185,30 @@ describe('Shared state', function () {
     assert.equal(await board.get('count'), 24);
   });
 
+  it("sets another value in a step's next try, repeats no other write, and replays that step", async () => {
+    const drafts = ['bad', 'good'];
+    const seen: unknown[] = [];
+    await work(async (task) => {
+      const state = task.state('board');
+      const write = async (): Promise<void> => {
+        await state.set('count', 10);
+        await state.update('count', addOne);
+        await state.set('draft', drafts.shift()!);
+        seen.push(await state.get('draft'));
+        await state.delete('draft');
+        if (seen.length === 1) throw new Error(`rejected at ${await board.update('count', addOne)}`);
+      };
+      await task.step('write', write, { retry: { base: 1 } });
+      await task.ask('go on?');
+    });
+    const task = await agent.task(to, '');
+    await until('the suspension', async () => (await task.refresh()).suspended !== undefined);
+    await task.answer('yes');
+    await task.result();
+    assert.deepEqual(seen, ['bad', 'good']);
+    assert.deepEqual([...(await board.entries())], [['count', 12]]);
+  });
+
   it('shows a watcher the present entries, then each change in order, an expiry and an erasure', async () => {
     const state = agent.state(to, 'board', { tenant: 'gone' });
     await state.set('k/old', 0);
