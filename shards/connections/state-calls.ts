@@ -81,7 +81,7 @@ export async function callState(
     tenant,
     owner,
     from: client.name,
-    isOfTask: call.parent !== undefined,
+    task: call.parent?.task,
     request: {
       action,
       name,

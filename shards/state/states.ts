@@ -22,6 +22,7 @@ import { copyIsAway, neverServed, notServedHere } from '../mailboxes/errors.js';
 import type { Home } from '../mailboxes/home.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
 import { confirmHome } from '../tasks/confirming.js';
+import type { Forward } from '../tasks/forward.js';
 import { NO_BODY } from '../tasks/messages.js';
 import type { Tasks } from '../tasks/tasks.js';
 import { Locks } from './locks.js';
@@ -42,9 +43,9 @@ export class States {
   /** A version that was not safe may mean another value at the next home, so an updater must name the home of its lock. */
   readonly #lockNames = new WeakMap<Home, string>();
 
-  constructor(tasks: Tasks) {
+  constructor(tasks: Tasks, forward: Forward) {
     this.#tasks = tasks;
-    this.#store = new StateStore('state', tasks);
+    this.#store = new StateStore(tasks, forward);
     tasks.parts.add({ check: () => this.#locks.check(performance.now()) });
   }
 
@@ -66,7 +67,7 @@ export class States {
    */
   async #writeAll(
     home: Home,
-    { mailbox, holder, tenant, owner, from, isOfTask, request, value: data }: Asked,
+    { mailbox, holder, tenant, owner, from, task, request, value: data }: Asked,
   ): Promise<StateAnswer> {
     const { name, token, writes = [] } = request;
     const refusals: { at: number; code: string; message: string }[] = [];
@@ -88,7 +89,7 @@ export class States {
         tenant,
         owner,
         from,
-        isOfTask,
+        task,
         request,
         encoding,
         value,
@@ -145,8 +146,9 @@ export class States {
       expiresAt: ttl === undefined ? undefined : now + ttl,
       isDeleted: body === undefined || undefined,
       isDurable: request.durable || undefined,
+      task: request.durable ? query.task : undefined,
     };
-    const payer = body === undefined || query.isOfTask ? null : owner;
+    const payer = body === undefined || query.task !== undefined ? null : owner;
     const write = this.#store.write(home, state, body ?? NO_BODY, payer, now);
     write.from = query.from;
     await write.written;

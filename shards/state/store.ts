@@ -1,9 +1,13 @@
 /** Declares the writes of shared states as a table of kept messages, and keeps each within the room of its tenant. */
 import { FlowbusError } from '../../lib/errors.js';
 import type { Body } from '../../lib/wire/task.js';
+import { ignoreRefusal } from '../control/task-query.js';
 import type { Home } from '../mailboxes/home.js';
 import { BUS_NAME } from '../routing/sender-ids.js';
+import { type Forward, recordOf } from '../tasks/forward.js';
 import { KeptTable } from '../tasks/kept-table.js';
+import type { KeptServices } from '../tasks/kept-writer.js';
+import { isDone } from '../tasks/life.js';
 import { NO_BODY, payloadSizeOf } from '../tasks/messages.js';
 import { type MapName, Slot, StateMap } from './state-map.js';
 import { Write, type WriteState } from './write.js';
@@ -52,6 +56,14 @@ type Draft = Omit<WriteState, 'version'> & { version: number };
 export class StateStore extends KeptTable<Name, WriteState, Write> {
   readonly #shelves = new WeakMap<Home, Shelf>();
   readonly #watched = new Map<StateMap<Write>, Home>();
+  /** By the address of a task that is being asked for: its receipts. */
+  readonly #asked = new Map<string, Set<Write>>();
+  readonly #forward: Forward;
+
+  constructor(tasks: KeptServices, forward: Forward) {
+    super('state', tasks);
+    this.#forward = forward;
+  }
 
   protected keyOf({ holder, token }: Name): string {
     return holder + token;
@@ -72,7 +84,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
 
   protected index(write: Write, before: Write['stored']): number {
     if (before === null && write.stored !== null) this.#add(write);
-    return write.leavesAt;
+    return Math.min(write.leavesAt, write.asksAt);
   }
 
   protected override forget(write: Write): void {
@@ -95,8 +107,24 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
       write.slot.map.entries--;
       this.#log(write);
     }
+    if (write.asksAt <= now) void this.#askForTask(write, now);
     if (write.leavesAt <= now) this.drop(write);
     else this.set(write, write.stored);
+  }
+
+  /** A task that is done, or gone, has no replay. */
+  async #askForTask(write: Write, now: number): Promise<void> {
+    const address = write.state.task!;
+    write.taskOpenAt = now;
+    if (this.#asked.get(address)?.add(write)) return;
+    const writes = this.#asked.set(address, new Set([write])).get(address)!;
+    const task = await recordOf(this.#forward, address).catch(ignoreRefusal);
+    this.#asked.delete(address);
+    if (task === undefined || (task !== null && !isDone(task))) return;
+    for (const one of writes) {
+      one.isForgotten = true;
+      if (one.isListed && one.stored !== null) this.#review(one);
+    }
   }
 
   override check(now: number): void {
@@ -155,6 +183,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
         throw error;
       });
       write.draft = body;
+      write.taskOpenAt = now;
       write.slot.pending.push(write);
       this.#resize(write, size);
       return write;

@@ -14,6 +14,8 @@ import type { MapName, Slot } from './state-map.js';
 const RECEIPT_AGE = 10 * 60_000;
 /** The same for a durable handler, whose replay may come much later. */
 const DURABLE_RECEIPT_AGE = 30 * 86_400_000;
+/** Milliseconds between two looks at the task of a receipt. */
+const ASK_PAUSE = 60_000;
 
 /** The mark of a write. */
 export interface WriteState extends MapName {
@@ -26,6 +28,8 @@ export interface WriteState extends MapName {
   readonly expiresAt?: number | undefined;
   readonly isDeleted?: true | undefined;
   readonly isDurable?: true | undefined;
+  /** The address of the task whose replay may repeat it. */
+  readonly task?: string | undefined;
 }
 
 export class Write extends Row<WriteState> {
@@ -37,6 +41,8 @@ export class Write extends Row<WriteState> {
   /** The agent that may forget it. Unknown after a restart. */
   from = '';
   isForgotten = false;
+  /** When its task was last taken to be open. 0 after a restart. */
+  taskOpenAt = 0;
   /** Its ttl is over, and the log says so. */
   hasExpired = false;
   /** A watcher may still need it. */
@@ -67,6 +73,13 @@ export class Write extends Row<WriteState> {
     // Without the last write, a restart would take a receipt for the entry.
     if (this.isRecent || (isCurrent && slot.count > 1)) return Number.POSITIVE_INFINITY;
     return this.isForgotten ? 0 : this.at + (state.isDurable ? DURABLE_RECEIPT_AGE : RECEIPT_AGE);
+  }
+
+  /** When to ask whether its task is done. A restart loses `isForgotten`, and a full state must not wait 30 days for its room. */
+  get asksAt(): number {
+    const isReceipt = this.slot.current !== this || !this.hasValue(0);
+    const isUnsure = isReceipt && !this.isForgotten && this.state.task !== undefined;
+    return isUnsure ? this.taskOpenAt + ASK_PAUSE : Number.POSITIVE_INFINITY;
   }
 
   hasValue(now: number): boolean {

@@ -21,8 +21,8 @@ export const request = object({
   /** The agent whose limit `stored` the entries count for, and the agent that calls. */
   owner: text,
   from: text,
-  /** A running task calls, which may need the write to end. */
-  isOfTask: anyFlag,
+  /** The address of the running task that calls. It may need the write to end. */
+  task: anyText,
   request: shape<StateRequest>({
     action: oneOf(...STATE_ACTIONS),
     name: anyText,

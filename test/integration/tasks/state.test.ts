@@ -249,6 +249,30 @@ describe('Shared state', function () {
     await assert.rejects(agent.state({ capability: 'nobody' }, 'board').get('k'), { code: 'NO_MAILBOX' });
   });
 
+  it('frees the room of deleted entries after a restart, if the task that has set them is done', async () => {
+    const settings = { shards: 2, dataDir: tempDir('state'), mailboxSize: 1024 * 1024 };
+    const value = 'x'.repeat(40_000);
+    let own = await startSecured(settings);
+    try {
+      const asker = await joinWith(own, 'filler');
+      const fill: TaskHandler = async (task) => {
+        for (let n = 0; (await outcomeOf(task.state('board').set(`${n}`, value))) === 'ok';) n++;
+      };
+      await asker.work(to.capability, fill, { durable: true });
+      await (await asker.task(to, '')).result();
+      await asker.close();
+      await own.stop();
+      own = await startSecured(settings);
+      const state = (await joinWith(own, 'filler')).state(to, 'board');
+      assert.equal(await outcomeOf(state.set('next', value)), 'STATE_FULL');
+      for (const key of (await state.entries()).keys()) await state.delete(key);
+      await until('room', async () => (await outcomeOf(state.set('next', value))) === 'ok');
+    } finally {
+      await closeAgents();
+      await own.stop();
+    }
+  });
+
   it('encrypts values where the agents do, and then refuses plain ones by default', async () => {
     const keys = { encryptionKey: randomBytes(32).toString('base64') };
     await agent.close();
