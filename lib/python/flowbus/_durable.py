@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 
 # How long (s) a handler that has raised waits for its running steps.
 _LAST_STEPS_WAIT = 60
+# A branch that has had a result makes its next call within this time (s), also on a busy machine.
+_BETWEEN_CALLS = 2
 
 
 class Durable:
@@ -50,6 +52,7 @@ class Durable:
         self.order = Order(lambda then: self.idleness.after_turn(then))
         self.bookkeeping = Bookkeeping(self)
         self.children = Children(self)
+        self._branches_until = 0.0
         self.has_read_clock = False
         self.link_secrets: set[bytes] = set()
         """The secrets of the links that this run has made. They must stay out of the journal."""
@@ -189,10 +192,10 @@ class Durable:
         handler may then depend on which has ended first.
         """
         ends, late, name = self.history.ends, self.history.late, f"{wait.kind} {key}"
-        if not self.steps and (not self._is_first_run or self.has_other_work(own_count=0)):
+        if not self.steps and (not self._is_first_run or self._has_branches(own_count=0)):
             with self.idleness.count("working"):
                 await self.result_turn(ends.places.get(name, UNPLACED + at), late.place_of_wait(name))
-                if name not in ends.places and self.has_other_work(own_count=1):
+                if name not in ends.places and self._has_branches(own_count=1):
                     ends.add(name, self.order.last)
         elif self.steps:
             await self.races.let_pass_in_steps(late.place_of_wait(name))
@@ -207,7 +210,14 @@ class Durable:
             self.order.note(n)
 
     def has_other_work(self, *, own_count: int) -> bool:
-        return self.idleness.counts["working"] > own_count or self.idleness.is_waiting
+        has_any = self.idleness.counts["working"] > own_count or self.idleness.is_waiting
+        if has_any:
+            self._branches_until = time.monotonic() + _BETWEEN_CALLS
+        return has_any
+
+    def _has_branches(self, *, own_count: int) -> bool:
+        """The other branches may all be between two calls, on the handler's thread."""
+        return self.has_other_work(own_count=own_count) or time.monotonic() < self._branches_until
 
     async def before_new(self, action: str | None = None) -> None:
         """The handler is about to do what no earlier run has done. The caller counts as working.

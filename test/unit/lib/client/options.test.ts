@@ -18,6 +18,7 @@ describe('checkOptions', () => {
       isTokenFixed: true,
       lane: 2,
       heartbeatInterval: 15_000,
+      host: undefined,
       connectTimeout: 10_000,
       hasChosenName: false,
       waitForBroker: 0,
