@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from ._actions import A_TOOL, Action, action_of_step, name_of_step
+from ._checkpoint_names import STATE
 from ._errors import FlowbusError
 from ._idleness import HOP
 from ._line import Event
@@ -82,6 +83,17 @@ class ReplayGuard:
             await self.hold(
                 lambda: self.action_behind(n, lambda action: action.effect == A_TOOL),
                 f"The handler runs {name_of_step(name)} again, which could repeat a later tool.",
+            )
+
+    async def before_step_of_fork(self, name: str) -> None:
+        """The handler begins a new step. A fork has another id, and so may open another state unawares."""
+        if (fork := self._attempt.record.get("forkOf")) and name.startswith(STATE):
+            await self.hold(
+                lambda: self.action_behind(
+                    0, lambda one: one.n < fork["before"] and one.key.startswith(STATE)
+                ),
+                "The fork uses another state or key than its first task did before the cut.",
+                "Otherwise make in a step each name that holds the id or the address of the task.",
             )
 
     async def hold(

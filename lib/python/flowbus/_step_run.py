@@ -136,6 +136,7 @@ class StepRun:
         await idleness.get_slot()
         if is_first:
             await self._before_run()
+            await durable.guard.before_step_of_fork(self.name)
         durable.history.passed(Wait("worker", self.name))
         if reason := durable.attempt.ended or durable.refusal or durable.expiry:
             raise reason.copy()

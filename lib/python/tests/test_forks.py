@@ -48,3 +48,18 @@ def test_a_blocking_handle_forks(url, name):
         first = bus.task(capability(name), "")
         assert first.result().data == "first"
         assert first.fork(before=1).result().data == "second"
+
+
+async def test_a_fork_stops_instead_of_reading_a_state_whose_name_holds_the_id(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def work(task):
+            await task.state(f"plan-{task.id}").get("count")
+            await task.step("a", int)
+
+        first = await bus.task(capability(name), "")
+        await first.result()
+        [before] = [event.n async for event in first if (event.checkpoint or {}).get("name") == "a"]
+        with pytest.raises(FlowbusError, match="another state or key"):
+            await (await first.fork(before=before)).result()

@@ -73,6 +73,15 @@ describe('A fork', function () {
   });
   afterEach(closeAgents);
 
+  it("stops instead of reading a state whose name holds the task's id", async () => {
+    const task = await finished(async (task) => {
+      await task.state(`plan-${task.id}`).get('count');
+      return step(task, 'a');
+    });
+    const fork = await task.fork({ before: await numberOf(task, 'a') });
+    await assert.rejects(fork.result(), /another state or key/);
+  });
+
   it('pays only for the calls from its cut on, and gives later tools new keys', async () => {
     const model = new PaidModel();
     const keys: string[] = [];

@@ -202,8 +202,9 @@ export class Steps {
   async #beforeRun(name: string): Promise<void> {
     const run = this.#run;
     const enteredAt = run.replay.entered.get(name);
-    if (enteredAt === undefined) return run.beforeNew(name.startsWith(NOW) ? undefined : nameOfStep(name));
-    await Promise.all([run.order.turn(enteredAt || NEW), run.bookkeeping.flush()]);
+    if (enteredAt === undefined) await run.beforeNew(name.startsWith(NOW) ? undefined : nameOfStep(name));
+    else await Promise.all([run.order.turn(enteredAt || NEW), run.bookkeeping.flush()]);
+    if (!run.isFirstRun) await run.guard.beforeStepOfFork(name);
   }
 
   /** Nothing can end a function that ignores its signal. But it begins no further step, and nobody gets its result. */
