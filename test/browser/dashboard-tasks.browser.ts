@@ -355,7 +355,7 @@ describe("the dashboard's tasks", function () {
     await tab.button('model call mini').first().click();
     await tab.sees(/tool call findOrder\s*\{"order":"A-1042"\}/, panel(tab, 'Answer'));
     await tab.button('Close').click();
-    await panel(tab, 'Timeline').getByRole('button').last().click();
+    await panel(tab, 'Timeline').getByRole('button').filter({ hasNotText: 'Run again' }).last().click();
     await tab.sees('Your parcel <b>left</b> on Monday.', panel(tab, 'Answer'));
     await tab.sees('shipped', panel(tab, 'Prompt'));
     assert.deepEqual(await panel(tab, 'Prompt').getByRole('listitem').allTextContents(), [
