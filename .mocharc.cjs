@@ -52,7 +52,7 @@ const MAIN_FAULTS = [
 // The files whose long tests every change must pass: copies, votes, majorities, retiring, and the wire between nodes.
 const CLUSTER = [
   'simulation/*.test',
-  'unit/shards/cluster/**/*.test',
+  'unit/shards/serving/cluster/**/*.test',
   'integration/tasks/cost.test',
   'unit/discovery/network/*.test',
 ];
@@ -63,8 +63,8 @@ const SYSTEMS = [
   'integration/broker/retained.test',
   'integration/broker/lifecycle.test',
   'integration/tasks/work.test',
-  'unit/shards/links/ring-links.test',
-  'unit/shards/processes/builtin-cache.test',
+  'unit/shards/base/links/ring-links.test',
+  'unit/shards/primary/processes/builtin-cache.test',
   'unit/lib/config/*.test',
 ];
 

@@ -1,5 +1,5 @@
 /** The HTTP routes that ops/ adds to a node. Pass them to `startNode` as the option `routes`. */
-import type { AddedRoute } from '../shards/connections/http/added-routes.js';
+import type { AddedRoute } from '../shards/serving/connections/http/added-routes.js';
 
 export const OPS_ROUTES: readonly AddedRoute[] = [
   // The page holds no data, and must load before it can ask for a token.

@@ -1,5 +1,5 @@
 /** The program of a shard's process. In a cluster, shard 0 runs first-shard.ts instead. */
-import { readBootData, reportError } from '../shards/processes/primary-channel.js';
+import { readBootData, reportError } from '../shards/primary/processes/primary-channel.js';
 import { openShard } from '../shards/worker.js';
 
 await openShard(readBootData())

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { makeConfig } from '../../lib/config/index.js';
 import { createLogger } from '../../lib/telemetry/log.js';
-import { startNode } from '../../shards/processes/primary.js';
+import { startNode } from '../../shards/primary/processes/primary.js';
 import type { BusServer, ServerOptions } from './bus.js';
 import { SECRET } from './tokens.js';
 

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { removeStaleSegments } from '../../shards/memory/segment.js';
+import { removeStaleSegments } from '../../shards/base/memory/segment.js';
 import { childrenOf, cpuOf } from '../accounting.js';
 import type { Place } from '../buses/bus.js';
 import { freePort, serverEnvironment } from '../buses/program.js';

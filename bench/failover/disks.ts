@@ -4,8 +4,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmdirSync, truncateSync } from 'n
 import { writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../shards/journal/directory.js';
-import { PADDING } from '../../shards/journal/padding.js';
+import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../shards/stored/journal/directory.js';
+import { PADDING } from '../../shards/stored/journal/padding.js';
 
 const DISK_BYTES = 128 * 2 ** 20;
 

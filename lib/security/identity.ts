@@ -22,7 +22,7 @@ export interface Identity {
   readonly claims?: Readonly<Record<string, unknown>>;
   /** The token itself looks like a provider's: see `isFromProvider`. This widens the tolerance for clocks. */
   readonly fromProvider?: boolean;
-  /** Names the broker's secret that has signed the token, see shards/security/signers.ts. Absent for a public key. */
+  /** Names the broker's secret that has signed the token, see shards/serving/security/signers.ts. Absent for a public key. */
   readonly signer?: string | undefined;
   /** The token's rights claim. Null without one. */
   readonly grant: Grant | null;

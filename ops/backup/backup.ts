@@ -10,12 +10,12 @@ import { Worker } from 'node:worker_threads';
 import { FlowbusError } from '../../lib/errors.js';
 import { replaceFile } from '../../lib/flush.js';
 import { sleep } from '../../lib/repeating.js';
-import { isDamage } from '../../shards/archive/database.js';
-import { isErasing } from '../../shards/archive/erasure-requests.js';
-import { currentArchive } from '../../shards/archive/files.js';
-import { MANIFEST_FILE } from '../../shards/cluster/voting/cluster-id.js';
-import { slotsIn } from '../../shards/journal/directory.js';
-import { isInUse, readFormat } from '../../shards/journal/lock.js';
+import { MANIFEST_FILE } from '../../shards/serving/cluster/voting/cluster-id.js';
+import { isDamage } from '../../shards/stored/archive/database.js';
+import { isErasing } from '../../shards/stored/archive/erasure-requests.js';
+import { currentArchive } from '../../shards/stored/archive/files.js';
+import { slotsIn } from '../../shards/stored/journal/directory.js';
+import { isInUse, readFormat } from '../../shards/stored/journal/lock.js';
 import { cutJournals, openFile } from './cut.js';
 import { Draft, type Progress } from './draft.js';
 

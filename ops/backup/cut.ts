@@ -6,10 +6,10 @@ import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { FlowbusError } from '../../lib/errors.js';
-import { journalsOf, segmentPath, segmentsIn, slotsIn } from '../../shards/journal/directory.js';
-import { missingFiles } from '../../shards/journal/inventory.js';
-import { isInventoryCurrent } from '../../shards/journal/lock.js';
-import { PADDING } from '../../shards/journal/padding.js';
+import { journalsOf, segmentPath, segmentsIn, slotsIn } from '../../shards/stored/journal/directory.js';
+import { missingFiles } from '../../shards/stored/journal/inventory.js';
+import { isInventoryCurrent } from '../../shards/stored/journal/lock.js';
+import { PADDING } from '../../shards/stored/journal/padding.js';
 
 const ATTEMPTS = 100;
 const READINGS = 100;

@@ -5,8 +5,8 @@ import { dirname, join } from 'node:path';
 import { prepareDataDir } from '../../lib/config/data-dir.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { flushSync, replaceFile } from '../../lib/flush.js';
-import { writeInventory } from '../../shards/journal/inventory.js';
-import { FORMAT_FILE, markUnlocked, UNFINISHED } from '../../shards/journal/lock.js';
+import { writeInventory } from '../../shards/stored/journal/inventory.js';
+import { FORMAT_FILE, markUnlocked, UNFINISHED } from '../../shards/stored/journal/lock.js';
 import type { OpenFile } from './cut.js';
 
 const PIECE_BYTES = 1024 * 1024;

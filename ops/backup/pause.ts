@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { readdirSync, readFileSync } from 'node:fs';
 import { FlowbusError } from '../../lib/errors.js';
 import { sleep } from '../../lib/repeating.js';
-import { ownerIn } from '../../shards/journal/lock.js';
-import { isDead, thisProcess } from '../../shards/memory/owner.js';
+import { isDead, thisProcess } from '../../shards/base/memory/owner.js';
+import { ownerIn } from '../../shards/stored/journal/lock.js';
 
 /** Half of the least `failoverAfter` (ms). */
 export const LONGEST_PAUSE = 1000;

@@ -1,11 +1,11 @@
-/** Turns backups into the data directories of a new cluster. shards/cluster/voting/cluster-id.ts says why it is new. */
+/** Turns backups into the data directories of a new cluster. shards/serving/cluster/voting/cluster-id.ts says why it is new. */
 import { randomUUID } from 'node:crypto';
 import { closeSync, existsSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { z } from 'zod';
 import { FlowbusError } from '../../lib/errors.js';
-import { MANIFEST_FILE, storeClusterId } from '../../shards/cluster/voting/cluster-id.js';
-import { FORMAT_FILE, readFormat } from '../../shards/journal/lock.js';
+import { MANIFEST_FILE, storeClusterId } from '../../shards/serving/cluster/voting/cluster-id.js';
+import { FORMAT_FILE, readFormat } from '../../shards/stored/journal/lock.js';
 import { openFile } from './cut.js';
 import { Draft, type Progress } from './draft.js';
 

@@ -22,7 +22,7 @@ import { formatCount } from '../../lib/config/units.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
 import { wildcardWarning } from '../../lib/topics/topic.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { checkoutDataDir } from '../checkout-data.js';
 import { FIRST_SHARD } from '../programs.js';
 import { dashboardUrl, OPS_ROUTES } from '../routes.js';
@@ -205,7 +205,7 @@ async function start(options: StartOptions, output: Output): Promise<number> {
     ...(options.json && logFormat === 'auto' && { logFormat: 'json' }),
   };
   // Loaded lazily, so that other commands need neither the broker nor its native modules.
-  const { startNode } = await import('../../shards/processes/primary.js');
+  const { startNode } = await import('../../shards/primary/processes/primary.js');
   const log = createLogger(config);
   for (const warning of config.history.map(wildcardWarning))
     if (warning !== null) log.warn({ setting: 'history' }, warning.message);

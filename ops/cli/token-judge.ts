@@ -5,8 +5,8 @@ import { identityOf, termsOf } from '../../lib/security/identity.js';
 import { Rights } from '../../lib/security/rights.js';
 import { NO_RIGHTS_FILE } from '../../lib/security/rights-file.js';
 import { reportOf } from '../../lib/security/token-report.js';
-import { SecuritySources } from '../../shards/processes/security-sources.js';
-import { TokenVerifier } from '../../shards/security/token-verifier.js';
+import { SecuritySources } from '../../shards/primary/processes/security-sources.js';
+import { TokenVerifier } from '../../shards/serving/security/token-verifier.js';
 import type { Judge } from './token-explain.js';
 
 export function settingsAsJudge(config: BrokerConfig): Judge {

@@ -8,7 +8,7 @@ import { contextOfMessage, NO_ENCRYPTION } from '../../lib/client/encryption/enc
 import { ownNameIn } from '../../lib/client/naming.js';
 import { describe, FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { isLimit, isTroubleOfNode, isWorthRepeating, sleep } from '../../lib/repeating.js';
-import type { Whoami } from '../../shards/connections/http/whoami.js';
+import type { Whoami } from '../../shards/serving/connections/http/whoami.js';
 import { note, noteError, signalled } from './client.js';
 import { decrypted, encryptionOf } from './encryption.js';
 import { Exit } from './exit.js';

@@ -1,6 +1,6 @@
 /** Serves a page as one document. Behind a load balancer, separate files could come from nodes of different versions. */
 import { hash } from 'node:crypto';
-import { answer, type HttpCall } from '../../shards/connections/http/answer.js';
+import { answer, type HttpCall } from '../../shards/serving/connections/http/answer.js';
 import type { Bundle } from './bundle.js';
 
 const ICON = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><rect width="16" height="16" rx="4" fill="#2f5fd8"/><path d="M4 5h8M4 8h5M4 11h7" stroke="#fff" stroke-width="1.5" stroke-linecap="round"/></svg>`;

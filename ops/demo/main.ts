@@ -8,7 +8,7 @@ import { type Agent, type ConnectOptions, connect } from '../../lib/client/index
 import { makeConfig } from '../../lib/config/index.js';
 import { sleep } from '../../lib/repeating.js';
 import { createLogger } from '../../lib/telemetry/log.js';
-import { type RunningNode, startNode } from '../../shards/processes/primary.js';
+import { type RunningNode, startNode } from '../../shards/primary/processes/primary.js';
 import { CommandError, Exit, failureLine, failureOf } from '../cli/exit.js';
 import { Output } from '../cli/output.js';
 import { dashboardUrl, OPS_ROUTES } from '../routes.js';

@@ -15,7 +15,7 @@ import { z } from 'zod';
 import { nodeName } from '../../lib/config/kinds.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { flushSync, replaceFile } from '../../lib/flush.js';
-import { readFormat } from '../../shards/journal/lock.js';
+import { readFormat } from '../../shards/stored/journal/lock.js';
 import { contentsOf } from '../backup/restore.js';
 
 const LIST_FILE = 'cluster.json';

@@ -231,7 +231,7 @@ export const requests = {
     record(deployed);
     if (dataIn(DATA_DIR).length > 0) fs.mkdirSync(old, { mode: 0o700 });
     if (fs.existsSync(format)) fs.linkSync(format, join(old, 'format'));
-    // No node starts on half of the files, see UNFINISHED in shards/journal/lock.ts.
+    // No node starts on half of the files, see UNFINISHED in shards/stored/journal/lock.ts.
     replace(format, 'unfinished', 0o600, serviceUser());
     move(DATA_DIR, old);
     // The node's user can write here, so root follows no link.

@@ -1,8 +1,8 @@
 /** The tables of settings, metrics and error codes, from the declarations that the broker itself reads. */
 import { CONFIG_KEYS } from '../../lib/config/index.js';
 import { ERRORS, type ErrorEntry, type ErrorSource } from '../../lib/error-codes.js';
-import { SharedTelemetry, TELEMETRY_BYTES } from '../../shards/telemetry/block.js';
-import { MetricsPage } from '../../shards/telemetry/prometheus.js';
+import { SharedTelemetry, TELEMETRY_BYTES } from '../../shards/base/telemetry/block.js';
+import { MetricsPage } from '../../shards/base/telemetry/prometheus.js';
 import { blocks, code, plain, table } from './markdown.js';
 
 /** The page explains sizes and durations once, so a row needs only their range. */

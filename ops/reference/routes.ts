@@ -1,7 +1,7 @@
 /** The table of HTTP routes. The OpenAPI description says what each does, and the router which right it needs. */
 import { readFileSync } from 'node:fs';
 import { parse } from 'yaml';
-import { type HttpRoute, ROUTES } from '../../shards/connections/http/routes.js';
+import { type HttpRoute, ROUTES } from '../../shards/serving/connections/http/routes.js';
 import { OPS_ROUTES } from '../routes.js';
 import { code, table } from './markdown.js';
 

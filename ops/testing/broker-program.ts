@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { type BrokerConfig, isInMesh, makeConfig, prepareDataDir } from '../../lib/config/index.js';
 import { FlowbusError } from '../../lib/errors.js';
 import { createLogger } from '../../lib/telemetry/log.js';
-import { startNode } from '../../shards/processes/primary.js';
+import { startNode } from '../../shards/primary/processes/primary.js';
 import { FIRST_SHARD } from '../programs.js';
 import { OPS_ROUTES } from '../routes.js';
 import type { Started } from './index.js';

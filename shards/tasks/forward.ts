@@ -8,8 +8,8 @@ import {
   ignoreRefusal,
   type Reply,
   type TaskQuery,
-} from '../control/task-query.js';
-import { BUS_NAME } from '../routing/sender-ids.js';
+} from '../live/control/task-query.js';
+import { BUS_NAME } from '../live/routing/sender-ids.js';
 
 /** Passes a call to the home of its mailbox, anywhere in the cluster. */
 export type Forward = (query: TaskQuery, reply: Reply) => void;

@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url';
 import { type Agent, connect } from '../../lib/client/index.js';
 import { makeConfig } from '../../lib/config/index.js';
 import { createLogger } from '../../lib/telemetry/log.js';
-import { type RunningNode, startNode } from '../../shards/processes/primary.js';
+import { type RunningNode, startNode } from '../../shards/primary/processes/primary.js';
 import { Authority } from '../support/certificates.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { RunningTask, Task, TaskOptions } from '../../lib/client/index.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';

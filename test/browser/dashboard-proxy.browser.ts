@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingHttpHeaders, request, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { ADMIN, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';
 import { FAR_HOST, type Tab, useBrowser } from './dashboard.js';

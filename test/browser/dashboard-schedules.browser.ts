@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Grant } from '../../lib/security/grant.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { ADMIN, call, startSecured, tokenFor } from '../integration/security/secured.js';
 import { tempDir } from '../support/temp-dir.js';
 import { PHONE, untilCount, useBrowser } from './dashboard.js';

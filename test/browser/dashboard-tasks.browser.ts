@@ -8,7 +8,7 @@ import type { Grant } from '../../lib/security/grant.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, startBroker } from '../integration/broker/node.js';
 import { call, joinWith, jsonWith, startSecured, tokenFor } from '../integration/security/secured.js';
 import { begin, succeed } from '../integration/tasks/raw-callers.js';

@@ -4,7 +4,7 @@ import type { ClusterNode } from '../../lib/mesh.js';
 import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';

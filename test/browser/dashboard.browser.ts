@@ -10,7 +10,7 @@ import type { Grant } from '../../lib/security/grant.js';
 import type { ActivityPage } from '../../lib/telemetry/activity.js';
 import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { endAll, MAIN, Run } from '../integration/cli/run.js';
 import {

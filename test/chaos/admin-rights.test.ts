@@ -6,8 +6,8 @@ import type { LetterDetail, LetterPage, LetterSummary } from '../../lib/dead-let
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { Grant } from '../../lib/security/grant.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import { ROUTES } from '../../shards/connections/http/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
+import { ROUTES } from '../../shards/serving/connections/http/routes.js';
 import { closeAgents, nameOn } from '../integration/broker/node.js';
 import { Command } from '../integration/cli/run.js';
 import { ChangingFile, call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';

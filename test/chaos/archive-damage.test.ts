@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { archiveDir, currentArchive } from '../../shards/archive/files.js';
-import { readLedger } from '../../shards/archive/ledger.js';
+import { archiveDir, currentArchive } from '../../shards/stored/archive/files.js';
+import { readLedger } from '../../shards/stored/archive/ledger.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';

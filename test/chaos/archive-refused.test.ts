@@ -1,6 +1,6 @@
 /** The finished tasks of a mailbox whose copy is on a node with a full archive. */
 import assert from 'node:assert/strict';
-import { heaviest } from '../../shards/control/rendezvous.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { Member, untilComplete } from '../integration/member.js';

@@ -1,6 +1,6 @@
 /** `flowbus attach` as a service, whose manager signals all its processes. */
 import assert from 'node:assert/strict';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { endAll } from '../integration/cli/run.js';
 import { Desk, speaking } from '../integration/doors/attached.js';

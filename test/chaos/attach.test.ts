@@ -4,7 +4,7 @@ import { existsSync, rmSync } from 'node:fs';
 import { basename, dirname, join as joinPath } from 'node:path';
 import type { Agent, Task, TaskOptions } from '../../lib/client/index.js';
 import { TOOL_KINDS } from '../../ops/cli/tool-kinds.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import type { Step } from '../integration/doors/acp-agent.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, ConnectOptions } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, fetchPage, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';

@@ -1,7 +1,7 @@
 /** A node in its own process, with a journal and a fixed port, so that a test can kill and restart it. */
 import { type BrokerConfig, makeConfig } from '../../lib/config/index.js';
 import { MAX_SHARDS } from '../../lib/config/keys.js';
-import { startNode } from '../../shards/processes/primary.js';
+import { startNode } from '../../shards/primary/processes/primary.js';
 
 const settings = JSON.parse(process.argv[2]) as Partial<BrokerConfig>;
 const quiet = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };

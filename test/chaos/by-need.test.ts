@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { Agent as HttpAgent, request } from 'node:http';
 import type { Agent, Message } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
-import { MAILBOXES_PER_SHARD } from '../../shards/mailboxes/home-choice.js';
-import type { RunningNode, StartOptions } from '../../shards/processes/primary.js';
+import type { RunningNode, StartOptions } from '../../shards/primary/processes/primary.js';
+import { MAILBOXES_PER_SHARD } from '../../shards/stored/mailboxes/home-choice.js';
 import {
   closeAgents,
   fetchPage,

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { ACK_SIZE, writeAck } from '../../lib/wire/delivery.js';
-import type { Session } from '../../shards/routing/session.js';
-import type { Shard } from '../../shards/shard.js';
+import type { Session } from '../../shards/live/routing/session.js';
+import type { Shard } from '../../shards/serving/shard.js';
 import { tempDir } from '../support/temp-dir.js';
-import { LivingCluster } from '../unit/shards/cluster/living-cluster.js';
-import { OwnTime } from '../unit/shards/cluster/own-time.js';
 import type { Node } from '../unit/shards/cluster.js';
+import { LivingCluster } from '../unit/shards/serving/cluster/living-cluster.js';
+import { OwnTime } from '../unit/shards/serving/cluster/own-time.js';
 import { publishAssured, Subscriber, spec } from '../unit/shards/two-shards.js';
 
 /** The first seed, the number of runs, and the number of events in each run. */

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { metric, startBroker } from '../integration/broker/node.js';
 import { Crowd } from '../support/crowd.js';
 import { tempDir } from '../support/temp-dir.js';

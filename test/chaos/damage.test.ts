@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import type { Task } from '../../lib/client/index.js';
-import { journalDir, segmentPath, segmentsIn } from '../../shards/journal/directory.js';
+import { journalDir, segmentPath, segmentsIn } from '../../shards/stored/journal/directory.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command } from '../integration/cli/run.js';
 import type { Member } from '../integration/member.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { fileURLToPath } from 'node:url';
 import type { RunningTask, Task } from '../../lib/client/index.js';
-import { heaviest } from '../../shards/control/rendezvous.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';

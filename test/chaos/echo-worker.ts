@@ -4,8 +4,8 @@
  */
 import { createServer } from 'node:http';
 import { WebSocketServer } from 'ws';
-import { joinPrimary, readBootData, reportFailure } from '../../shards/processes/primary-channel.js';
-import { hasMeshWorker, type PrimaryMessage } from '../../shards/processes/worker-protocol.js';
+import { joinPrimary, readBootData, reportFailure } from '../../shards/primary/processes/primary-channel.js';
+import { hasMeshWorker, type PrimaryMessage } from '../../shards/primary/processes/worker-protocol.js';
 
 const boot = readBootData();
 const faults = (process.env.ECHO_WORKER ?? '').split(',');

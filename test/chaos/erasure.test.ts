@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { join as joinPath } from 'node:path';
 import type { Agent } from '../../lib/client/index.js';
 import { backUp } from '../../ops/backup/backup.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { filesWith } from '../support/files-with.js';
 import { tempDir } from '../support/temp-dir.js';

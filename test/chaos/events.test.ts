@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers';
 import type { Agent, SubscribeOptions } from '../../lib/client/index.js';
 import type { Grant } from '../../lib/security/grant.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, nameOn } from '../integration/broker/node.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { cpSync } from 'node:fs';
 import type { Agent } from '../../lib/client/index.js';
-import { archiveDir } from '../../shards/archive/files.js';
+import { archiveDir } from '../../shards/stored/archive/files.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';

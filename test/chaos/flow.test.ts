@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { get, type IncomingMessage } from 'node:http';
 import { setImmediate as turn } from 'node:timers/promises';
 import type { Agent, Gap, Priority } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
 import { RawAgent } from '../integration/broker/raw-agent.js';
 import { closeSockets } from '../support/sockets.js';

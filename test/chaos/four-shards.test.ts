@@ -1,7 +1,7 @@
 /** Agents on all four shards hear each other, in any order of joining and after restarts. */
 import assert from 'node:assert/strict';
 import type { Agent } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, isLive, join, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { JsonClient } from '../support/json-client.js';
 import { closeSockets } from '../support/sockets.js';

@@ -1,8 +1,8 @@
 /** The writer of history-race.test.ts: `argv[2]` is the segment, `argv[3]` the number of records, `argv[4]` its slot. */
-import { historyLayout, historyOffset } from '../../shards/memory/layout.js';
-import { attachSegment } from '../../shards/memory/segment.js';
-import { HistoryPool } from '../../shards/queues/history-pool.js';
-import { HistoryWriter } from '../../shards/queues/history-ring.js';
+import { historyLayout, historyOffset } from '../../shards/base/memory/layout.js';
+import { attachSegment } from '../../shards/base/memory/segment.js';
+import { HistoryPool } from '../../shards/base/queues/history-pool.js';
+import { HistoryWriter } from '../../shards/base/queues/history-ring.js';
 import { fillRecord, sizeOf } from './ring-race-record.js';
 
 const segment = await attachSegment(process.argv[2]);

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import { historyLayout, historyOffset } from '../../shards/memory/layout.js';
-import { attachSegment, createSegment, removeSegment } from '../../shards/memory/segment.js';
-import { HistoryPool } from '../../shards/queues/history-pool.js';
-import { HistoryReader } from '../../shards/queues/history-ring.js';
+import { historyLayout, historyOffset } from '../../shards/base/memory/layout.js';
+import { attachSegment, createSegment, removeSegment } from '../../shards/base/memory/segment.js';
+import { HistoryPool } from '../../shards/base/queues/history-pool.js';
+import { HistoryReader } from '../../shards/base/queues/history-ring.js';
 import { isRecord } from './ring-race-record.js';
 
 const WRITER = fileURLToPath(new URL('./history-race-writer.js', import.meta.url));

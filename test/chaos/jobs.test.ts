@@ -6,7 +6,7 @@ import type { BrokerConfig } from '../../lib/config/index.js';
 import type { MailboxPage, MailboxSummary } from '../../lib/mailbox.js';
 import type { JobPage, JobRemoval, JobSummary } from '../../lib/telemetry/jobs.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { ADMIN, call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';
 import { tempDir } from '../support/temp-dir.js';

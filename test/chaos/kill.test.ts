@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Agent, Gap } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import {
   assertGone,
   closeAgents,

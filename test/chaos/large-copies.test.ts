@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import type { MailboxEntry } from '../../shards/mailbox-queue/mailbox-entry.js';
-import { Assured } from '../../shards/mailboxes/assured.js';
-import { MailboxReplica } from '../../shards/mailboxes/replica.js';
+import type { MailboxEntry } from '../../shards/stored/mailbox-queue/mailbox-entry.js';
+import { Assured } from '../../shards/stored/mailboxes/assured.js';
+import { MailboxReplica } from '../../shards/stored/mailboxes/replica.js';
+import type { Node } from '../unit/shards/cluster.js';
 import {
   ack,
   add,
@@ -20,8 +21,7 @@ import {
   runUntil,
   settingsOf,
   withoutVotes,
-} from '../unit/shards/cluster/mailbox-cluster.js';
-import type { Node } from '../unit/shards/cluster.js';
+} from '../unit/shards/serving/cluster/mailbox-cluster.js';
 import { spec } from '../unit/shards/two-shards.js';
 import { publish } from '../unit/shards/wires.js';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { FIRST_KEYS } from '../../lib/large-map.js';
-import type { RemoteNode } from '../../shards/cluster/remote-node.js';
-import type { MailboxNotice } from '../../shards/control/mailbox-notice.js';
+import type { MailboxNotice } from '../../shards/live/control/mailbox-notice.js';
+import type { RemoteNode } from '../../shards/serving/cluster/remote-node.js';
 import { largestCollection } from '../support/largest-collection.js';
 import {
   add,
@@ -14,7 +14,7 @@ import {
   kill,
   open,
   runUntil,
-} from '../unit/shards/cluster/mailbox-cluster.js';
+} from '../unit/shards/serving/cluster/mailbox-cluster.js';
 import { spec } from '../unit/shards/two-shards.js';
 
 const AGENTS = 10;

@@ -1,7 +1,7 @@
 /** Several programs publish last values on the same topics, each in its own way, and through another shard. */
 import assert from 'node:assert/strict';
 import type { Priority } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { RawAgent } from '../integration/broker/raw-agent.js';
 import { JsonClient } from '../support/json-client.js';

@@ -4,7 +4,7 @@ import { type IncomingMessage, request } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
-import type { RunningNode, StartOptions } from '../../shards/processes/primary.js';
+import type { RunningNode, StartOptions } from '../../shards/primary/processes/primary.js';
 import { closeAgents, isLive, nameOn, pidOf } from '../integration/broker/node.js';
 import { TcpProxy } from '../integration/broker/proxy.js';
 import { Arrivals, counted, range } from '../integration/security/arrivals.js';

@@ -1,5 +1,5 @@
 /** A worker for the tests of links: sends numbered records, checks the ones it gets, answers pings. */
-import { type LinkReader, type Links, RecordKind } from '../../shards/links/links.js';
+import { type LinkReader, type Links, RecordKind } from '../../shards/base/links/links.js';
 
 /** The records received over one path. */
 export interface PathStats {

@@ -1,8 +1,8 @@
 /** A LinkPeer in its own process. `argv[2]` holds its options. Commands and answers go over IPC. */
 import { performance } from 'node:perf_hooks';
-import type { Links } from '../../shards/links/links.js';
-import { openLinks } from '../../shards/links/open-links.js';
-import { attachSegment } from '../../shards/memory/segment.js';
+import type { Links } from '../../shards/base/links/links.js';
+import { openLinks } from '../../shards/base/links/open-links.js';
+import { attachSegment } from '../../shards/base/memory/segment.js';
 import { LinkPeer, type PathStats } from './link-peer.js';
 
 export interface ProgramOptions {

@@ -6,16 +6,16 @@ import { existsSync, readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { ASLEEP, AWAKE, Doorbell, Ringer } from '../../shards/links/doorbell.js';
-import type { GaugedLinks } from '../../shards/links/gauged-links.js';
-import { type LinkReader, type Links, MAX_RECORD, RecordKind } from '../../shards/links/links.js';
-import { openLinks } from '../../shards/links/open-links.js';
+import { ASLEEP, AWAKE, Doorbell, Ringer } from '../../shards/base/links/doorbell.js';
+import type { GaugedLinks } from '../../shards/base/links/gauged-links.js';
+import { type LinkReader, type Links, MAX_RECORD, RecordKind } from '../../shards/base/links/links.js';
+import { openLinks } from '../../shards/base/links/open-links.js';
 import {
   type AttachedSegment,
   attachSegment,
   createSegment,
   removeSegment,
-} from '../../shards/memory/segment.js';
+} from '../../shards/base/memory/segment.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { LinkPeer } from './link-peer.js';

@@ -1,7 +1,7 @@
 /** `flowbus mcp` when the window or the broker goes away, and beside a busy worker. */
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, fetchPage, type HttpAnswer, join, startBroker } from '../integration/broker/node.js';
 import { FLOWBUS, labelled, McpWindow } from '../integration/doors/mcp-window.js';
 import { freePort } from '../support/ports.js';

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
 import type { Agent, Message } from '../../lib/client/index.js';
 import { mailboxName } from '../../lib/mailbox.js';
-import { heaviest } from '../../shards/control/rendezvous.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, untilComplete } from '../integration/member.js';

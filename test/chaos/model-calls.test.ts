@@ -11,7 +11,7 @@ import type {
   TaskOptions,
   WorkOptions,
 } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { Reader } from '../integration/tasks/readers.js';
 import { type Account, ModelServer } from '../support/model-server.js';

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import type { Agent } from '../../lib/client/index.js';
 import type { Grant } from '../../lib/security/grant.js';
-import { BUDGETS_MAILBOX } from '../../shards/control/queries/budgets.js';
-import { heaviest } from '../../shards/control/rendezvous.js';
+import { BUDGETS_MAILBOX } from '../../shards/live/control/queries/budgets.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Run } from '../integration/cli/run.js';
 import { call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';

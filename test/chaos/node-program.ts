@@ -4,7 +4,7 @@
  */
 import { makeConfig } from '../../lib/config/index.js';
 import { createLogger } from '../../lib/telemetry/log.js';
-import { startNode } from '../../shards/processes/primary.js';
+import { startNode } from '../../shards/primary/processes/primary.js';
 
 // Leaves time to flush on a busy machine. Another test checks the time limit.
 const config = makeConfig({ port: 0, logLevel: 'silent', shards: 2, minShards: 2, drainTimeout: 60_000 });

@@ -1,7 +1,7 @@
 /** Tasks that have all begun go on growing, to several times what their node can hold. */
 import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
-import { currentArchive } from '../../shards/archive/files.js';
+import { currentArchive } from '../../shards/stored/archive/files.js';
 import { closeAgents, join, metric } from '../integration/broker/node.js';
 import { range } from '../integration/security/arrivals.js';
 import { tempDir } from '../support/temp-dir.js';

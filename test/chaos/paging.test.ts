@@ -17,7 +17,7 @@ import { pagingDiskOf } from '../../lib/config/disk.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { linuxCall } from '../../lib/libc.js';
 import { backUp } from '../../ops/backup/backup.js';
-import { journalDir, segmentPath, segmentsIn } from '../../shards/journal/directory.js';
+import { journalDir, segmentPath, segmentsIn } from '../../shards/stored/journal/directory.js';
 import { closeAgents, join, metric } from '../integration/broker/node.js';
 import { filesWith } from '../support/files-with.js';
 import { tempDir } from '../support/temp-dir.js';

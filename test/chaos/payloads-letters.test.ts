@@ -6,7 +6,7 @@ import type { LetterDetail, LetterPage, LetterSummary } from '../../lib/dead-let
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { JobPage } from '../../lib/telemetry/jobs.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
 import { Member } from '../integration/member.js';

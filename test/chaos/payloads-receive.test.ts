@@ -8,7 +8,7 @@ import type { Agent, ConnectOptions, FlowbusError, Gap, Message } from '../../li
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { PayloadCall } from '../../lib/wire/payload-calls.js';
 import { SECRET_SIZE } from '../../lib/wire/stand-in.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
 import { tokenFor } from '../integration/security/secured.js';

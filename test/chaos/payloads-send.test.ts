@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
 import type { Agent, ConnectOptions, FlowbusError, Message } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, nameOn, startBroker } from '../integration/broker/node.js';
 import { TcpProxy } from '../integration/broker/proxy.js';
 import { tempDir } from '../support/temp-dir.js';

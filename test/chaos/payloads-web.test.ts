@@ -11,7 +11,7 @@ import { deflateSync, gzipSync } from 'node:zlib';
 import type { Grant } from '../../lib/security/grant.js';
 import type { JsonContent } from '../../lib/wire/json.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, nameOn } from '../integration/broker/node.js';
 import {
   ChangingFile,

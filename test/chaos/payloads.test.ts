@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import type { Agent } from '../../lib/client/index.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import {
   closeAgents,
   fetchPage,

@@ -5,7 +5,7 @@
 import { fileURLToPath } from 'node:url';
 import { makeConfig } from '../../lib/config/index.js';
 import { createLogger } from '../../lib/telemetry/log.js';
-import { startNode } from '../../shards/processes/primary.js';
+import { startNode } from '../../shards/primary/processes/primary.js';
 
 const config = makeConfig({ port: 0, logLevel: 'silent', shards: 2, minShards: 2, drainTimeout: 10_000 });
 const node = await startNode(config, createLogger(config), {

@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto';
 import type { Agent } from '../../lib/client/index.js';
 import { suffixOf } from '../../lib/security/names.js';
 import { subjectIn } from '../../lib/security/token-text.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, Run } from '../integration/cli/run.js';
 import {

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { mailboxName } from '../../lib/mailbox.js';
 import type { ClusterNode } from '../../lib/mesh.js';
-import { heaviest } from '../../shards/control/rendezvous.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member } from '../integration/member.js';
 import { tempDir } from '../support/temp-dir.js';

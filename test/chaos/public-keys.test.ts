@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { SignJWT } from 'jose';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { Run } from '../integration/cli/run.js';
 import { ChangingFile, call, outcomeOf, tokenFor } from '../integration/security/secured.js';

@@ -3,7 +3,7 @@
  * names a file in which the mesh worker records its events.
  */
 import { appendFileSync } from 'node:fs';
-import { send, WorkerChannel } from '../../shards/processes/worker-channel.js';
+import { send, WorkerChannel } from '../../shards/primary/processes/worker-channel.js';
 
 const fault = process.env.QUIET_MESH ?? '';
 

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import type { Agent } from '../../lib/client/index.js';
 import type { ActivityPage } from '../../lib/telemetry/activity.js';
 import { type SupervisorAnswer, supervisorId } from '../../lib/telemetry/supervision.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
 import { endAll, Run } from '../integration/cli/run.js';
 import { JsonClient } from '../support/json-client.js';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { issueToken } from '../../lib/security/token.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { fetchPage, startBroker } from '../integration/broker/node.js';
 import { ask } from '../integration/broker/secure-node.js';
 import { endAll, Run } from '../integration/cli/run.js';

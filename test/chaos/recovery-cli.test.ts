@@ -5,7 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Message } from '../../lib/client/index.js';
 import type { ShownEntry } from '../../lib/telemetry/recovery.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { Command } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';

@@ -1,7 +1,7 @@
 /** The writer of ring-race.test.ts: `argv[2]` is the segment, `argv[3]` the number of records. */
-import { ringOffset } from '../../shards/memory/layout.js';
-import { attachSegment } from '../../shards/memory/segment.js';
-import { RingWriter } from '../../shards/queues/ring.js';
+import { ringOffset } from '../../shards/base/memory/layout.js';
+import { attachSegment } from '../../shards/base/memory/segment.js';
+import { RingWriter } from '../../shards/base/queues/ring.js';
 import { fillRecord, sizeOf } from './ring-race-record.js';
 
 const segment = await attachSegment(process.argv[2]);

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import { ringOffset } from '../../shards/memory/layout.js';
-import { attachSegment, createSegment, removeSegment } from '../../shards/memory/segment.js';
-import { RingReader, type RingSink } from '../../shards/queues/ring.js';
+import { ringOffset } from '../../shards/base/memory/layout.js';
+import { attachSegment, createSegment, removeSegment } from '../../shards/base/memory/segment.js';
+import { RingReader, type RingSink } from '../../shards/base/queues/ring.js';
 import { isRecord } from './ring-race-record.js';
 
 const WRITER = fileURLToPath(new URL('./ring-race-writer.js', import.meta.url));

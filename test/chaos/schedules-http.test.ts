@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs';
 import type { Grant } from '../../lib/security/grant.js';
 import type { SchedulePage, ScheduleRecord } from '../../lib/wire/schedule.js';
 import type { TaskRecord } from '../../lib/wire/task.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, pidOf } from '../integration/broker/node.js';
 import { Command } from '../integration/cli/run.js';
 import { call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, ConnectOptions, SubscribeOptions } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, fetchPage, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
 import { TcpProxy } from '../integration/broker/proxy.js';
 import { endAll, type Run } from '../integration/cli/run.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import type { Agent } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
 import { endAll, Run, SCRIPT, TerminalRun } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';

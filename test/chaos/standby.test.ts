@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { closeSync, openSync, readFileSync, truncateSync, writeSync } from 'node:fs';
 import type { Task } from '../../lib/client/index.js';
-import { journalDir, segmentPath, segmentsIn } from '../../shards/journal/directory.js';
+import { journalDir, segmentPath, segmentsIn } from '../../shards/stored/journal/directory.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import type { Member } from '../integration/member.js';
 import { until } from '../support/until.js';

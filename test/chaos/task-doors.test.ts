@@ -4,7 +4,7 @@ import type { WebSocket } from 'ws';
 import type { AskCall, ReadCall } from '../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../lib/wire/frame.js';
 import type { TaskAnswer, TaskRecord } from '../../lib/wire/task.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { fetchPage, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { wakeAll } from '../integration/security/secured.js';
 import { BinaryCaller, begin, succeed } from '../integration/tasks/raw-callers.js';

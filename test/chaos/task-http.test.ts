@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { fetchPage, isLive, metric, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, Run, SCRIPT, TerminalRun } from '../integration/cli/run.js';
 import { SECRET, tokenFor } from '../integration/security/secured.js';

@@ -8,7 +8,7 @@ import { RunReader } from '../../lib/telemetry/run-reader.js';
 import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import type { TaskPage } from '../../lib/wire/task.js';
 import { queryOf } from '../../ops/cli/task-steps.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { Command } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';

@@ -6,8 +6,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
 import type { ActivityPage } from '../../lib/telemetry/activity.js';
-import { heaviest } from '../../shards/control/rendezvous.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import {
   closeAgents,
   fetchPage,

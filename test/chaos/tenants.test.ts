@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Agent, RunningTask, Task } from '../../lib/client/index.js';
-import { BUDGETS_MAILBOX } from '../../shards/control/queries/budgets.js';
-import { heaviest } from '../../shards/control/rendezvous.js';
+import { BUDGETS_MAILBOX } from '../../shards/live/control/queries/budgets.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { until } from '../support/until.js';
 import { PATIENT, ProxiedCluster } from './proxied-cluster.js';

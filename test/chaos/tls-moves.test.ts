@@ -4,7 +4,7 @@ import { createSecureContext } from 'node:tls';
 import type { Agent } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { issueToken } from '../../lib/security/token.js';
-import type { RunningNode, StartOptions } from '../../shards/processes/primary.js';
+import type { RunningNode, StartOptions } from '../../shards/primary/processes/primary.js';
 import { closeAgents, isLive, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { ask, connectionsOf, handshake } from '../integration/broker/secure-node.js';
 import { Authority } from '../support/certificates.js';

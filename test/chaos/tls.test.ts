@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { connect } from '../../lib/client/index.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { issueToken } from '../../lib/security/token.js';
-import type { RunningNode, StartOptions } from '../../shards/processes/primary.js';
+import type { RunningNode, StartOptions } from '../../shards/primary/processes/primary.js';
 import { closeAgents, isLive, join, pidOf, startBroker } from '../integration/broker/node.js';
 import { TcpProxy } from '../integration/broker/proxy.js';
 import {

@@ -11,8 +11,8 @@ import {
   groupOn,
   open,
   settingsOf,
-} from '../unit/shards/cluster/mailbox-cluster.js';
-import { OwnTime } from '../unit/shards/cluster/own-time.js';
+} from '../unit/shards/serving/cluster/mailbox-cluster.js';
+import { OwnTime } from '../unit/shards/serving/cluster/own-time.js';
 
 for (const replicas of [1, 2])
   describe(`a mailbox that is ordered to move, with replicas ${replicas}`, () => {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, RunningTask, Tuned, WorkOptions } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, fetchPage, join, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';

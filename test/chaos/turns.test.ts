@@ -4,7 +4,7 @@ import { connect as openSocket } from 'node:net';
 import { avroControl } from '../../lib/wire/avro.js';
 import type { Query } from '../../lib/wire/control.js';
 import { encodeControl } from '../../lib/wire/writer.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { Attacker, endAttackers } from '../integration/attacker.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { until } from '../support/until.js';

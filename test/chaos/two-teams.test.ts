@@ -5,7 +5,7 @@ import type { Agent, ConnectOptions, Message } from '../../lib/client/index.js';
 import type { LetterPage } from '../../lib/dead-letter.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { type Attempt, DOORS } from '../integration/security/doors.js';
 import {

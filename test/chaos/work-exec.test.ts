@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join as path } from 'node:path';
 import type { Agent, Task } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, isAlive, join, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, Run } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';

@@ -7,7 +7,7 @@ import type { WorkPage, WorkRow } from '../../lib/telemetry/work.js';
 import type { TaskPage, TaskRecord, Waiting } from '../../lib/wire/task.js';
 import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, pidOf } from '../integration/broker/node.js';
 import { hold, untilQuota } from '../integration/broker/quota-users.js';
 import { call, joinWith, startSecured, tokenFor } from '../integration/security/secured.js';

@@ -1,4 +1,4 @@
-/** The setting `zone` on real nodes. unit/shards/cluster/zones.test.ts has the rules. */
+/** The setting `zone` on real nodes. unit/shards/serving/cluster/zones.test.ts has the rules. */
 import assert from 'node:assert/strict';
 import { machineId } from '../../lib/config/machine.js';
 import { closeAgents, join } from '../integration/broker/node.js';

@@ -13,7 +13,7 @@ import { avroControl } from '../../lib/wire/avro.js';
 import { BatchReader, Step } from '../../lib/wire/batch.js';
 import { Encoding, FrameType } from '../../lib/wire/frame.js';
 import { controlFrame } from '../../lib/wire/writer.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, metric, nameOn, startBroker } from '../integration/broker/node.js';
 import { Bystanders } from '../integration/bystanders.js';
 import { tempDir } from '../support/temp-dir.js';

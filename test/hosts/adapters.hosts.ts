@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Agent, Task } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join as joinBus, startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { resultOf } from '../integration/doors/attached.js';

@@ -5,7 +5,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Agent, Task } from '../../lib/client/index.js';
 import { ASKING_TOOLS } from '../../ops/doors/asking-tools.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { hasEnded, resultOf, speaking } from '../integration/doors/attached.js';

@@ -1,6 +1,6 @@
 /** MCP's own conformance package, against `flowbus bridge`. */
 import assert from 'node:assert/strict';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { startBroker } from '../integration/broker/node.js';
 import { endAll } from '../integration/cli/run.js';
 import { BridgeRun } from '../integration/doors/bridge-callers.js';

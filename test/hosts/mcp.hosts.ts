@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { startBroker } from '../integration/broker/node.js';
 import { endAll, type Run } from '../integration/cli/run.js';
 import { startSecured, tokenFor } from '../integration/security/secured.js';

@@ -5,7 +5,7 @@ import { issueToken } from '../../lib/security/token.js';
 import * as at from '../../lib/wire/frame.js';
 import { Encoding, FrameType } from '../../lib/wire/frame.js';
 import { controlFrame } from '../../lib/wire/writer.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { until } from '../support/until.js';
 import { Attacker } from './attacker.js';
 import { changed, changedControl, helloFrame, jsonFrame, rawHello, withTopic } from './bad-frames.js';

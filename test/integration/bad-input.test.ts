@@ -446,7 +446,7 @@ describe('bad input', function () {
   it('provokes every code that can come in an error frame', () => {
     const codes = (Object.keys(ERRORS) as ErrorCode[]).filter((code) => ERRORS[code].where === 'wire');
     // These codes need tokens, a journal or a history. See security/, doors/, broker/mailboxes.test.ts,
-    // broker/history.test.ts, tasks/, unit/shards/mailboxes/, and chaos/.
+    // broker/history.test.ts, tasks/, unit/shards/stored/mailboxes/, and chaos/.
     const elsewhere: ErrorCode[] = [
       'TOKEN_REVOKED',
       'AGENT_ID_TAKEN',

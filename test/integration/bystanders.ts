@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { type Agent, connect, type Message } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { until } from '../support/until.js';
 import { nameOn } from './broker/node.js';
 

@@ -118,9 +118,9 @@ export function queryOf(id: string): string[] {
   return OPERATIONS.get(id)!.parameters.flatMap((one) => (one.in === 'query' ? one.name : []));
 }
 
-/** The words that may name a parameter, from these files of shards/connections/http/ and from these operations. */
+/** The words that may name a parameter, from these files of shards/serving/connections/http/ and from these operations. */
 export function wordsOf(parsers: string[], ids: string[]): string[] {
-  const source = parsers.map((name) => read(`shards/connections/http/${name}.ts`)).join('\n');
+  const source = parsers.map((name) => read(`shards/serving/connections/http/${name}.ts`)).join('\n');
   return [...new Set([...source.match(/(?<=')[a-z]\w*(?=')/g)!, ...ids.flatMap(queryOf)])].sort();
 }
 

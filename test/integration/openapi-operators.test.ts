@@ -5,7 +5,7 @@ import type { Agent, Message } from '../../lib/client/index.js';
 import { ACTION_NAMES } from '../../lib/telemetry/recovery.js';
 import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { closeAgents, join, startBroker } from './broker/node.js';
@@ -22,7 +22,7 @@ import {
 } from './openapi-client.js';
 import { ChangingFile, joinWith, jsonWith, startSecured, tokenFor } from './security/secured.js';
 
-/** The files of shards/connections/http/ that name the parameters of these routes. */
+/** The files of shards/serving/connections/http/ that name the parameters of these routes. */
 const PARSERS = 'query tap jobs recovery revocations stats whoami'.split(' ');
 /** These succeed only in a cluster, with tokens, or after seconds of trouble. */
 const LONG = [

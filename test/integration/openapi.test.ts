@@ -18,9 +18,9 @@ import { MISS_REASONS } from '../../lib/topics/route-report.js';
 import { LANES } from '../../lib/wire/frame.js';
 import { STEP_KINDS, TASK_CAUSES, TASK_STATES, WAIT_KINDS, WAIT_REASONS } from '../../lib/wire/task.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
-import { rowOf } from '../../shards/connections/http/added-routes.js';
-import { ROUTES } from '../../shards/connections/http/routes.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
+import { rowOf } from '../../shards/serving/connections/http/added-routes.js';
+import { ROUTES } from '../../shards/serving/connections/http/routes.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { closeAgents, join, startBroker } from './broker/node.js';
@@ -36,7 +36,7 @@ import {
   wordsOf,
 } from './openapi-client.js';
 
-/** The files of shards/connections/http/ that name the parameters of these routes. */
+/** The files of shards/serving/connections/http/ that name the parameters of these routes. */
 const PARSERS =
   'tasks task-query task-deletion sharing share-links schedules budgets promises state publish request payloads query'.split(
     ' ',

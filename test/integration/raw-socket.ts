@@ -1,7 +1,7 @@
 /** A WebSocket client that can break any rule of RFC 6455. It writes raw messages to a TCP connection. */
 import assert from 'node:assert/strict';
 import { connect, type Socket } from 'node:net';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { Changes, until } from '../support/until.js';
 
 export const Opcode = { continuation: 0, text: 1, binary: 2, close: 8, ping: 9, pong: 10 } as const;

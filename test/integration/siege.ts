@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { ERRORS, type ErrorCode } from '../../lib/errors.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { until } from '../support/until.js';
 import { Attacker, endAttackers } from './attacker.js';
 import { nameOn, startBroker } from './broker/node.js';

@@ -1,8 +1,8 @@
 /** One shard in this process. The clock is replaced, so the length of a turn does not depend on the machine. */
 import assert from 'node:assert/strict';
-import { activityPage } from '../../shards/admin/activity-page.js';
-import { ROTATION_SIZE } from '../../shards/admin/checkups.js';
-import type { Session } from '../../shards/routing/session.js';
+import type { Session } from '../../shards/live/routing/session.js';
+import { activityPage } from '../../shards/serving/admin/activity-page.js';
+import { ROTATION_SIZE } from '../../shards/serving/admin/checkups.js';
 import { aloneShard, turn } from '../unit/shards/fake-client.js';
 import { Counter, HELLO } from '../unit/shards/wires.js';
 

@@ -11,7 +11,7 @@ import {
   type Release,
 } from '../../lib/telemetry/activity.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, fetchPage, join, metric, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, type Ready, Run } from '../integration/cli/run.js';
 import { JsonClient } from '../support/json-client.js';

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Grant } from '../../lib/security/grant.js';
 import { Encoding, OFFSET_LANE } from '../../lib/wire/frame.js';
 import { FrameWriter } from '../../lib/wire/writer.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents } from '../integration/broker/node.js';
 import { RawAgent } from '../integration/broker/raw-agent.js';
 import { DOORS } from '../integration/security/doors.js';

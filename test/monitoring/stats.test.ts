@@ -10,7 +10,7 @@ import { WebSocket } from 'ws';
 import type { Agent } from '../../lib/client/index.js';
 import type { MailboxPage } from '../../lib/mailbox.js';
 import type { Figures, Stats, StatsHistory } from '../../lib/telemetry/figures.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
 import { freePort, Member, publishNumbers, untilComplete } from '../integration/member.js';

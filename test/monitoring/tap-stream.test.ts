@@ -7,9 +7,9 @@ import { withoutToken } from '../../lib/security/identity.js';
 import { Rights } from '../../lib/security/rights.js';
 import { NO_RIGHTS_FILE } from '../../lib/security/rights-file.js';
 import type { TappedMessage } from '../../lib/telemetry/tap.js';
-import type { ConnectionContext } from '../../shards/connections/context.js';
-import { serveTap } from '../../shards/connections/http/tap.js';
-import type { Answer, Query } from '../../shards/control/query.js';
+import type { Answer, Query } from '../../shards/live/control/query.js';
+import type { ConnectionContext } from '../../shards/serving/connections/context.js';
+import { serveTap } from '../../shards/serving/connections/http/tap.js';
 import { TapReader } from '../support/tap-reader.js';
 import { until } from '../support/until.js';
 

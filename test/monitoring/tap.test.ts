@@ -6,7 +6,7 @@ import type { Grant } from '../../lib/security/grant.js';
 import { conversationOf, type TappedMessage } from '../../lib/telemetry/tap.js';
 import { readTap } from '../../ops/dashboard/page/read-tap.js';
 import { FIRST_SHARD as mesh } from '../../ops/programs.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, nameOn, pidOf, startBroker } from '../integration/broker/node.js';
 import {
   ADMIN,

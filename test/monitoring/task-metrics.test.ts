@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { isDeepStrictEqual } from 'node:util';
 import type { Agent, Task } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, metric, pidOf, startBroker } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';

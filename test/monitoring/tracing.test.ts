@@ -18,7 +18,7 @@ import {
   connect,
   type Message,
 } from '../../lib/client/index.js';
-import type { RunningNode } from '../../shards/processes/primary.js';
+import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, nameOn, startBroker } from '../integration/broker/node.js';
 import { ModelServer } from '../support/model-server.js';
 import { tempDir } from '../support/temp-dir.js';

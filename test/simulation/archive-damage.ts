@@ -1,7 +1,7 @@
 /** Damages the archive of a node that is down. The tests on real nodes use it too. */
 import { closeSync, openSync, readFileSync, rmSync, statSync, truncateSync, writeSync } from 'node:fs';
-import { Database } from '../../shards/archive/database.js';
-import { archiveDir, currentArchive } from '../../shards/archive/files.js';
+import { Database } from '../../shards/stored/archive/database.js';
+import { archiveDir, currentArchive } from '../../shards/stored/archive/files.js';
 import type { Random } from './random.js';
 
 export const ARCHIVE_DAMAGES = ['flippedBit', 'lostSector', 'shortened', 'missing'] as const;

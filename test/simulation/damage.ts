@@ -1,9 +1,9 @@
 /** Damages the data directory of a simulated node while none of its processes runs. */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
-import { DamageLog } from '../../shards/journal/damage-log.js';
-import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../shards/journal/directory.js';
-import { FlushedSizes } from '../../shards/journal/flushed-sizes.js';
+import { DamageLog } from '../../shards/stored/journal/damage-log.js';
+import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../shards/stored/journal/directory.js';
+import { FlushedSizes } from '../../shards/stored/journal/flushed-sizes.js';
 import type { Damage } from './plan.js';
 import type { Random } from './random.js';
 

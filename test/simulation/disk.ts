@@ -22,7 +22,7 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { PADDING } from '../../shards/journal/padding.js';
+import { PADDING } from '../../shards/stored/journal/padding.js';
 import { pathOf } from './open-files.js';
 import type { Random } from './random.js';
 

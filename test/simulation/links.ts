@@ -1,8 +1,8 @@
 /**
- * A simulation of the links between workers that `shards/links/links.ts` describes. Each path keeps its order and has
+ * A simulation of the links between workers that `shards/base/links/links.ts` describes. Each path keeps its order and has
  * its own pace, so messages on different paths overtake each other.
  */
-import type { LinkOut, LinkReader, Links, RecordKind } from '../../shards/links/links.js';
+import type { LinkOut, LinkReader, Links, RecordKind } from '../../shards/base/links/links.js';
 import { Random } from './random.js';
 import type { Process, World } from './world.js';
 

@@ -1,6 +1,6 @@
 /** Checks that no node has one mailbox or copy on two shards. It follows what the shards of one node announce. */
-import { type MailboxNotice, slotOfHandle } from '../../shards/control/mailbox-notice.js';
-import type { Shard } from '../../shards/shard.js';
+import { type MailboxNotice, slotOfHandle } from '../../shards/live/control/mailbox-notice.js';
+import type { Shard } from '../../shards/serving/shard.js';
 
 export class Twins {
   /** What the running shards have: by handle its identity, and by identity its handle. */

@@ -1,4 +1,4 @@
-import { type MessageId, NO_DIGEST, type RecentIds } from '../../shards/queues/recent-ids.js';
+import { type MessageId, NO_DIGEST, type RecentIds } from '../../shards/base/queues/recent-ids.js';
 
 export function messageId(owner: string, id: string | Uint8Array, digest = NO_DIGEST): MessageId {
   const bytes = Buffer.concat([Buffer.from('<'), Buffer.from(id), Buffer.from('>')]);

@@ -31,9 +31,9 @@ const ROOMS: Record<string, string> = {
 
 const WITHOUT_CIRCLES = [
   'lib/client',
-  'shards/cluster',
-  'shards/replication',
-  'shards/routing',
+  'shards/serving/cluster',
+  'shards/stored/replication',
+  'shards/live/routing',
   'shards/tasks',
 ];
 /** The most files outside test/ that may lie in circles of imports. Types count too. */

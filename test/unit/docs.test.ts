@@ -66,7 +66,7 @@ describe('the Markdown pages', () => {
   });
 
   it('name only source files and folders that exist', () => {
-    assert.ok(sourcePathsOf(ARCHITECTURE).includes('shards/routing/exchange.ts'));
+    assert.ok(sourcePathsOf(ARCHITECTURE).includes('shards/live/routing/exchange.ts'));
     const maps = [ARCHITECTURE, ...PAGES.filter((page) => page.endsWith('README.md'))];
     const missing = maps.flatMap((page) =>
       sourcePathsOf(page)

@@ -23,7 +23,7 @@ describe('one file', () => {
   it("compares a task's state in the broker", () => {
     const compares =
       /(record|task|safe|child|parent)[!?]*\.(state [!=]== '(waiting|done|failed)'|(suspended|question) [!=]==)|state [!=]== '(working|asking|cancelled)'|(hasEnded|canRunAgain)\([\w.!]*state\)/;
-    assert.deepEqual(filesWith(compares, ['shards']), ['shards/tasks/life.ts']);
+    assert.deepEqual(filesWith(compares, ['shards']), ['shards/tasks/life/life.ts']);
   });
 
   it('lists the errors that are worth a repeat, in each language', () => {

@@ -5,7 +5,7 @@ import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import type { Agent } from '../../lib/client/index.js';
 import { type MailboxPage, type MailboxSummary, mailboxName } from '../../lib/mailbox.js';
 import type { issueToken } from '../../lib/security/token.js';
-import { heaviest } from '../../shards/control/rendezvous.js';
+import { heaviest } from '../../shards/live/control/rendezvous.js';
 import { PATIENT } from '../chaos/proxied-cluster.js';
 import { Agents, call } from '../integration/any-release.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';

@@ -193,7 +193,7 @@ class Scope:
         return f"{stems[0]}-{count}"
 
     def naming(self, *, is_chosen: bool) -> Event:
-        """The fields by which the broker judges the id of a child, see shards/tasks/child-ids.ts."""
+        """The fields by which the broker judges the id of a child, see shards/tasks/subtasks/child-ids.ts."""
         if self.parent is None:
             return {}
         if not is_chosen:

@@ -178,7 +178,7 @@ const ASK = {
   parent: PARENT,
   /** Only stores the call in `parent`, as a clean-up. The answer has the parent's record. */
   onCancel: trueOrAbsent,
-  /** For a subtask or a clean-up with a chosen id. shards/tasks/child-ids.ts has the rules. */
+  /** For a subtask or a clean-up with a chosen id. shards/tasks/subtasks/child-ids.ts has the rules. */
   digest: DIGEST,
   /** The name of the step in which the parent calls. The payload may then come from work that no checkpoint holds. */
   inStep: name(),

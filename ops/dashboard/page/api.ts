@@ -1,5 +1,5 @@
 /** Requests to the broker that served the page. */
-import type { Whoami } from '../../../shards/connections/http/whoami.js';
+import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
 
 const TOKEN_KEY = 'flowbus-token';
 /** Milliseconds. The broker gives up on silent nodes much earlier. */

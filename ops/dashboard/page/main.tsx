@@ -2,7 +2,7 @@
 
 import { type FunctionComponent, render } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
-import type { Whoami } from '../../../shards/connections/http/whoami.js';
+import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
 import { isUnauthorized, token, whoami } from './api.js';
 import { dropStrayClicks } from './clicks.js';
 import { linkTo, useNavigation, usePoll } from './hooks.js';

@@ -1,7 +1,7 @@
 /** The state that all views share. */
 import { type ComponentChildren, createContext } from 'preact';
 import { useContext } from 'preact/hooks';
-import type { Whoami } from '../../../shards/connections/http/whoami.js';
+import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
 
 export interface PageState {
   readonly may: Whoami['may'];

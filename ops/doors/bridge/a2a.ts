@@ -15,7 +15,7 @@ import {
 } from '@a2a-js/sdk/errors';
 import { type A2ARequestHandler, JsonRpcTransportHandler, ServerCallContext } from '@a2a-js/sdk/server';
 import { FlowbusError } from '../../../lib/errors.js';
-import { answerJson, type HttpCall } from '../../../shards/connections/http/answer.js';
+import { answerJson, type HttpCall } from '../../../shards/serving/connections/http/answer.js';
 import { QUESTION_KEY } from '../a2a-parts.js';
 import { A2aAgent } from './a2a-agent.js';
 import { cardOf, offerOf, unknownCapability, VERSIONS } from './a2a-card.js';

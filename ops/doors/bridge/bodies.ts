@@ -1,7 +1,7 @@
 /** Reads the JSON-RPC bodies of requests, within a bound for each and a bound for all together. */
 import { formatSize } from '../../../lib/config/units.js';
 import { FlowbusError } from '../../../lib/errors.js';
-import { answerJson, type HttpCall } from '../../../shards/connections/http/answer.js';
+import { answerJson, type HttpCall } from '../../../shards/serving/connections/http/answer.js';
 import { exceedsJsonLimits, JSON_LIMITS } from '../json-limits.js';
 
 /** The open requests may together hold this many of the largest bodies. */

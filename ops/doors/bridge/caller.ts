@@ -13,7 +13,7 @@ import {
   type TaskPage,
   type TaskRecord,
 } from '../../../lib/wire/task.js';
-import type { Whoami } from '../../../shards/connections/http/whoami.js';
+import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
 import type { HttpClient } from '../../cli/http-client.js';
 import { SILENCE } from '../../cli/task-follow.js';
 import { MAX_SCANNED, pathOf, payloadIn, TASKS } from '../../cli/task-steps.js';

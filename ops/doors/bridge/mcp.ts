@@ -3,7 +3,7 @@ import { toNodeHandler } from '@modelcontextprotocol/node';
 import { createMcpHandler } from '@modelcontextprotocol/server';
 import { FlowbusError } from '../../../lib/errors.js';
 import { mailboxOfTask, type TaskRecord } from '../../../lib/wire/task.js';
-import type { HttpCall } from '../../../shards/connections/http/answer.js';
+import type { HttpCall } from '../../../shards/serving/connections/http/answer.js';
 import { type Asking, newTaskId, onlyMatch, openAndLatest, recentOrOlder } from '../asking.js';
 import { askingServer } from '../asking-tools.js';
 import type { Caller } from './caller.js';

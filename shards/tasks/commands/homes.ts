@@ -3,11 +3,11 @@
 import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { TaskAnswer } from '../../../lib/wire/task.js';
-import { replyWith } from '../../control/task-query.js';
-import { find } from '../access.js';
-import { withinBudgetsAbove } from '../budgets.js';
-import { canRunAgain } from '../life.js';
-import type { Task } from '../task.js';
+import { replyWith } from '../../live/control/task-query.js';
+import { find } from '../attempts/access.js';
+import { withinBudgetsAbove } from '../life/budget-rules.js';
+import { canRunAgain } from '../life/life.js';
+import type { Task } from '../life/task.js';
 import type { Command } from './command.js';
 import { answerRead } from './readers.js';
 

@@ -5,14 +5,14 @@ import { LANE_NORMAL } from '../../../lib/wire/frame.js';
 import { MAX_CARRIED } from '../../../lib/wire/payload-calls.js';
 import type { InParts } from '../../../lib/wire/stand-in.js';
 import type { TaskAnswer } from '../../../lib/wire/task.js';
-import { type Reply, replyWith, type TaskQuery } from '../../control/task-query.js';
-import type { Home } from '../../mailboxes/home.js';
-import type { Keeping } from '../../payloads/keeper.js';
+import { type Reply, replyWith, type TaskQuery } from '../../live/control/task-query.js';
+import type { Home } from '../../stored/mailboxes/home.js';
+import type { Keeping } from '../../stored/payloads/keeper.js';
 import { answerOf } from '../forward.js';
-import { partsOfBody } from '../messages.js';
-import { payerOfParts, spaceFor } from '../step-limits.js';
-import type { Task } from '../task.js';
-import type { TaskIndex } from '../task-index.js';
+import type { TaskIndex } from '../index/task-index.js';
+import { partsOfBody } from '../life/messages.js';
+import type { Task } from '../life/task.js';
+import { payerOfParts, spaceFor } from '../space/step-limits.js';
 import { type AddingCall, type CommandParts, type Query, waitingParentOf } from './command.js';
 
 /**

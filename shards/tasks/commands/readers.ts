@@ -4,18 +4,18 @@
  */
 import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { isWanted } from '../../../lib/wire/task.js';
-import { type Caller, type Reply, refuse } from '../../control/task-query.js';
-import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import { find, findHeld } from '../access.js';
-import { Follower } from '../follower.js';
-import { isDone } from '../life.js';
-import { bodyOf } from '../messages.js';
-import { afterPlace } from '../places.js';
-import { untilSafe } from '../safe-wait.js';
-import { noteHeard } from '../settling.js';
-import type { Task } from '../task.js';
-import type { TaskIndex } from '../task-index.js';
-import { needsStoredText, storeOnDemand } from '../text-on-demand.js';
+import { type Caller, type Reply, refuse } from '../../live/control/task-query.js';
+import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
+import { find, findHeld } from '../attempts/access.js';
+import { afterPlace } from '../attempts/places.js';
+import { untilSafe } from '../attempts/safe-wait.js';
+import { noteHeard } from '../attempts/settling.js';
+import type { TaskIndex } from '../index/task-index.js';
+import { isDone } from '../life/life.js';
+import { bodyOf } from '../life/messages.js';
+import type { Task } from '../life/task.js';
+import { Follower } from '../reading/follower.js';
+import { needsStoredText, storeOnDemand } from '../reading/text-on-demand.js';
 import type { Command, CommandParts, Query } from './command.js';
 
 /** Answers with the record, and with the steps behind `after` or the input. With `follow`, later steps come too. */

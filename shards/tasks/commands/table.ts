@@ -6,8 +6,8 @@
  * `commandOf` decodes those when a call enters the task's home.
  */
 import type { StepCall } from '../../../lib/wire/calls/tasks.js';
-import type { Reply, TaskQuery } from '../../control/task-query.js';
-import type { TaskIndex } from '../task-index.js';
+import type { Reply, TaskQuery } from '../../live/control/task-query.js';
+import type { TaskIndex } from '../index/task-index.js';
 import * as admin from './admin.js';
 import * as asker from './asker.js';
 import type { Command, CommandParts } from './command.js';

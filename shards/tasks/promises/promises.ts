@@ -5,18 +5,18 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import { RESOLVED } from '../../../lib/wire/checkpoint-names.js';
 import type { Resolution } from '../../../lib/wire/promise.js';
-import type { Query } from '../../control/query.js';
-import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
-import { neverServed } from '../../mailboxes/errors.js';
-import type { Home } from '../../mailboxes/home.js';
-import type { Mark } from '../../marks/mark.js';
-import type { KeptServices } from '../kept-writer.js';
-import { hasEnded } from '../life.js';
-import { bodyOf } from '../messages.js';
-import type { Task } from '../task.js';
-import type { PromiseHooks, TaskIndex } from '../task-index.js';
+import type { Query } from '../../live/control/query.js';
+import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
+import { neverServed } from '../../stored/mailboxes/errors.js';
+import type { Home } from '../../stored/mailboxes/home.js';
+import type { Mark } from '../../stored/marks/mark.js';
+import { groupOf, type PromiseWait, Waits } from '../index/promise-waits.js';
+import type { PromiseHooks, TaskIndex } from '../index/task-index.js';
+import type { KeptServices } from '../kept/kept-writer.js';
+import { hasEnded } from '../life/life.js';
+import { bodyOf } from '../life/messages.js';
+import type { Task } from '../life/task.js';
 import { type StoredValue, type ValueListener, type ValueState, Values } from './values.js';
-import { groupOf, type PromiseWait, Waits } from './waits.js';
 
 export interface PromiseHost {
   /** See `Tasks.servedIndex`. */

@@ -3,12 +3,12 @@ import { FlowbusError } from '../../../lib/errors.js';
 import { isSameContent, isSameDigest, nameTaken } from '../../../lib/wire/content.js';
 import { isEncrypted } from '../../../lib/wire/encrypted.js';
 import type { Body } from '../../../lib/wire/task.js';
-import type { Home } from '../../mailboxes/home.js';
-import { BUS_NAME } from '../../routing/sender-ids.js';
-import { EXPIRY_PAUSE, KeptTable, Row } from '../kept-table.js';
-import type { KeptServices } from '../kept-writer.js';
-import { bodyOf, NO_BODY, payloadSizeOf } from '../messages.js';
-import { groupOf } from './waits.js';
+import { BUS_NAME } from '../../live/routing/sender-ids.js';
+import type { Home } from '../../stored/mailboxes/home.js';
+import { groupOf } from '../index/promise-waits.js';
+import { EXPIRY_PAUSE, KeptTable, Row } from '../kept/kept-table.js';
+import type { KeptServices } from '../kept/kept-writer.js';
+import { bodyOf, NO_BODY, payloadSizeOf } from '../life/messages.js';
 
 /** The rest of a mailbox's bytes is left for its tasks. */
 const MAX_MAILBOX_FRACTION = 1 / 2;

@@ -3,7 +3,7 @@ import type { Agent, Message } from '../../../lib/client/index.js';
 import type { LetterCount, LetterDetail, LetterPage, LetterSummary } from '../../../lib/dead-letter.js';
 import { Output } from '../../../ops/cli/output.js';
 import { runCli } from '../../../ops/cli/program.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

@@ -11,7 +11,7 @@ import type {
   Message,
 } from '../../../lib/client/index.js';
 import type { ClientSession } from '../../../lib/client/session.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';

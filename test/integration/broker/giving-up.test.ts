@@ -5,7 +5,7 @@ import type { Agent, ConnectOptions, FlowbusError, Message } from '../../../lib/
 import type { ClientSession } from '../../../lib/client/session.js';
 import { cancelPayload } from '../../../lib/wire/cancel.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';
 import { joinWith, jsonWith, startSecured } from '../security/secured.js';

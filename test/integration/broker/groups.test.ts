@@ -1,7 +1,7 @@
 /** How several consumers share a mailbox, and what happens to the share of a failing one. */
 import assert from 'node:assert/strict';
 import type { Agent, Handler, Message, SubscribeOptions } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, metric, nameOn, startBroker } from './node.js';

@@ -1,7 +1,7 @@
 /** Mailboxes without the SDK: over the JSON protocol and the HTTP API. */
 import assert from 'node:assert/strict';
 import type { Message } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { type JsonAnswer, JsonClient } from '../../support/json-client.js';
 import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { get, type IncomingMessage, request } from 'node:http';
 import { availableParallelism } from 'node:os';
 import type { Message } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { needsLinux } from '../../support/linux.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';

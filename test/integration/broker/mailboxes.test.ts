@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, Message } from '../../../lib/client/index.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import type { MailboxPage, MailboxSummary } from '../../../lib/mailbox.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

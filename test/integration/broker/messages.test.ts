@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { Message, Priority } from '../../../lib/client/index.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
 import type { Agent, Message, Warning } from '../../../lib/client/index.js';
 import { issueToken } from '../../../lib/security/token.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { until } from '../../support/until.js';
 import { closeAgents, fetchPage, join, startBroker } from './node.js';
 

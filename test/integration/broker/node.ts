@@ -5,8 +5,8 @@ import { get } from 'node:http';
 import { type Agent, type ConnectOptions, connect } from '../../../lib/client/index.js';
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
 import { MAX_SHARDS } from '../../../lib/config/keys.js';
-import { type RunningNode, type StartOptions, startNode } from '../../../shards/processes/primary.js';
-import { Placement } from '../../../shards/routing/placement.js';
+import { Placement } from '../../../shards/live/routing/placement.js';
+import { type RunningNode, type StartOptions, startNode } from '../../../shards/primary/processes/primary.js';
 import { freePort } from '../../support/ports.js';
 
 const agents: Agent[] = [];

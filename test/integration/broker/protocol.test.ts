@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Ability } from '../../../lib/wire/abilities.js';
 import { PROTOCOL } from '../../../lib/wire/protocol.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { unnumberedAbilities } from '../../support/unnumbered.js';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Grant } from '../../../lib/security/grant.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { Command, Run } from '../cli/run.js';
 import {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Gap, Reconnect } from '../../../lib/client/index.js';
 import { avroControl } from '../../../lib/wire/avro.js';
 import { encodeControl } from '../../../lib/wire/writer.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';

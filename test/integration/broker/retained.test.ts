@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Message, SubscribeOptions } from '../../../lib/client/index.js';
 import type { ErrorCode } from '../../../lib/errors.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';

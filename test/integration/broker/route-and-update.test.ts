@@ -5,7 +5,7 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import type { Agent, AgentRecord, ConnectOptions } from '../../../lib/client/index.js';
 import type { MailboxSummary } from '../../../lib/mailbox.js';
 import type { Grant } from '../../../lib/security/grant.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { Command } from '../cli/run.js';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Message } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { closeSockets } from '../../support/sockets.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, metric, nameOn, pidOf, startBroker } from './node.js';

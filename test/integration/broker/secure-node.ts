@@ -6,7 +6,7 @@ import { type RequestOptions, request } from 'node:https';
 import { text } from 'node:stream/consumers';
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls';
 import type { Agent, ConnectOptions } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { until } from '../../support/until.js';
 import { type HttpAnswer, join } from './node.js';
 import type { TcpProxy } from './proxy.js';

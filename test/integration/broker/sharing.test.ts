@@ -1,7 +1,7 @@
 /** Work goes to agents that are free, on four shards. */
 import assert from 'node:assert/strict';
 import type { Agent, ConnectOptions, Message } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { SHORT_LEASE } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

@@ -4,7 +4,7 @@ import { generateKeyPairSync, sign, verify } from 'node:crypto';
 import type { Agent, ConnectOptions, Message, Reconnect } from '../../../lib/client/index.js';
 import type { LetterPage } from '../../../lib/dead-letter.js';
 import { Encoding } from '../../../lib/wire/frame.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { signedBytes } from '../../support/signed-bytes.js';
 import { closeSockets } from '../../support/sockets.js';

@@ -9,7 +9,7 @@ import { type AddressInfo, connect as openTcp } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { mock } from 'node:test';
 import { connect } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { Authority, type Issued } from '../../support/certificates.js';
 import { closeSockets, openSocket } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';

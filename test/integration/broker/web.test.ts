@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { deflateSync, gzipSync } from 'node:zlib';
 import { WebSocket } from 'ws';
 import type { Message } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { until } from '../../support/until.js';
 import { RawSocket } from '../raw-socket.js';

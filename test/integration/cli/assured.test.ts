@@ -1,7 +1,7 @@
 /** Mailboxes from the command line: `sub --group`, `sub --capability`, `pub --assured`. */
 import assert from 'node:assert/strict';
 import { join as path } from 'node:path';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';
 import { Command, Run } from './run.js';

@@ -3,7 +3,7 @@ import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode } from '../../../lib/mesh.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
-import { TestApi } from '../../unit/shards/connections/http/test-api.js';
+import { TestApi } from '../../unit/shards/serving/connections/http/test-api.js';
 import { Member, untilComplete } from '../member.js';
 import { Command, endAll, type Run } from './run.js';
 

@@ -1,6 +1,6 @@
 /** History from the command line: `sub --replay`, `sub --since`, `pub --retain`. */
 import assert from 'node:assert/strict';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';
 import { Command } from './run.js';
 

@@ -7,7 +7,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import net, { type AddressInfo, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { mock } from 'node:test';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { needsLinux } from '../../support/linux.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

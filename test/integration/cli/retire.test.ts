@@ -1,6 +1,6 @@
 /** `flowbus cluster retire` against a node whose mailboxes never move. */
 import assert from 'node:assert/strict';
-import { TestApi } from '../../unit/shards/connections/http/test-api.js';
+import { TestApi } from '../../unit/shards/serving/connections/http/test-api.js';
 import { Command, Run } from './run.js';
 
 const traffic = { roundTrip: null, agents: 0, bytesIn: 0, bytesOut: 0 };

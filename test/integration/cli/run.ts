@@ -11,8 +11,8 @@ import { tmpdir } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { Output } from '../../../ops/cli/output.js';
 import { runCli } from '../../../ops/cli/program.js';
-import { SHARED_MEMORY_DIR } from '../../../shards/memory/folder.js';
-import { removeStaleSegments } from '../../../shards/memory/segment.js';
+import { SHARED_MEMORY_DIR } from '../../../shards/base/memory/folder.js';
+import { removeStaleSegments } from '../../../shards/base/memory/segment.js';
 import { until } from '../../support/until.js';
 
 export const MAIN = fileURLToPath(new URL('../../../ops/cli/main.js', import.meta.url));

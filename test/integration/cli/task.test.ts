@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import type { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';

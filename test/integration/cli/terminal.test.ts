@@ -1,7 +1,7 @@
 /** The command on a terminal, which `script` provides. */
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { needsLinux } from '../../support/linux.js';
 import { startBroker } from '../broker/node.js';
 import { endAll, type Run, SCRIPT, TerminalRun } from './run.js';

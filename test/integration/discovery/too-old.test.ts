@@ -4,7 +4,7 @@ import { tcp } from '@libp2p/tcp';
 import { multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
 import { FIRST_SHARD } from '../../../ops/programs.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { unnumberedAbilities } from '../../support/unnumbered.js';
 import { until } from '../../support/until.js';

@@ -9,7 +9,7 @@ import type { Payload } from '../../../lib/client/payload.js';
 import type { TaskOptions } from '../../../lib/client/tasks/asker.js';
 import type { Task } from '../../../lib/client/tasks/task.js';
 import { reach } from '../../../ops/doors/attach/a2a-client.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join } from '../broker/node.js';

@@ -10,7 +10,7 @@ import type { Agent, RunningTask, Task, TaskOptions } from '../../../lib/client/
 import { Permissions } from '../../../ops/doors/attach/permissions.js';
 import { SessionIds } from '../../../ops/doors/attach/session-ids.js';
 import { MAX_SESSIONS } from '../../../ops/doors/attach/sessions.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents } from '../broker/node.js';

@@ -14,7 +14,7 @@ import type { MessageSendParams, Task as OldTask } from 'a2a-sdk-0.3';
 import { ClientFactory, JsonRpcTransportFactory } from 'a2a-sdk-0.3/client';
 import type { Agent, RunningTask, TaskHandler } from '../../../lib/client/index.js';
 import { cardOf } from '../../../ops/doors/bridge/a2a-card.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents } from '../broker/node.js';

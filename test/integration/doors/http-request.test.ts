@@ -5,7 +5,7 @@ import { request } from 'node:http';
 import type { Agent, Message } from '../../../lib/client/index.js';
 import { FIRST_SHARD } from '../../../ops/programs.js';
 import { startBroker, type TestBroker } from '../../../ops/testing/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { until } from '../../support/until.js';
 import { closeAgents, nameOn } from '../broker/node.js';
 import { ADMIN, call, joinWith, SECRET, startSecured, tokenFor } from '../security/secured.js';

@@ -5,7 +5,7 @@ import { agentIdProblem } from '../../../lib/topics/topic.js';
 import type { ClientOptions } from '../../../ops/cli/options.js';
 import { explanation } from '../../../ops/doors/explain.js';
 import { folderName, join } from '../../../ops/doors/join.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { freePort } from '../../support/ports.js';
 import { closeSockets } from '../../support/sockets.js';

@@ -8,7 +8,7 @@ import type { Agent, Task } from '../../../lib/client/index.js';
 import { subtaskAsking } from '../../../ops/doors/agent-asking.js';
 import { launchOf } from '../../../ops/doors/mcp/launch.js';
 import { payloadOf } from '../../../ops/doors/tools.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join as joinBus, startBroker } from '../broker/node.js';

@@ -1,7 +1,7 @@
 /** A broker that has a secret, and otherwise the default settings. */
 import assert from 'node:assert/strict';
 import { issueToken } from '../../../lib/security/token.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs';
 import { parseGrant } from '../../../lib/security/grant.js';
 import { issueToken } from '../../../lib/security/token.js';
 import { escapeControl } from '../../../lib/telemetry/format.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

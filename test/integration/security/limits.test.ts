@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { Agent, Message } from '../../../lib/client/index.js';
 import { Encoding, LANE_CRITICAL } from '../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { SHORT_HEARTBEAT } from '../../support/short-times.js';
 import { tempDir } from '../../support/temp-dir.js';

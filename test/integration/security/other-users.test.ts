@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 import type { BrokerConfig } from '../../../lib/config/index.js';
 import { userOf } from '../../../lib/security/local-user.js';
 import { startBridge } from '../../../ops/doors/bridge/server.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { needsLinux } from '../../support/linux.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

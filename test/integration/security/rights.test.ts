@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Agent, Message, Subscription } from '../../../lib/client/index.js';
 import type { FlowbusError } from '../../../lib/errors.js';
 import type { Grant } from '../../../lib/security/grant.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

@@ -5,7 +5,7 @@ import type { Agent, ConnectOptions } from '../../../lib/client/index.js';
 import type { BrokerConfig } from '../../../lib/config/index.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import { issueToken } from '../../../lib/security/token.js';
-import type { RunningNode, StartOptions } from '../../../shards/processes/primary.js';
+import type { RunningNode, StartOptions } from '../../../shards/primary/processes/primary.js';
 import { JsonClient } from '../../support/json-client.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { join, nameOn, startBroker } from '../broker/node.js';

@@ -14,7 +14,7 @@ import {
 import type { Grant } from '../../../lib/security/grant.js';
 import type { StoredPrompt } from '../../../lib/wire/checkpoint-names.js';
 import { wake as wakeInTest } from '../../../ops/testing/wake.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { ModelServer } from '../../support/model-server.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

@@ -10,7 +10,7 @@ import type {
   TaskFailure,
   TaskStep,
 } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, nameOn, startBroker } from '../broker/node.js';

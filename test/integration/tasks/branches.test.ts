@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import OpenAI from 'openai';
 import type { Agent, RunningTask, Task, TaskHandler, TaskOptions } from '../../../lib/client/index.js';
 import { FlowbusError } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { ModelServer } from '../../support/model-server.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import type { Agent } from '../../../lib/client/index.js';
 import { MAX_CARRIED } from '../../../lib/wire/payload-calls.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { slowLine } from '../../chaos/slow-line.js';
 import { PartGate } from '../../support/part-gate.js';
 import { tempDir } from '../../support/temp-dir.js';

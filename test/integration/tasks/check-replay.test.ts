@@ -5,7 +5,7 @@ import { createRequire } from 'node:module';
 import { z } from 'zod';
 import { type Agent, capability, type RunningTask, type Task } from '../../../lib/client/index.js';
 import { checkReplay, type ReplayCheckOptions } from '../../../ops/testing/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join } from '../broker/node.js';

@@ -1,7 +1,7 @@
 /** Counts the records in the files of journals. */
 import { readFileSync } from 'node:fs';
-import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../../shards/journal/directory.js';
-import { RecordType, walkSegment } from '../../../shards/journal/records.js';
+import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../../shards/stored/journal/directory.js';
+import { RecordType, walkSegment } from '../../../shards/stored/journal/records.js';
 
 export type Written = { journalMessages: number; journalRecords: number; journalBytes: number };
 

@@ -5,7 +5,7 @@ import { Encoding } from '../../../lib/wire/frame.js';
 import type { TaskAnswer, TaskPage, TaskRecord } from '../../../lib/wire/task.js';
 import { TASK_EXTENSION } from '../../../lib/wire/task-mark.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import type { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';

@@ -11,7 +11,7 @@ import type {
   TaskOptions,
   WorkOptions,
 } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, fetchPage, join, metric, nameOn, startBroker } from '../broker/node.js';

@@ -9,9 +9,9 @@ import type { Agent, ConnectOptions, RunningTask, Task } from '../../../lib/clie
 import { TEXT_PAUSE } from '../../../lib/client/tasks/step-writer.js';
 import { TaskLine } from '../../../lib/client/tasks/task-line.js';
 import { OFFSET_TOTAL, readU32 } from '../../../lib/wire/frame.js';
-import { PADDING } from '../../../shards/journal/padding.js';
-import { readMark } from '../../../shards/marks/mark.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
+import { PADDING } from '../../../shards/stored/journal/padding.js';
+import { readMark } from '../../../shards/stored/marks/mark.js';
 import { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto';
 import type { Agent, ConnectOptions, RunningTask, Task, TaskHandler } from '../../../lib/client/index.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
 import { checkReplay } from '../../../ops/testing/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { CALL_TOKENS, PaidModel } from '../../support/paid-model.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';

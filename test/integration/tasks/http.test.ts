@@ -1,7 +1,7 @@
 /** Tasks over HTTP, on a node with four shards. test/chaos/task-http.test.ts has the outages. */
 import assert from 'node:assert/strict';
 import type { Grant } from '../../../lib/security/grant.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import type { JsonClient } from '../../support/json-client.js';
 import { closeSockets } from '../../support/sockets.js';
 import { tempDir } from '../../support/temp-dir.js';

@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../../lib/client/index.js';
 import { LONG_TRIAL } from '../../../lib/queues/breaker.js';
 import { sleep } from '../../../lib/repeating.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, nameOn, startBroker } from '../broker/node.js';

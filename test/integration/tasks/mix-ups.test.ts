@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs';
 import { join as pathIn } from 'node:path';
 import { Readable } from 'node:stream';
 import type { Agent, FlowbusError, Task } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, metric, startBroker } from '../broker/node.js';

@@ -4,7 +4,7 @@ import { generateKeyPairSync, randomBytes } from 'node:crypto';
 import type { Agent, ConnectOptions, RunningTask, Task, TaskOptions } from '../../../lib/client/index.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, nameOn } from '../broker/node.js';

@@ -4,7 +4,7 @@ import { mock } from 'node:test';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../../lib/client/index.js';
 import { showWaiting } from '../../../lib/telemetry/waits.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';

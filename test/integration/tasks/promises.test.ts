@@ -11,7 +11,7 @@ import type {
   WorkOptions,
 } from '../../../lib/client/index.js';
 import { checkReplay } from '../../../ops/testing/check-replay.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents } from '../broker/node.js';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task } from '../../../lib/client/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, fetchPage, join, metric, startBroker } from '../broker/node.js';

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto';
 import type { Agent, ConnectOptions, SharedState, TaskHandler } from '../../../lib/client/index.js';
 import { suffixOf } from '../../../lib/security/names.js';
 import { checkReplay } from '../../../ops/testing/check-replay.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join } from '../broker/node.js';

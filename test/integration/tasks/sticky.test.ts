@@ -1,9 +1,9 @@
-/** Sticky workers on a real broker. unit/shards/mailbox-queue/hosts.test.ts has the routing, and the simulator the faults. */
+/** Sticky workers on a real broker. unit/shards/stored/mailbox-queue/hosts.test.ts has the routing, and the simulator the faults. */
 import assert from 'node:assert/strict';
 import { hostname } from 'node:os';
 import type { Agent, RunningTask, Task, TaskOptions, WorkOptions } from '../../../lib/client/index.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';

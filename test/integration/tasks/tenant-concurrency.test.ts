@@ -6,7 +6,7 @@ import type { Agent, RunningTask, Task, TaskOptions } from '../../../lib/client/
 import { TaskLine } from '../../../lib/client/tasks/task-line.js';
 import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, fetchPage, join, startBroker } from '../broker/node.js';

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto';
 import type { Agent, RunningTask, Task, TaskOptions, Turns } from '../../../lib/client/index.js';
 import type { TaskPage, TaskRecord } from '../../../lib/wire/task.js';
 import { checkReplay } from '../../../ops/testing/index.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents } from '../broker/node.js';

@@ -12,7 +12,7 @@ import type {
   TaskStep,
 } from '../../../lib/client/index.js';
 import type { Grant } from '../../../lib/security/grant.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
 import { closeAgents, nameOn } from '../broker/node.js';

@@ -17,7 +17,7 @@ const WORKER = `
 /** One step for each line of input: takes 1 MiB of shared memory, takes 63 more, touches all. */
 const SHARER = `
   import fs from 'node:fs';
-  import { mapFile } from '${new URL('../../../shards/memory/mmap.js', import.meta.url)}';
+  import { mapFile } from '${new URL('../../../shards/base/memory/mmap.js', import.meta.url)}';
   const path = '/dev/shm/accounting-' + process.pid;
   const fd = fs.openSync(path, 'wx+');
   fs.rmSync(path);

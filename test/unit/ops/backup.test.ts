@@ -9,9 +9,9 @@ import { backUp } from '../../../ops/backup/backup.js';
 import { restore } from '../../../ops/backup/restore.js';
 import { Output } from '../../../ops/cli/output.js';
 import { runCli } from '../../../ops/cli/program.js';
-import { diskOf, segmentPath } from '../../../shards/journal/directory.js';
-import { Erasure } from '../../../shards/journal/erasure.js';
-import { DataDirLock } from '../../../shards/journal/lock.js';
+import { diskOf, segmentPath } from '../../../shards/stored/journal/directory.js';
+import { Erasure } from '../../../shards/stored/journal/erasure.js';
+import { DataDirLock } from '../../../shards/stored/journal/lock.js';
 import { tempDir } from '../../support/temp-dir.js';
 
 const [FIRST, SECOND] = [1, 2].map((number) => segmentPath('slot-0', number));

@@ -17,7 +17,7 @@ import { Output } from '../../../ops/cli/output.js';
 import { createProgram } from '../../../ops/cli/program.js';
 import { sourcesOf } from '../../../ops/cli/start.js';
 import { tempDir } from '../../support/temp-dir.js';
-import { TestApi } from '../shards/connections/http/test-api.js';
+import { TestApi } from '../shards/serving/connections/http/test-api.js';
 
 const ROOT = new URL('../../../../', import.meta.url);
 

@@ -10,7 +10,7 @@ import { until } from '../../support/until.js';
 const urlOf = (path: string): string => JSON.stringify(new URL(`../../../${path}`, import.meta.url));
 /** Stands in for a primary with one worker. Both end with the input. */
 const NODE = `
-const { thisProcess } = await import(${urlOf('shards/memory/owner.js')});
+const { thisProcess } = await import(${urlOf('shards/base/memory/owner.js')});
 const { spawn } = await import('node:child_process');
 const worker = spawn('cat', { stdio: 'inherit' });
 console.log(JSON.stringify({ ...thisProcess(), worker: worker.pid }));`;

@@ -6,7 +6,7 @@ import { failureLine, failureOf } from '../../../ops/cli/exit.js';
 import { Output } from '../../../ops/cli/output.js';
 import { createProgram, runCli } from '../../../ops/cli/program.js';
 import { banner, sourcesOf } from '../../../ops/cli/start.js';
-import type { RunningNode } from '../../../shards/processes/primary.js';
+import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 
 class Recorder {
   text = '';

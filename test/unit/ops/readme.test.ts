@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { parse } from 'yaml';
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
 import { metrics } from '../../../ops/reference/broker.js';
-import { METRICS } from '../../../shards/telemetry/counters.js';
+import { METRICS } from '../../../shards/base/telemetry/counters.js';
 
 const ROOT = new URL('../../../../', import.meta.url);
 

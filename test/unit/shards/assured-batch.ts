@@ -12,8 +12,8 @@ import {
   writeU32,
 } from '../../../lib/wire/frame.js';
 import { extensionsSize, writeExtensions } from '../../../lib/wire/outgoing-extensions.js';
-import type { Session } from '../../../shards/routing/session.js';
-import type { Shard } from '../../../shards/shard.js';
+import type { Session } from '../../../shards/live/routing/session.js';
+import type { Shard } from '../../../shards/serving/shard.js';
 import { Subscriber } from './two-shards.js';
 import { publishFrames } from './wires.js';
 

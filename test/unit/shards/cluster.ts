@@ -18,19 +18,19 @@ import {
   writeHeader,
 } from '../../../lib/wire/frame.js';
 import { HISTORY_NAME, readPast } from '../../../lib/wire/past.js';
-import { Gateway } from '../../../shards/cluster/gateway.js';
-import { History } from '../../../shards/history/history.js';
-import { Retained } from '../../../shards/history/retained.js';
-import { journalDir } from '../../../shards/journal/directory.js';
-import type { LinkOut, LinkReader, Links, RecordKind } from '../../../shards/links/links.js';
-import { segmentBytes } from '../../../shards/memory/layout.js';
-import type { AttachedSegment } from '../../../shards/memory/segment.js';
-import { Run } from '../../../shards/routing/run.js';
-import type { Session } from '../../../shards/routing/session.js';
-import type { Sink } from '../../../shards/routing/sink.js';
-import { budgetInMemory } from '../../../shards/runtime/budget.js';
-import { Shard } from '../../../shards/shard.js';
-import type { TelemetryBlock } from '../../../shards/telemetry/block.js';
+import type { LinkOut, LinkReader, Links, RecordKind } from '../../../shards/base/links/links.js';
+import { segmentBytes } from '../../../shards/base/memory/layout.js';
+import type { AttachedSegment } from '../../../shards/base/memory/segment.js';
+import { budgetInMemory } from '../../../shards/base/runtime/budget.js';
+import type { TelemetryBlock } from '../../../shards/base/telemetry/block.js';
+import { History } from '../../../shards/live/history/history.js';
+import { Retained } from '../../../shards/live/history/retained.js';
+import { Run } from '../../../shards/live/routing/run.js';
+import type { Session } from '../../../shards/live/routing/session.js';
+import type { Sink } from '../../../shards/live/routing/sink.js';
+import { Gateway } from '../../../shards/serving/cluster/gateway.js';
+import { Shard } from '../../../shards/serving/shard.js';
+import { journalDir } from '../../../shards/stored/journal/directory.js';
 import { HELLO, makeBlock } from './wires.js';
 
 // `Cluster.run` ends when no traffic is in flight, so a vote must not wait for a thread and the real disk.

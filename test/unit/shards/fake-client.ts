@@ -8,14 +8,14 @@ import type { ControlCodec, ErrorPayload, Hello, Welcome } from '../../../lib/wi
 import { jsonControl } from '../../../lib/wire/control-shapes.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
 import { encodeControl } from '../../../lib/wire/writer.js';
-import { BinaryConnection } from '../../../shards/connections/binary.js';
-import type { ConnectionContext } from '../../../shards/connections/context.js';
-import { JsonConnection } from '../../../shards/connections/json.js';
-import type { ClientSocket, Connection } from '../../../shards/connections/socket-connection.js';
-import type { Links } from '../../../shards/links/links.js';
-import { connectionContext } from '../../../shards/open-connections.js';
-import { Shard } from '../../../shards/shard.js';
-import { attachBlock, TELEMETRY_BYTES } from '../../../shards/telemetry/block.js';
+import type { Links } from '../../../shards/base/links/links.js';
+import { attachBlock, TELEMETRY_BYTES } from '../../../shards/base/telemetry/block.js';
+import { BinaryConnection } from '../../../shards/serving/connections/binary.js';
+import type { ConnectionContext } from '../../../shards/serving/connections/context.js';
+import { JsonConnection } from '../../../shards/serving/connections/json.js';
+import type { ClientSocket, Connection } from '../../../shards/serving/connections/socket-connection.js';
+import { connectionContext } from '../../../shards/serving/open-connections.js';
+import { Shard } from '../../../shards/serving/shard.js';
 
 /** A node's only shard has no links. */
 const noLinks: Links = {

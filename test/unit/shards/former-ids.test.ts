@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import type { Movable, MovedAgent } from '../../../shards/handover/movable.js';
-import { FormerIds, originOf, rangeOf } from '../../../shards/routing/former-ids.js';
-import { Placement } from '../../../shards/routing/placement.js';
-import type { Session } from '../../../shards/routing/session.js';
-import { answered, cluster, eachWithCluster, settingsOf } from './cluster/mailbox-cluster.js';
+import { FormerIds, originOf, rangeOf } from '../../../shards/live/routing/former-ids.js';
+import { Placement } from '../../../shards/live/routing/placement.js';
+import type { Session } from '../../../shards/live/routing/session.js';
+import type { Movable, MovedAgent } from '../../../shards/serving/handover/movable.js';
 import { frameOf, type Node, Reader } from './cluster.js';
+import { answered, cluster, eachWithCluster, settingsOf } from './serving/cluster/mailbox-cluster.js';
 import { publishFrames } from './wires.js';
 
 const SHARDS = 3;

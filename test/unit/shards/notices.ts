@@ -1,6 +1,6 @@
-import type { MailboxNotice } from '../../../shards/control/mailbox-notice.js';
-import { isLetterBox } from '../../../shards/dead-letters/sheets.js';
-import type { Shard } from '../../../shards/shard.js';
+import type { MailboxNotice } from '../../../shards/live/control/mailbox-notice.js';
+import type { Shard } from '../../../shards/serving/shard.js';
+import { isLetterBox } from '../../../shards/stored/dead-letters/sheets.js';
 
 /** The mailboxes and copies that a shard keeps, without its letter boxes. */
 export function noticesOf({ table, mailboxes, exchange }: Shard): MailboxNotice[] {

@@ -11,15 +11,15 @@ import { Encoding, Flag, FrameType, OFFSET_FLAGS } from '../../../lib/wire/frame
 import { readStored } from '../../../lib/wire/stored.js';
 import { readUtf8, utf8 } from '../../../lib/wire/text.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
-import type { ConsumeSpec } from '../../../shards/control/consume-spec.js';
-import { journalDir } from '../../../shards/journal/directory.js';
-import type { JournalSettings } from '../../../shards/journal/journal.js';
-import { MailboxEntry } from '../../../shards/mailbox-queue/mailbox-entry.js';
-import type { Home } from '../../../shards/mailboxes/home.js';
-import type { Chunk } from '../../../shards/queues/chunks.js';
-import type { Session } from '../../../shards/routing/session.js';
-import type { Refusal } from '../../../shards/routing/sink.js';
-import type { Shard } from '../../../shards/shard.js';
+import type { Chunk } from '../../../shards/base/queues/chunks.js';
+import type { ConsumeSpec } from '../../../shards/live/control/consume-spec.js';
+import type { Session } from '../../../shards/live/routing/session.js';
+import type { Refusal } from '../../../shards/live/routing/sink.js';
+import type { Shard } from '../../../shards/serving/shard.js';
+import { journalDir } from '../../../shards/stored/journal/directory.js';
+import type { JournalSettings } from '../../../shards/stored/journal/journal.js';
+import { MailboxEntry } from '../../../shards/stored/mailbox-queue/mailbox-entry.js';
+import type { Home } from '../../../shards/stored/mailboxes/home.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { Counter, HELLO, makeBlock, makeShard, publishFrames, Wires } from './wires.js';
 

@@ -5,13 +5,13 @@ import { BatchReader, Step } from '../../../lib/wire/batch.js';
 import type { BreakerChange, Hello } from '../../../lib/wire/control.js';
 import { copyOf, Encoding, FrameType, OFFSET_TYPE } from '../../../lib/wire/frame.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
-import { type LinkOut, type LinkReader, type Links, RecordKind } from '../../../shards/links/links.js';
-import { Run } from '../../../shards/routing/run.js';
-import type { Session } from '../../../shards/routing/session.js';
-import type { Refusal, Sink } from '../../../shards/routing/sink.js';
-import { Shard } from '../../../shards/shard.js';
-import { attachBlock, TELEMETRY_BYTES, type TelemetryBlock } from '../../../shards/telemetry/block.js';
-import type { Reason } from '../../../shards/telemetry/ledger.js';
+import { type LinkOut, type LinkReader, type Links, RecordKind } from '../../../shards/base/links/links.js';
+import { attachBlock, TELEMETRY_BYTES, type TelemetryBlock } from '../../../shards/base/telemetry/block.js';
+import type { Reason } from '../../../shards/base/telemetry/ledger.js';
+import { Run } from '../../../shards/live/routing/run.js';
+import type { Session } from '../../../shards/live/routing/session.js';
+import type { Refusal, Sink } from '../../../shards/live/routing/sink.js';
+import { Shard } from '../../../shards/serving/shard.js';
 
 interface Item {
   from: number;

@@ -4,7 +4,7 @@ import { Semaphore } from '../../../../lib/queues/semaphore.js';
 import { showDuration } from '../../../../lib/telemetry/format.js';
 import { withSleeps } from '../../../../lib/telemetry/sleeps.js';
 import type { Step, TaskRecord } from '../../../../lib/wire/task.js';
-import { workTimeOf } from '../../../../shards/tasks/work-clock.js';
+import { workTimeOf } from '../../../../shards/tasks/index/work-clock.js';
 import { ask, brokerTime } from '../api.js';
 import { useRepeat } from '../hooks.js';
 import { pathOf } from '../tasks.js';

@@ -9,7 +9,7 @@ import type { SubscribeOptions } from '../../../../lib/client/receiving/subscrip
 import { jsonControl } from '../../../../lib/wire/control-shapes.js';
 import { ACK_SIZE, AT_WORK, NO_OFFSET, NOT_BEGUN, REPEATED, SUSPECT } from '../../../../lib/wire/delivery.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
-import { OwnTime } from '../../shards/cluster/own-time.js';
+import { OwnTime } from '../../shards/serving/cluster/own-time.js';
 import { FakeBroker, settle } from './fake-broker.js';
 
 /** The numbers of the two mailboxes. */

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
 import { StepWriter } from '../../../../lib/client/tasks/step-writer.js';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
-import { OwnTime } from '../../shards/cluster/own-time.js';
+import { OwnTime } from '../../shards/serving/cluster/own-time.js';
 
 const ROOM = 60_000;
 const MIB = 1024 * 1024;

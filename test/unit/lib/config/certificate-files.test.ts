@@ -4,7 +4,10 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { loadConfig } from '../../../../lib/config/index.js';
 import type { FlowbusError } from '../../../../lib/errors.js';
-import { type Certificate, certificateWatcher } from '../../../../shards/security/certificate-files.js';
+import {
+  type Certificate,
+  certificateWatcher,
+} from '../../../../shards/serving/security/certificate-files.js';
 import { Authority, type Issued } from '../../../support/certificates.js';
 import { tempDir } from '../../../support/temp-dir.js';
 

@@ -7,7 +7,10 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { connect, createServer } from 'node:tls';
 import { trustIn } from '../../../../lib/client/transport/trust.js';
-import { type Certificate, certificateWatcher } from '../../../../shards/security/certificate-files.js';
+import {
+  type Certificate,
+  certificateWatcher,
+} from '../../../../shards/serving/security/certificate-files.js';
 import { tempDir } from '../../../support/temp-dir.js';
 import { AS_AUTHORITY, certify, newHolder, pemOf, x509 } from '../../../support/x509.js';
 

@@ -7,7 +7,7 @@ import { type Identity, identityOf, type Terms } from '../../../../lib/security/
 import { suffixOf } from '../../../../lib/security/names.js';
 import { Rights } from '../../../../lib/security/rights.js';
 import { accountsOf, parseRightsFile } from '../../../../lib/security/rights-file.js';
-import { digestOf } from '../../../../shards/cluster/node-setup.js';
+import { digestOf } from '../../../../shards/serving/cluster/node-setup.js';
 
 const holder = (claims: object, terms: Terms = {}, agentId: string | null = null): Identity =>
   identityOf({ exp: 1, sub: 'a', ...claims }, agentId, terms);

@@ -17,8 +17,8 @@ import { TABLES, type TaskCall } from '../../../../lib/wire/calls/tasks.js';
 import { packCall, unpackCall } from '../../../../lib/wire/compact-calls.js';
 import { Fields } from '../../../../lib/wire/fields.js';
 import { Packer, Unpacker } from '../../../../lib/wire/packing.js';
-import type { HttpCall } from '../../../../shards/connections/http/answer.js';
-import { valuesOf } from '../../../../shards/connections/http/task-query.js';
+import type { HttpCall } from '../../../../shards/serving/connections/http/answer.js';
+import { valuesOf } from '../../../../shards/serving/connections/http/task-query.js';
 
 const ROWS = {
   size: required(count(1, 9), 5),

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { TaskQuery } from '../../../../shards/control/task-query.js';
+import type { TaskQuery } from '../../../../shards/live/control/task-query.js';
 import { commandOf } from '../../../../shards/tasks/commands/table.js';
 
 const parent = { task: 'p', run: 'r' };

@@ -1,0 +1,227 @@
+/**
+ * The layout of a segment, as pure arithmetic. A segment is one file per node instance, which all its workers
+ * map. Its `commonSpans` have pages from the start, and each worker adds its `workerSpans` when it starts.
+ *
+ *        0 ┌──────────────────────────────┐
+ *          │ header                       │ one line: magic, version, sizes, owner
+ *      128 ├──────────────────────────────┤
+ *          │ worker 0: asleep flag, peers │ one line, written by its peers
+ *          │ worker 1: …                  │
+ *          ├──────────────────────────────┤
+ *          │ metrics of worker 0          │ metricsBytes, rounded up to lines
+ *          │ metrics of worker 1 …        │
+ *          ├──────────────────────────────┤
+ *          │ 0 → 1  urgent ring           │ 256 bytes of positions + urgentBytes
+ *          │        bulk ring             │ 256 bytes of positions + bulkBytes
+ *          │ 0 → 2  …                     │ every ordered pair of different workers
+ *          │ 1 → 0  …                     │
+ *          ├──────────────────────────────┤
+ *          │ history                      │ a pool of historyBytes, and one block for each worker
+ *          ├──────────────────────────────┤
+ *          │ log of the last values       │ such a pool, of 2 MiB at most
+ *          │ last values                  │ retainedBytes
+ *          └──────────────────────────────┘
+ *
+ * Header, 32-bit words but where it says f64:
+ *
+ *   offset   0 magic · 4 version · 8 workers · 12 metricsBytes · 16 urgentBytes · 20 bulkBytes
+ *           24 owner's pid · 28 ready (written last) · 32 owner's start (f64, clock ticks) · 40 total bytes (f64)
+ *           48 namespace of the owner's pid (f64) · 56 historyBytes · 60 retainedBytes
+ *           64 lock of the last values, see lock.ts · 68 1: its owner holds the file, see hold.ts
+ */
+import { FlowbusError } from '../../../lib/errors.js';
+import { MAX_RECORD, PoolLayout } from '../queues/history-pool.js';
+import { ringSize } from '../queues/ring.js';
+
+/** Two cache lines. Processors fetch lines in pairs, so false sharing also happens within a pair. */
+export const LINE = 128;
+export const HEADER_BYTES = LINE;
+export const VALUES_LOCK = 64;
+export const HELD = 68;
+/** "FBUS" read as a little-endian 32-bit integer. */
+export const SEGMENT_MAGIC = 0x53554246;
+export const SEGMENT_VERSION = 3;
+
+/** Slots are six bits of a sender number. */
+export const MAX_WORKERS = 64;
+
+const KIB = 1024;
+const MIB = 1024 * KIB;
+const MAX_BULK = 4 * MIB;
+const MAX_URGENT = MIB;
+const MAX_VALUE_LOG = 2 * MIB;
+/** A record may have 128 KiB and a header, so 256 KiB is the least power of two that holds one. */
+const MIN_RING = 256 * KIB;
+/**
+ * Rings shrink until the segment fits into this many bytes. The smallest rings of 64 workers take twice that.
+ */
+export const LARGE_SEGMENT = 1024 * MIB;
+/** The share of free memory that a segment may take. Journals, sockets and heaps need the rest. */
+export const SHARE = 1 / 2;
+
+export interface SegmentSizes {
+  /** Workers, 1 to 64; their slots are 0 to workers - 1. */
+  workers: number;
+  /** For the metrics of one worker. 0 is allowed. */
+  metricsBytes: number;
+  /** Capacity of an urgent ring, a power of two. */
+  urgentBytes: number;
+  /** Capacity of a bulk ring, a power of two. */
+  bulkBytes: number;
+  /** Bytes for the history and for the last values of the node; 0 for none. */
+  historyBytes: number;
+  retainedBytes: number;
+}
+
+export interface SegmentNeeds {
+  workers: number;
+  metricsBytes: number;
+  historyBytes: number;
+  retainedBytes: number;
+  /** Free bytes on the machine, see `freeSharedMemory`. */
+  free: number;
+  /** The rings shrink until the segment fits into this many bytes. Default: `LARGE_SEGMENT`. */
+  largest?: number;
+}
+
+/** A range of a segment's bytes, without `end`. */
+export type Span = readonly [start: number, end: number];
+
+function metricsStride(sizes: SegmentSizes): number {
+  return Math.ceil(sizes.metricsBytes / LINE) * LINE;
+}
+
+function pairBytes(sizes: SegmentSizes): number {
+  return ringSize(sizes.urgentBytes) + ringSize(sizes.bulkBytes);
+}
+
+function ringsOffset(sizes: SegmentSizes): number {
+  return metricsOffset(sizes, sizes.workers);
+}
+
+export function historyOffset(sizes: SegmentSizes): number {
+  return ringsOffset(sizes) + sizes.workers * (sizes.workers - 1) * pairBytes(sizes);
+}
+
+export function historyLayout({ workers, historyBytes }: SegmentSizes): PoolLayout {
+  return new PoolLayout(workers, historyBytes);
+}
+
+export function valueLogOffset(sizes: SegmentSizes): number {
+  return historyOffset(sizes) + historyLayout(sizes).bytes;
+}
+
+export function valueLogLayout({ workers, retainedBytes }: SegmentSizes): PoolLayout {
+  return new PoolLayout(workers, Math.min(retainedBytes, MAX_VALUE_LOG), MAX_RECORD);
+}
+
+export function retainedOffset(sizes: SegmentSizes): number {
+  return valueLogOffset(sizes) + valueLogLayout(sizes).bytes;
+}
+
+/** Bytes of the whole segment. */
+export function segmentBytes(sizes: SegmentSizes): number {
+  return retainedOffset(sizes) + sizes.retainedBytes;
+}
+
+export function asleepOffset(slot: number): number {
+  return HEADER_BYTES + slot * LINE;
+}
+
+export function metricsOffset(sizes: SegmentSizes, slot: number): number {
+  return asleepOffset(sizes.workers) + slot * metricsStride(sizes);
+}
+
+/** Where the ring `from` → `to` begins. Throws RangeError when there is no such ring. */
+export function ringOffset(sizes: SegmentSizes, from: number, to: number, urgent: boolean): number {
+  const { workers } = sizes;
+  if (!(from >= 0 && from < workers && to >= 0 && to < workers) || from === to) {
+    throw new RangeError(`no ring from worker ${from} to worker ${to} of ${workers}`);
+  }
+  const pair = from * (workers - 1) + (to < from ? to : to - 1);
+  return ringsOffset(sizes) + pair * pairBytes(sizes) + (urgent ? 0 : ringSize(sizes.urgentBytes));
+}
+
+function slotsOf({ workers }: SegmentSizes): number[] {
+  return Array.from({ length: workers }, (_, slot) => slot);
+}
+
+/** The offsets and layouts of the pools that are not turned off. */
+function poolsOf(sizes: SegmentSizes): [offset: number, layout: PoolLayout][] {
+  const pools: [number, PoolLayout][] = [
+    [historyOffset(sizes), historyLayout(sizes)],
+    [valueLogOffset(sizes), valueLogLayout(sizes)],
+  ];
+  return pools.filter(([, { bytes }]) => bytes > 0);
+}
+
+/** Where the block begins that a worker brings into a pool. These blocks are the pool's last. */
+function firstBlockAt({ blocksAt, queued, blockBytes }: PoolLayout, slot: number): number {
+  return blocksAt + (queued + slot) * blockBytes;
+}
+
+/** The spans that any worker may touch behind the header, whichever other workers have started. */
+export function commonSpans(sizes: SegmentSizes): Span[] {
+  // A reader of metrics learns from a block's first line that its worker has never run.
+  const firstLine = Math.min(LINE, sizes.metricsBytes);
+  return [
+    [HEADER_BYTES, asleepOffset(sizes.workers)],
+    ...slotsOf(sizes).map(
+      (slot): Span => [metricsOffset(sizes, slot), metricsOffset(sizes, slot) + firstLine],
+    ),
+    ...poolsOf(sizes).map(([offset, pool]): Span => [offset, offset + firstBlockAt(pool, 0)]),
+    [retainedOffset(sizes), segmentBytes(sizes)],
+  ];
+}
+
+/**
+ * The spans that come into use when worker `slot` joins the `started` ones. No process has written there yet.
+ *
+ * A worker looks at the positions of all its rings, but writes records only to workers that have started. So the
+ * first worker of a pair brings the positions, and the second one the room for records.
+ */
+export function workerSpans(sizes: SegmentSizes, slot: number, started: ReadonlySet<number>): Span[] {
+  const spans: Span[] = [[metricsOffset(sizes, slot), metricsOffset(sizes, slot + 1)]];
+  for (const [offset, pool] of poolsOf(sizes))
+    spans.push([offset + firstBlockAt(pool, slot), offset + firstBlockAt(pool, slot + 1)]);
+  for (const peer of slotsOf(sizes)) {
+    if (peer === slot) continue;
+    for (const urgent of [true, false]) {
+      const size = ringSize(urgent ? sizes.urgentBytes : sizes.bulkBytes);
+      for (const ring of [ringOffset(sizes, slot, peer, urgent), ringOffset(sizes, peer, slot, urgent)])
+        spans.push(started.has(peer) ? [ring + ringSize(0), ring + size] : [ring, ring + ringSize(0)]);
+    }
+  }
+  return spans;
+}
+
+/**
+ * Chooses the largest rings that fit into half of the free memory and into `largest`. A bulk ring has 256 KiB to
+ * 4 MiB. An urgent ring has a quarter of that, but at least 256 KiB. Throws SHARED_MEMORY_FULL, with the
+ * bytes needed and free, when even the smallest rings take more than half.
+ */
+export function sizeSegment(needs: SegmentNeeds): SegmentSizes {
+  const { workers, metricsBytes, historyBytes, retainedBytes, free, largest = LARGE_SEGMENT } = needs;
+  if (!Number.isInteger(workers) || workers < 1 || workers > MAX_WORKERS) {
+    throw new RangeError(`workers must be 1 to ${MAX_WORKERS}, not ${workers}`);
+  }
+  const most = Math.floor(free * SHARE);
+  let bulkBytes = MAX_BULK;
+  for (;;) {
+    const urgentBytes = Math.min(Math.max(bulkBytes / 4, MIN_RING), MAX_URGENT);
+    const sizes = { workers, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes };
+    const total = segmentBytes(sizes);
+    if (total <= most && (total <= largest || bulkBytes === MIN_RING)) return sizes;
+    if (bulkBytes === MIN_RING) throw tooSmall(workers, total, free);
+    bulkBytes /= 2;
+  }
+}
+
+function tooSmall(workers: number, total: number, free: number): FlowbusError {
+  const what = `The rings and histories of ${workers} workers take at least ${total} bytes of shared memory`;
+  return new FlowbusError(
+    'SHARED_MEMORY_FULL',
+    `${what}, and may use only half of the free memory: ${Math.ceil(total / SHARE)} bytes are needed, ${free} are free. ` +
+      'Provide more (containers: --shm-size), run fewer shards, keep less history (historySize, retainedSize), or use links of kind unix-socket.',
+  );
+}

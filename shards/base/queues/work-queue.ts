@@ -1,0 +1,93 @@
+/**
+ * Spreads a burst of small jobs over several turns, and keeps their order. A chore for each job would not help,
+ * because each would end within its first steps. Jobs are counted, since no clock sees the promises they settle.
+ */
+
+import { Fifo } from '../../../lib/queues/fifo.js';
+import { type Chores, LONG_STEP, type Steps } from './chores.js';
+
+/** A job may take some 50 µs. */
+export const JOBS_PER_TURN = 32;
+/** Beyond this many waiting entries, the oldest one runs at once. That delays the worker, but loses nothing. */
+export const MAX_ENTRIES = 2 ** 17;
+
+/** A job should not throw, because no caller is there to catch the error in a later turn. */
+type Job = () => void;
+
+export class WorkQueue {
+  readonly #chores: Chores;
+  readonly #name: string;
+  readonly #jobsPerTurn: number;
+  readonly #waiting = new Fifo<Job | Iterator<Job>>();
+  #startedInTurn = 0;
+  #hasChore = false;
+  #isServing = false;
+
+  /** `name` appears in the log when the jobs make a turn long. */
+  constructor(chores: Chores, name: string, jobsPerTurn = JOBS_PER_TURN) {
+    this.#chores = chores;
+    this.#name = name;
+    this.#jobsPerTurn = jobsPerTurn;
+  }
+
+  get isEmpty(): boolean {
+    return this.#waiting.length === 0;
+  }
+
+  /** Runs `job` in this call, unless this turn has had its jobs. */
+  add(job: Job): void {
+    this.#waiting.push(job);
+    this.#serve();
+  }
+
+  /** Adds a job for each item. It reads an item only when that job is due. */
+  addEach<T>(items: Iterable<T>, use: (item: T) => void): void {
+    this.#waiting.push(jobsFor(items, use));
+    this.#serve();
+  }
+
+  /** Resolves when a job added now would run. Async functions await it. */
+  turn(): Promise<void> {
+    return new Promise((resolve) => this.add(resolve));
+  }
+
+  #serve(): void {
+    if (this.#isServing) return;
+    this.#isServing = true;
+    try {
+      while (this.#startedInTurn < this.#jobsPerTurn || this.#waiting.length > MAX_ENTRIES) {
+        const job = this.#takeJob();
+        if (job === undefined) return;
+        this.#startedInTurn++;
+        if (!this.#hasChore) this.#chores.start(this.#name, this.#laterTurns());
+        job();
+      }
+    } finally {
+      this.#isServing = false;
+    }
+  }
+
+  #takeJob(): Job | undefined {
+    for (let first = this.#waiting.first(); first !== undefined; first = this.#waiting.first()) {
+      if (typeof first === 'function') return this.#waiting.shift() as Job;
+      const { done, value } = first.next();
+      if (!done) return value;
+      this.#waiting.shift();
+    }
+    return undefined;
+  }
+
+  *#laterTurns(): Steps {
+    this.#hasChore = true;
+    while (this.#startedInTurn > 0) {
+      yield LONG_STEP;
+      this.#startedInTurn = 0;
+      this.#serve();
+    }
+    this.#hasChore = false;
+  }
+}
+
+function* jobsFor<T>(items: Iterable<T>, use: (item: T) => void): Iterator<Job> {
+  for (const item of items) yield () => use(item);
+}

@@ -1,0 +1,43 @@
+/** What a worker's live path must know of the node and of its configuration. */
+import type { Budget } from '../../base/runtime/budget.js';
+
+export interface ExchangeSettings {
+  node: string;
+  slot: number;
+  incarnation: number;
+  /** The node's worker slots: one per shard, then one for the gateway if the node has one. */
+  workers: number;
+  shards: number;
+  /** The shards that had never been started when this worker was. Default: none. */
+  asleep?: readonly number[];
+  /** The backlog limit of one connection (bytes). */
+  backlog: number;
+  /** The memory for all backlogs of all workers that share `budget` (bytes). */
+  totalBacklog: number;
+  budget?: Budget;
+  /** The memory for the message ids that this worker's mailboxes remember (bytes). */
+  knownIds?: number;
+  /** The messages of open tasks that one mailbox may have, for the memory of their index. */
+  taskMessages?: number;
+  /** The promise values, budgets, schedules and links that one shard may have. */
+  keptMessages?: number;
+  /** How long a backlog that makes no progress may hold its publishers (ms). */
+  stallLimit: number;
+  /** How long an agent that reports no `warnAfter` may show no progress (ms). */
+  stuckAfter: number;
+  /** How long another node may be silent before it loses its mailboxes and copies (ms). */
+  failoverAfter: number;
+  /** The largest publish credit of a connection (bytes). */
+  window: number;
+  maxPayload: number;
+  maxTopics: number;
+  /** The counters for outgoing traffic. A shard counts traffic to agents, the gateway to other nodes. */
+  out: OutCells;
+}
+
+/** Indexes into the counters. */
+export interface OutCells {
+  readonly frames: number;
+  readonly bytes: number;
+  readonly batches: number;
+}

@@ -1,0 +1,79 @@
+/** Adds the door's part to three calls of askers: a submission under a chosen id, an answer and a fork. */
+import type { FlowbusError } from '../../../lib/errors.js';
+import type { AskCall, ReadCall, StepCall, TaskCall } from '../../../lib/wire/calls/tasks.js';
+import { FORK_PROTOCOL } from '../../../lib/wire/protocol.js';
+import type { TaskAnswer } from '../../../lib/wire/task.js';
+import { isGeneratedId } from '../../../lib/wire/task-ids.js';
+import { type Reply, replyWith } from '../../live/control/task-query.js';
+import type { ConnectionContext } from './context.js';
+import { checkSameInput } from './known-ids.js';
+import { refuseOldNodes } from './old-nodes.js';
+import { refuseAnswer } from './open-question.js';
+import { callTask, callTaskOnce, type TaskClient } from './task-calls.js';
+
+/** Like `callTask`, for a call that a client has sent. */
+export function callForClient(
+  context: ConnectionContext,
+  client: TaskClient,
+  call: TaskCall,
+  reply: Reply,
+): void {
+  if (call.call === 'step' && call.kind === 'fork') {
+    replyWith(
+      checkNodesKeepForks(context).then(() => callTaskOnce(context, client, call)),
+      reply,
+    );
+    return;
+  }
+  // The id of a subtask is a name. A replay must find the subtask, even if a deploy has changed its input.
+  const hasChosenId = call.call === 'ask' && call.parent === undefined && !isGeneratedId(call.id);
+  const isAnswer = call.call === 'step' && call.kind === 'answer';
+  callTask(
+    context,
+    client,
+    call,
+    hasChosenId || isAnswer ? new CheckingReply(context, client, call, reply) : reply,
+  );
+}
+
+/** A node of an earlier release would misread the copied events when it takes over. */
+async function checkNodesKeepForks({ cluster, exchange }: ConnectionContext): Promise<void> {
+  if (exchange.gateway !== null) refuseOldNodes(await cluster.nodes(), FORK_PROTOCOL, 'forks');
+}
+
+/** It is a class, because closures for each call would be much garbage. */
+class CheckingReply implements Reply {
+  readonly #context: ConnectionContext;
+  readonly #client: TaskClient;
+  readonly #call: AskCall | StepCall;
+  readonly #reply: Reply;
+
+  constructor(context: ConnectionContext, client: TaskClient, call: AskCall | StepCall, reply: Reply) {
+    this.#context = context;
+    this.#client = client;
+    this.#call = call;
+    this.#reply = reply;
+  }
+
+  answer(answer: TaskAnswer): boolean {
+    if (this.#call.call !== 'ask' || !answer.isRepeat) return this.#reply.answer(answer);
+    const checked = checkSameInput(this.#context, this.#client, this.#call, answer.task);
+    replyWith(
+      checked.then(() => answer),
+      this.#reply,
+    );
+    return false;
+  }
+
+  pieces(): boolean {
+    return false;
+  }
+
+  fail(error: FlowbusError): void {
+    if (this.#call.call === 'ask' || error.code !== 'NO_QUESTION') this.#reply.fail(error);
+    else {
+      const read = (call: ReadCall): Promise<TaskAnswer> => callTaskOnce(this.#context, this.#client, call);
+      replyWith(refuseAnswer(error, this.#call, read), this.#reply);
+    }
+  }
+}

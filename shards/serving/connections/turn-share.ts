@@ -1,0 +1,143 @@
+/**
+ * Shares a shard's turns among its connections. The event loop reads a busy socket up to 32 times before it
+ * looks at another, and a query of forty bytes can cost a millisecond. Work beyond the share waits for a later turn.
+ *
+ * A round through 500 busy connections takes half a second, and a quiet one must not wait for it. So the two kinds
+ * wait in different queues. A connection with much input may have only one large message. It first gets a short visit
+ * among the quiet ones, and counts as busy if that was not enough.
+ */
+import { Fifo } from '../../../lib/queues/fifo.js';
+
+/** One connection's share of a turn (ms). */
+const SHARE = 1;
+/** A short visit is enough for a few messages (ms). */
+const SHORT_VISIT = 0.2;
+/** A connection with less waiting input is quiet (bytes). */
+const MUCH_INPUT = 16 * 1024;
+/** The share of a turn for all new input (ms). The waiting work gets the same again. */
+const ALL_SHARES = 2;
+
+/** The shard's clock and turns, see `Exchange`. */
+interface Turns {
+  readonly clock: number;
+  readonly began: number;
+  tick(): number;
+}
+
+interface Visit {
+  readonly work: () => void;
+  /** The connection's share, and the time that the callbacks of `work` will take (ms). */
+  readonly share: number;
+  readonly callbackTime: number;
+  readonly isBusy: boolean;
+}
+
+export class TurnShare {
+  readonly #turns: Turns;
+  /** These two have at most three entries for each connection. */
+  readonly #quiet = new Fifo<Visit>();
+  readonly #busy = new Fifo<Visit>();
+  /** The calls of `run`. There is one for each hello or subscribe that has no answer yet. */
+  readonly #calls = new Fifo<Visit>();
+  #isScheduled = false;
+  /** The visit being made. Null while new input is read. */
+  #visit: Visit | null = null;
+  /** The connection being read, and since when. One is enough to remember, since a socket is read without a break. */
+  #connection: object | null = null;
+  #since = 0;
+  /** That connection was stopped after more than a short visit. */
+  #hasUsedVisit = false;
+  #turn = -1;
+  /** When that connection's share ends, and when the share of all connections ends. */
+  #end = 0;
+  #endOfAll = 0;
+
+  constructor(turns: Turns) {
+    this.#turns = turns;
+  }
+
+  /** Whether `connection` has to wait for a later turn. Call it right after `tick`. */
+  isSpent(connection: object): boolean {
+    const { clock, began } = this.#turns;
+    if (began !== this.#turn) {
+      this.#turn = began;
+      this.#endOfAll = clock + ALL_SHARES;
+    } else if (connection === this.#connection) {
+      this.#hasUsedVisit = clock >= this.#end && clock >= this.#since + SHORT_VISIT;
+      return clock >= this.#end;
+    }
+    this.#connection = connection;
+    this.#since = clock;
+    this.#hasUsedVisit = false;
+    if (this.#visit === null) {
+      this.#end = Math.min(clock + SHARE, this.#endOfAll);
+      return clock >= this.#endOfAll;
+    }
+    // A connection that has waited gets its whole visit, and at least one message.
+    this.#end = clock + this.#visit.share;
+    return false;
+  }
+
+  /**
+   * Handles a connection's waiting input in a later turn. Call it right after `isSpent`, if that is the reason. Input
+   * of unknown size counts as much. The callbacks of `work` run after the clock is read, so `callbackTime` estimates
+   * them (ms).
+   */
+  defer(work: () => void, { bytes = MUCH_INPUT, callbackTime = 0 } = {}): void {
+    // A busy connection stays so. Otherwise the ends of many bursts would fill the quiet queue together.
+    const hasMuch = bytes >= MUCH_INPUT || this.#visit?.isBusy === true;
+    const isBusy = hasMuch && this.#hasUsedVisit;
+    const share = hasMuch && !isBusy ? SHORT_VISIT : SHARE;
+    (isBusy ? this.#busy : this.#quiet).push({ work, share, callbackTime, isBusy });
+    this.#hasUsedVisit = false;
+    this.#schedule();
+  }
+
+  /** Does `work` now if the turn has time left and no earlier call waits, otherwise later. Calls keep their order. */
+  run<T>(work: () => T | Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const settle = (): void => {
+        try {
+          resolve(work());
+        } catch (error) {
+          reject(error);
+        }
+      };
+      this.#turns.tick();
+      if (this.#calls.length === 0 && !this.isSpent(work)) return settle();
+      this.#calls.push({ work: settle, share: SHARE, callbackTime: 0, isBusy: false });
+      this.#schedule();
+    });
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    setImmediate(() => this.#serve());
+  }
+
+  /** Divides the time among the queues that have work. Each may use the time that the earlier ones have left. */
+  #serve(): void {
+    const turns = this.#turns;
+    turns.tick();
+    const queues = [this.#quiet, this.#calls, this.#busy].filter(({ length }) => length > 0);
+    const counts = queues.map(({ length }) => length);
+    let end = turns.clock + ALL_SHARES;
+    this.#isScheduled = false;
+    this.#turn = -1;
+    for (const [index, queue] of queues.entries()) {
+      const forLaterQueues = ((end - turns.clock) * (queues.length - index - 1)) / (queues.length - index);
+      let left = counts[index];
+      do {
+        const visit = queue.shift()!;
+        this.#visit = visit;
+        visit.work();
+        end -= visit.callbackTime;
+        turns.tick();
+      } while (--left > 0 && turns.clock < end - Math.max(0, forLaterQueues));
+      if (queue.length > 0) this.#schedule();
+    }
+    this.#visit = null;
+    this.#turn = -1;
+  }
+}

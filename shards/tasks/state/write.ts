@@ -1,0 +1,95 @@
+/**
+ * One write to a shared state, as a row of the table. The latest write of a key is its entry. An older one stays as a
+ * receipt until its writer has said that it will not repeat it. So one message both changes a value and proves the change.
+ */
+import type { StoredEntry } from '../../../lib/wire/state.js';
+import type { Body } from '../../../lib/wire/task.js';
+import { toBase64 } from '../../../lib/wire/text.js';
+import type { Home } from '../../stored/mailboxes/home.js';
+import { Row } from '../kept/kept-table.js';
+import { bodyOf } from '../life/messages.js';
+import type { MapName, Slot } from './state-map.js';
+
+/** How long (ms) a receipt lasts if its writer never forgets it. That is longer than an SDK repeats a call. */
+const RECEIPT_AGE = 10 * 60_000;
+/** The same for a durable handler, whose replay may come much later. */
+const DURABLE_RECEIPT_AGE = 30 * 86_400_000;
+/** Milliseconds between two looks at the task of a receipt. */
+const ASK_PAUSE = 60_000;
+
+/** The mark of a write. */
+export interface WriteState extends MapName {
+  readonly key: string;
+  readonly token: string;
+  /** The write counts towards this agent's limit `stored`. */
+  readonly owner: string;
+  /** The time of the write in microseconds. It increases strictly within a mailbox. */
+  readonly version: number;
+  readonly expiresAt?: number | undefined;
+  readonly isDeleted?: true | undefined;
+  readonly isDurable?: true | undefined;
+  /** The address of the task whose replay may repeat it. */
+  readonly task?: string | undefined;
+}
+
+export class Write extends Row<WriteState> {
+  readonly slot: Slot<Write>;
+  readonly state: WriteState;
+  /** These two are set while it is being stored. */
+  draft: Body | null = null;
+  written: Promise<void> | null = null;
+  /** The agent that may forget it. Unknown after a restart. */
+  from = '';
+  isForgotten = false;
+  /** When its task was last taken to be open. 0 after a restart. */
+  taskOpenAt = 0;
+  /** Its ttl is over, and the log says so. */
+  hasExpired = false;
+  /** A watcher may still need it. */
+  isRecent = false;
+  /** Its place in the log of its map, and the bytes that it counts for. */
+  position = 0;
+  size = 0;
+
+  constructor(home: Home, key: string, slot: Slot<Write>, state: WriteState) {
+    super(home, key);
+    this.slot = slot;
+    this.state = state;
+  }
+
+  get at(): number {
+    return this.state.version / 1000;
+  }
+
+  get body(): Body {
+    return this.draft ?? bodyOf(this.stored!.entry);
+  }
+
+  /** When its message may leave. That changes when another write of its key comes or goes. */
+  get leavesAt(): number {
+    const { slot, state } = this;
+    const isCurrent = slot.current === this;
+    if (isCurrent && !state.isDeleted && !this.hasExpired) return state.expiresAt ?? Number.POSITIVE_INFINITY;
+    // Without the last write, a restart would take a receipt for the entry.
+    if (this.isRecent || (isCurrent && slot.count > 1)) return Number.POSITIVE_INFINITY;
+    return this.isForgotten ? 0 : this.at + (state.isDurable ? DURABLE_RECEIPT_AGE : RECEIPT_AGE);
+  }
+
+  /** When to ask whether its task is done. A restart loses `isForgotten`, and a full state must not wait 30 days for its room. */
+  get asksAt(): number {
+    const isReceipt = this.slot.current !== this || !this.hasValue(0);
+    const isUnsure = isReceipt && !this.isForgotten && this.state.task !== undefined;
+    return isUnsure ? this.taskOpenAt + ASK_PAUSE : Number.POSITIVE_INFINITY;
+  }
+
+  hasValue(now: number): boolean {
+    return !this.state.isDeleted && !this.hasExpired && !(this.state.expiresAt! <= now);
+  }
+
+  shown(withValue: boolean): StoredEntry {
+    const { key, version, expiresAt } = this.state;
+    if (!withValue) return { key, version };
+    const { encoding, data } = this.body;
+    return { key, version, encoding, base64: toBase64(data), expiresAt };
+  }
+}

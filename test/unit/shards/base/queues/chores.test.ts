@@ -1,0 +1,98 @@
+import assert from 'node:assert/strict';
+import { mock } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { atOnce, Chores, LONG_STEP, type Steps } from '../../../../../shards/base/queues/chores.js';
+
+describe('Chores', () => {
+  let done: string[];
+  let chores: Chores;
+  beforeEach(() => {
+    done = [];
+    chores = new Chores();
+  });
+  afterEach(() => chores.stop());
+
+  function* count(name: string, steps: number, size?: typeof LONG_STEP): Steps<number> {
+    for (let i = 0; i < steps; i++) {
+      done.push(name);
+      yield size;
+    }
+    return steps;
+  }
+
+  it('finishes small work in the call that starts it', () => {
+    chores.start('small', count('small', 10));
+    assert.equal(done.length, 10);
+    assert.ok(chores.isIdle);
+  });
+
+  it('counts the first steps of inner chores against the chore that starts them', () => {
+    function* outer(steps: number, size?: typeof LONG_STEP): Steps {
+      for (;;) {
+        chores.start('inner', count('inner', steps, size));
+        yield;
+      }
+    }
+    chores.start('outer', outer(40));
+    assert.equal(done.splice(0).length, 80);
+    chores.start('outer', outer(2, LONG_STEP));
+    assert.equal(done.length, 1);
+  });
+
+  it('lets the event loop and other chores go on beside endless work', async () => {
+    chores.start('endless', count('endless', Number.POSITIVE_INFINITY));
+    assert.equal(await chores.run('other', count('other', 10_000)), 10_000);
+  });
+
+  it('runs one long step per turn, and rotates among the chores', async () => {
+    for (const name of 'ab') chores.start(name, count(name, 5, LONG_STEP));
+    for (const expected of ['ab', 'aba', 'abab']) {
+      assert.equal(done.join(''), expected);
+      await nextTurn();
+    }
+  });
+
+  it('lets paced work rest only while messages pass', async () => {
+    let messages = 0;
+    chores = new Chores(undefined, () => messages);
+    mock.timers.enable({ apis: ['setTimeout'] });
+    try {
+      chores.paced('walk', count('w', 9, LONG_STEP));
+      await nextTurn();
+      messages++;
+      for (let turn = 0; turn < 5; turn++) await nextTurn();
+      assert.equal(done.length, 3);
+      mock.timers.tick(1);
+      await nextTurn();
+      assert.equal(done.length, 5);
+    } finally {
+      mock.timers.reset();
+    }
+  });
+
+  it('rejects with the error of a step', async () => {
+    function* failing(): Steps {
+      yield LONG_STEP;
+      throw new Error('broken');
+    }
+    await assert.rejects(chores.run('failing', failing()), /broken/);
+  });
+
+  it('restarts a background chore only after it has ended', async () => {
+    for (const round of 'ab') chores.background('sweep', count(round, 2, LONG_STEP));
+    while (!chores.isIdle) await nextTurn();
+    chores.background('sweep', count('c', 1));
+    assert.equal(done.join(''), 'aac');
+  });
+
+  it('runs no step after stop()', async () => {
+    chores.start('a', count('a', 5, LONG_STEP));
+    chores.stop();
+    await nextTurn();
+    assert.deepEqual(done, ['a']);
+  });
+
+  it('runs all steps at once for a worker that starts', () => {
+    assert.equal(atOnce(count('a', 100, LONG_STEP)), 100);
+  });
+});
