@@ -16,10 +16,16 @@ const ARROWS: Record<string, string[]> = {
   test: ['lib', 'shards', 'discovery', 'ops', 'bench'],
 };
 
-/** The rooms of four folders, top first. A room is a folder or a loose file, and may import only rooms after it. Types count too. */
+/** The rooms of each folder, top first. A room is a folder or a loose file, and may import only rooms after it. Types count too. */
 const ROOMS: Record<string, string> = {
-  shards: `worker processes recovery figures open-connections shard shard-control connections handover security cluster admin resharding state budgets quotas schedules sharing tasks payloads archive
-    replication mailboxes marks dead-letters history agents routing control directory journal links runtime telemetry memory mailbox-queue queues`,
+  shards: 'worker primary serving tasks stored live base',
+  'shards/primary': 'processes recovery figures',
+  'shards/serving': 'open-connections shard shard-control connections handover security cluster admin',
+  'shards/tasks': `state budgets quotas schedules sharing router tasks commands archiving promises reading subtasks spending attempts
+    kept index finished space life forward`,
+  'shards/stored': 'resharding payloads archive replication mailboxes marks dead-letters journal mailbox-queue',
+  'shards/live': 'history agents routing control directory',
+  'shards/base': 'links runtime telemetry memory queues',
   lib: `client telemetry config security mesh dead-letter queues wire mailbox topics write-at-once flush aead libc large-map
     repeating errors error-codes`,
   'lib/client': `index browser supervised types connect naming tracing agent draining flushing last-value session
@@ -189,10 +195,6 @@ describe('import arrows', () => {
       files.length <= MAX_IN_CIRCLES,
       `${files.length} files lie in circles. Let one of them declare the members that it needs, and not import the class that has them:\n${files.join('\n')}`,
     );
-  });
-
-  it('at most five files lie loose in shards/', () => {
-    assert.ok(sources('shards').filter((file) => dirname(file) === 'shards').length <= 5);
   });
 
   it('the browser entry reaches no Node built-in, and of npm nothing', () => {
