@@ -7,10 +7,10 @@
 import type { ArchiveLoss, ClusterNode, NodeLoss, NodeStatus } from '../../../lib/mesh.js';
 import type { BreakerChange, WhenSlow } from '../../../lib/wire/control.js';
 import type { Recall } from '../../../lib/wire/delivery.js';
-import type { DamageEntry } from '../../stored/journal/damage-log.js';
-import type { DiskState } from '../../stored/journal/disk-state.js';
 import type { AgentRecord } from '../directory.js';
 import type { ConsumeSpec } from './consume-spec.js';
+import type { DamageEntry } from './damage.js';
+import type { DiskState } from './disk-state.js';
 import type { Leaving } from './leaving.js';
 import type { MailboxNotice } from './mailbox-notice.js';
 import type { Placement, Reach } from './placement.js';

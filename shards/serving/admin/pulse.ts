@@ -2,9 +2,9 @@
 
 import type { ArchiveLoss } from '../../../lib/mesh.js';
 import { RunningTime } from '../../base/runtime/running-time.js';
+import { type DiskFault, hungAfter } from '../../live/control/disk-state.js';
 import { encodeControlMessage } from '../../live/control/messages.js';
 import type { Exchange } from '../../live/routing/exchange.js';
-import { type DiskFault, hungAfter } from '../../stored/journal/disk-state.js';
 import type { MailboxWriter } from '../../stored/mailboxes/mailbox-writer.js';
 
 /** The time between two reports without news (ms). */

@@ -7,7 +7,7 @@
 import type { NodeStatus } from '../../../lib/mesh.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
 import { RunningTime } from '../../base/runtime/running-time.js';
-import { type DiskFault, type DiskState, hungAfter } from '../../stored/journal/disk-state.js';
+import { type DiskFault, type DiskState, hungAfter } from '../../live/control/disk-state.js';
 
 /** An idle node writes nothing else, so it tries its disk after each such pause (ms). */
 const PROBE_PAUSE = 1000;

@@ -8,24 +8,13 @@ import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { flushSync } from '../../../lib/flush.js';
-import { DAMAGE_REPORTED_FOR, type MailboxSample, type NodeDamage } from '../../../lib/mesh.js';
+import { DAMAGE_REPORTED_FOR, type NodeDamage } from '../../../lib/mesh.js';
 import { sampleOf, showSample } from '../../../lib/telemetry/damage-reports.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
+import type { DamageEntry, Finding, Loss, OfFile } from '../../live/control/damage.js';
 import { lineOf, valueIn } from './checked-lines.js';
-import type { LostBytes } from './flushed-sizes.js';
 
 const FILE = 'damage';
-
-/** `file` is relative to the data directory. Without `slot`, the damage may concern any shard. */
-type OfFile = LostBytes & { readonly file: string; readonly slot?: number | undefined };
-/** The directory is `behind` this many ms of writes that other nodes have seen. */
-type OfDirectory = { readonly kind: 'older'; readonly behind: number; readonly slot?: undefined };
-/** These mailboxes go on with what is left, because no node has them whole. */
-type Loss = MailboxSample & { readonly kind: 'loss'; readonly slot: number };
-
-export type Finding = OfFile | OfDirectory;
-/** `at` is Unix ms, and rises from entry to entry. */
-export type DamageEntry = (Finding | Loss) & { readonly at: number };
 
 export class DamageLog {
   /** When the latest damage was found. 0 if there was none. */

@@ -5,21 +5,17 @@
  *
  * An entry has 16 bytes: 0 the segment's number (u32) · 4 its size (u32) · 8 the CRC-32 of both (u32) · 12 zero.
  */
+
 import { closeSync, constants, existsSync, openSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import type { LostBytes } from '../../live/control/damage.js';
 import type { SegmentRead } from './records.js';
 
 export const FLUSHED_FILE = 'flushed';
 const ENTRY_BYTES = 16;
 /** Segments share an entry if their numbers are this far apart. The older one then has none. */
 const ENTRIES = 65_536;
-
-/** Bytes that a segment once had on the disk, and has no longer. */
-export interface LostBytes {
-  readonly kind: 'unreadable' | 'missing';
-  readonly bytes: number;
-}
 
 export class FlushedSizes {
   readonly #path: string;

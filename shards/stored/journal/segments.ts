@@ -16,8 +16,9 @@ import {
   writeSync,
 } from 'node:fs';
 import { flush, flushSync } from '../../../lib/flush.js';
+import type { LostBytes } from '../../live/control/damage.js';
 import { segmentPath, segmentsIn } from './directory.js';
-import { FlushedSizes, type LostBytes } from './flushed-sizes.js';
+import { FlushedSizes } from './flushed-sizes.js';
 import { Flusher, type FlushGate, type Sync } from './flusher.js';
 import type { Inventory } from './inventory.js';
 import { PADDING, SMALL_FLUSH } from './padding.js';

@@ -1,11 +1,11 @@
 /** Reports the damage of a shard's journal, and the mailboxes that go on without a whole copy. */
 import { relative } from 'node:path';
 import { C } from '../../base/telemetry/counters.js';
+import type { LostBytes } from '../../live/control/damage.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Peer } from '../../live/routing/peer.js';
 import type { DamageLog } from '../journal/damage-log.js';
-import type { LostBytes } from '../journal/flushed-sizes.js';
 
 export class ShardDamage {
   /** On the first shard: some of the node's mailboxes that went on without a whole copy. */

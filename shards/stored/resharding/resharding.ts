@@ -17,9 +17,9 @@ import { Worker } from 'node:worker_threads';
 import { FlowbusError } from '../../../lib/errors.js';
 import { flushSync } from '../../../lib/flush.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
+import type { LostBytes } from '../../live/control/damage.js';
 import { DamageLog } from '../journal/damage-log.js';
 import { journalDir, slotsIn } from '../journal/directory.js';
-import type { LostBytes } from '../journal/flushed-sizes.js';
 import { removeInventory } from '../journal/inventory.js';
 import type { Rewrite } from './rewrite.js';
 

@@ -10,10 +10,11 @@ import { flushSync } from '../../../lib/flush.js';
 import { crc32OfBytes } from '../../../lib/wire/checksum.js';
 import { readU32, writeU32 } from '../../../lib/wire/frame.js';
 import { nameOfCopy } from '../../live/control/consume-spec.js';
+import type { LostBytes } from '../../live/control/damage.js';
 import { MAX_MAILBOX_NUMBER } from '../../live/control/mailbox-notice.js';
 import { type OlderLetter, readOlderLetters, recordsOf } from '../dead-letters/older-letters.js';
 import { journalDir, lettersDir, segmentPath, segmentsIn, slotsIn } from '../journal/directory.js';
-import { FlushedSizes, type LostBytes } from '../journal/flushed-sizes.js';
+import { FlushedSizes } from '../journal/flushed-sizes.js';
 import {
   BLOCK_HEADER,
   MAILBOX_RECORD,

@@ -1,5 +1,4 @@
 /** The query by which a home compares its messages with those of a standby. See replication/standby/. */
-import type { OffsetRange } from '../../../stored/mailbox-queue/offset-index.js';
 import { homeRecord } from '../record-shapes.js';
 import { type Check, count, list, object, oneOf, orNothing, text } from '../shape.js';
 
@@ -8,7 +7,8 @@ export const END = Number.MAX_SAFE_INTEGER;
 /** More ranges could exceed the size of a query. */
 export const MAX_RANGES = 2000;
 
-const range: Check<OffsetRange> = (value) => Array.isArray(value) && value.length === 2 && value.every(count);
+const range: Check<[from: number, to: number]> = (value) =>
+  Array.isArray(value) && value.length === 2 && value.every(count);
 const window = object({ from: count, to: count, ranges: list(range) });
 
 /** The standby removes its other messages in the window `keeps`. `bytes` is the size of the whole mailbox. */

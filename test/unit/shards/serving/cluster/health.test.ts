@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { NodeStatus } from '../../../../../lib/mesh.js';
+import type { DiskState } from '../../../../../shards/live/control/disk-state.js';
 import { Health } from '../../../../../shards/serving/cluster/health.js';
-import type { DiskState } from '../../../../../shards/stored/journal/disk-state.js';
 
 const STEP = 250;
 const WELL = { room: 2 ** 30 };
