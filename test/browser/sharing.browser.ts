@@ -84,14 +84,14 @@ describe('a shared task in a browser', function () {
     const { y, height } = (await tab.button('Send').boundingBox())!;
     assert.ok(y + height < PHONE.viewport.height);
     await tab.picture('link-fields');
-    await tab.page.getByLabel('Another answer').fill('only 40');
+    await tab.page.getByLabel('Another answer').fill('{"only": 40}');
     await tab.button('Send').click();
-    await tab.sees('only 40', tab.page.getByRole('region', { name: 'Result' }));
+    await tab.sees(/^only$/, tab.page.getByRole('region', { name: 'Result' }));
     await tab.page.emulateMedia({ colorScheme: 'dark' });
     await tab.picture('link-result');
   });
 
-  it('answers once at a double click, refuses a second tab, and shows no old answer at the next question', async () => {
+  it('answers once at a double click, refuses a second tab, and keeps its answer when the task asks again', async () => {
     const agent = await join(project.url!);
     await agent.work('twice', async (task) => [
       await task.ask('Send the mail?'),
@@ -101,10 +101,19 @@ describe('a shared task in a browser', function () {
     const tab = await open(await task.share({ answer: true }));
     const stale = await tab.duplicate();
     await stale.sees('Send the mail?');
-    await stale.hold(/\/events/);
-    await tab.clickTwice(tab.button('Yes'), 150, () => tab.sees('Delete it all?'));
+    // This tab hears its broker, but no news.
+    await stale.page.route(/\/events/, (route) =>
+      route.fulfill({ contentType: 'text/event-stream', body: 'retry: 500\nevent: link\ndata: {}\n\n' }),
+    );
+    await tab.clickTwice(tab.button('Yes'), 150, () => tab.sees('You answered: yes'));
     assert.deepEqual(await tab.changes(), ['answer']);
-    assert.equal(await tab.page.getByText('You answered').count(), 0);
+    await (await tab.duplicate()).sees('Delete it all?');
+    await tab.page.waitForEvent('requestfinished');
+    await tab.page.waitForEvent('requestfinished');
+    assert.match(
+      await tab.page.locator('main').innerText(),
+      /^Shared task\s+Waiting\s+Send the mail\?\s+You answered: yes$/,
+    );
     await stale.button('No').click();
     await stale.sees('Your answer was refused.');
     await tab.picture('link-next-question');

@@ -3,9 +3,12 @@ import { useEffect, useState } from 'preact/hooks';
 import { memberText } from '../../../lib/wire/json-text.js';
 import type { StepKind, TaskState } from '../../../lib/wire/task.js';
 import { MISSING_TEXT } from '../../../lib/wire/text-cursor.js';
+import { type Lapse, NO_ANSWER, useLapse } from '../page/old-data.js';
 
 /** Milliseconds between two looks at a task that has failed or was cancelled, because it may run again. */
 const LOOK_AGAIN = 3000;
+/** Milliseconds. A broker that serves the link is heard at least at each of those looks. */
+const LONGEST_SILENCE = LOOK_AGAIN + 3000;
 const NOT_FOUND = 404;
 
 export interface LinkStep {
@@ -64,16 +67,31 @@ function changeBy(step: LinkStep, { text }: Followed): Partial<Followed> {
 
 export function useLink(): Followed {
   const [followed, setFollowed] = useState<Followed>({ state: 'connecting', text: '' });
+  const [lapse, setLapse] = useState<Lapse>();
+  useLapse(lapse);
   useEffect(() => {
     let after = '0';
+    let watchdog = 0;
+    const expectNews = (since?: number): void => {
+      clearTimeout(watchdog);
+      const silence = { reason: NO_ANSWER, since, isTotal: true };
+      watchdog = window.setTimeout(() => setLapse(silence), LONGEST_SILENCE);
+    };
+    const heard = (isLast = false): void => {
+      setLapse(undefined);
+      if (isLast) clearTimeout(watchdog);
+      else expectNews(Date.now());
+    };
     const follow = (): void => {
       const events = new EventSource(`${location.pathname}/events?poll=true&after=${after}`);
-      events.addEventListener('link', ({ data }) =>
-        setFollowed((last) => ({ ...last, ...JSON.parse(data) })),
-      );
+      events.addEventListener('link', ({ data }) => {
+        heard();
+        setFollowed((last) => ({ ...last, ...JSON.parse(data) }));
+      });
       events.addEventListener('step', ({ data, lastEventId }) => {
         const step: LinkStep = { ...JSON.parse(data), source: memberText(data, 'data') ?? '""' };
         after = lastEventId;
+        heard(step.kind === 'done');
         if (step.kind === 'done') events.close();
         setFollowed((last) => ({ ...last, ...changeBy(step, last) }));
       });
@@ -81,11 +99,13 @@ export function useLink(): Followed {
       events.onerror = async () => {
         if (events.readyState !== EventSource.CLOSED) return;
         const response = await fetch(events.url, { method: 'HEAD' }).catch(() => null);
-        if (response?.status === NOT_FOUND) return setFollowed({ state: 'invalid', text: '' });
-        if (!response?.ok) setFollowed((last) => ({ ...last, state: 'connecting' }));
-        setTimeout(follow, LOOK_AGAIN);
+        const isInvalid = response?.status === NOT_FOUND;
+        if (response?.ok || isInvalid) heard(isInvalid);
+        if (isInvalid) setFollowed({ state: 'invalid', text: '' });
+        else setTimeout(follow, LOOK_AGAIN);
       };
     };
+    expectNews();
     follow();
   }, []);
   return followed;

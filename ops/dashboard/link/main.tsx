@@ -2,7 +2,8 @@
 import { render } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { dropStrayClicks, GuardedButton } from '../page/clicks.js';
-import { Fields } from '../page/fields.js';
+import { Fields, JSON_OR_TEXT } from '../page/fields.js';
+import { OldDataNotice, Page, useIsOld } from '../page/old-data.js';
 import { excuseOf, type Followed, type LinkStep, textOf, useLink } from './follow.js';
 
 const TITLES: Readonly<Record<Followed['state'], string>> = {
@@ -18,14 +19,15 @@ const TITLES: Readonly<Record<Followed['state'], string>> = {
 
 interface Outcome {
   readonly text: string;
-  /** The number of the question, if it has taken the answer. */
-  readonly answered?: number;
+  /** The question, if it has taken the answer. */
+  readonly answered?: LinkStep;
 }
 
-async function answer(question: number, body: string): Promise<Outcome> {
+async function answer(question: LinkStep, body: string): Promise<Outcome> {
   try {
-    const response = await fetch(`${location.pathname}/answer?question=${question}`, {
+    const response = await fetch(`${location.pathname}/answer?question=${question.n}`, {
       method: 'POST',
+      headers: { 'Content-Type': JSON_OR_TEXT },
       body,
     });
     if (response.ok) return { text: `You answered: ${body}`, answered: question };
@@ -67,11 +69,13 @@ function SharedTask() {
   /** The question that was open when the page came, or null. */
   const first = useRef(question);
   if (first.current === undefined) first.current = question;
-  const open = asked?.n === question && outcome.answered !== question ? asked : undefined;
-  const isPast = outcome.answered !== undefined && outcome.answered !== asked?.n;
+  // A link answers once. To the person who has used it, a further question would look like a failure.
+  const isUsed = outcome.answered !== undefined;
+  const open = asked?.n === question && !isUsed ? asked : undefined;
+  const title = useIsOld() ? 'No connection' : isUsed && state === 'asking' ? 'Waiting' : TITLES[state];
   useEffect(() => {
-    document.title = TITLES[state];
-  }, [state]);
+    document.title = title;
+  }, [title]);
   // The question stands above the text, which the reader may have followed far down.
   useEffect(() => {
     if (open) scrollTo(0, 0);
@@ -79,7 +83,7 @@ function SharedTask() {
   return (
     <main>
       <small>Shared task</small>
-      <h1 aria-live="polite">{TITLES[state]}</h1>
+      <h1 aria-live="polite">{title}</h1>
       {state === 'invalid' && <p>It may have expired or been withdrawn. Ask its sender for a new one.</p>}
       {progress && <p class="note">{textOf(progress)}</p>}
       {open && (
@@ -88,14 +92,19 @@ function SharedTask() {
           {canAnswer ? (
             <Reply
               isNew={open.n !== first.current}
-              onAnswer={(body) => answer(open.n, body).then(setOutcome)}
+              onAnswer={(body) => answer(open, body).then(setOutcome)}
             />
           ) : (
             <small>This link cannot answer this question.</small>
           )}
         </section>
       )}
-      <p role="status">{isPast ? '' : outcome.text}</p>
+      {outcome.answered && (
+        <section aria-label="Answered question">
+          <Content step={outcome.answered} />
+        </section>
+      )}
+      <p role="status">{outcome.text}</p>
       {result && textOf(result) !== text && textOf(result) !== '' && (
         <section aria-label="Result">
           {typeof result.data === 'string' ? <p>{textOf(result)}</p> : <Content step={result} />}
@@ -107,4 +116,10 @@ function SharedTask() {
 }
 
 dropStrayClicks();
-render(<SharedTask />, document.body.appendChild(document.createElement('div')));
+render(
+  <Page>
+    <OldDataNotice />
+    <SharedTask />
+  </Page>,
+  document.body.appendChild(document.createElement('div')),
+);

@@ -1,10 +1,14 @@
 /** Requests to the broker that served the page. */
 import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
+import { type Lapse, NO_ANSWER } from './old-data.js';
 
 const TOKEN_KEY = 'flowbus-token';
 /** Milliseconds. The broker gives up on silent nodes much earlier. */
 const TIMEOUT = 15_000;
 const UNAUTHORIZED = 401;
+const TIMED_OUT = 408;
+/** These statuses say that the broker cannot answer now. All others are its answer. */
+const PASSING: readonly number[] = [429, 500, 502, 503, 504];
 /** A proxy may serve the page under a path, with or without a final slash. */
 const API = `${location.origin}${location.pathname.replace(/\/?$/, '/')}v1/`;
 
@@ -24,6 +28,21 @@ export class ApiError extends Error {
 
 export const isUnauthorized = (error: unknown): boolean =>
   error instanceof ApiError && error.status === UNAUTHORIZED;
+
+/** Undefined if `error` is the broker's answer, such as that a task does not exist. */
+export function lapseOf(error: Error, since: number | undefined): Lapse | undefined {
+  if (!(error instanceof ApiError)) return { reason: error.message, since, isTotal: false };
+  // An error without a code comes from the network, or from a proxy.
+  if (error.code === undefined) return { reason: error.message, since, isTotal: error.status !== TIMED_OUT };
+  return PASSING.includes(error.status) ? { reason: error.message, since, isTotal: false } : undefined;
+}
+
+/** Throws the failure of a connection as an ApiError. */
+export function throwUnanswered({ name }: Error): never {
+  throw name === 'TimeoutError'
+    ? new ApiError(TIMED_OUT, `The broker has not answered within ${TIMEOUT / 1000} s.`)
+    : new ApiError(0, NO_ANSWER);
+}
 
 /** Session storage belongs to one tab, and survives a reload. */
 export const token = {
@@ -56,9 +75,7 @@ function fetchWithToken(url: string, init: RequestInit): Promise<Response> {
 
 /** Resolves with a successful response. */
 export async function open(path: string, parameters: Parameters, init: RequestInit): Promise<Response> {
-  const response = await fetchWithToken(`${API}${path}${queryOf(parameters)}`, init).catch(() => {
-    throw new ApiError(0, 'The broker does not answer.');
-  });
+  const response = await fetchWithToken(`${API}${path}${queryOf(parameters)}`, init).catch(throwUnanswered);
   // The header counts whole seconds, so it is half a second behind on average.
   clockOffset = Date.parse(response.headers.get('Date') ?? '') + 500 - Date.now() || 0;
   if (response.ok) return response;
@@ -66,18 +83,18 @@ export async function open(path: string, parameters: Parameters, init: RequestIn
   const { code, message } = await response.json().catch(() => ({}));
   throw new ApiError(
     asksForToken(response) ? UNAUTHORIZED : response.status,
-    code ? `${message} (${code})` : `The answer has status ${response.status}.`,
+    code ? `${message} (${code})` : `${NO_ANSWER} A proxy gives status ${response.status}.`,
     code,
   );
 }
 
-function openBriefly(path: string, parameters: Parameters, init: RequestInit): Promise<Response> {
+async function readText(path: string, parameters: Parameters, init: RequestInit): Promise<string> {
   const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT), ...(init.signal ? [init.signal] : [])]);
-  return open(path, parameters, { ...init, signal });
+  return (await open(path, parameters, { ...init, signal })).text().catch(throwUnanswered);
 }
 
 export async function ask<T>(path: string, parameters: Parameters = {}, init: RequestInit = {}): Promise<T> {
-  return (await openBriefly(path, parameters, init)).json();
+  return JSON.parse(await readText(path, parameters, init));
 }
 
 /** Loads a large payload. The caller must have checked its size. */
@@ -98,7 +115,7 @@ export async function askExactly<T>(
   parameters: Parameters,
   init: RequestInit,
 ): Promise<T & { source: string }> {
-  const source = await (await openBriefly(path, parameters, init)).text();
+  const source = await readText(path, parameters, init);
   return { ...JSON.parse(source, asWritten), source };
 }
 

@@ -1,6 +1,7 @@
 /** Makes sure that a click acts once, and on what the person saw. The dashboard and the page of a link share it. */
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useIsOld } from './old-data.js';
 
 /** Milliseconds. It is longer than a slow double click, and than a hand needs to stop. */
 const REST = 1000;
@@ -27,9 +28,9 @@ export function dropStrayClicks(): void {
     event.stopPropagation();
   };
   addEventListener('click', check, { capture: true });
-  // A held Enter would click again and again.
+  // A held Enter would click a button, or send a form, again and again.
   addEventListener('keydown', (event) => {
-    if (event.repeat && event.key === 'Enter' && event.target instanceof HTMLButtonElement)
+    if (event.repeat && event.key === 'Enter' && !(event.target instanceof HTMLTextAreaElement))
       event.preventDefault();
   });
 }
@@ -45,10 +46,14 @@ export interface GuardedProps {
   readonly mayReplace?: boolean;
 }
 
-/** Ignores clicks while the promise of `onClick` is pending, and for a moment after that or after a new label. */
+/**
+ * Ignores clicks beside old data, and while the promise of `onClick` is pending. It also rests for a moment after either,
+ * and after a new label.
+ */
 export function GuardedButton({ onClick, mayReplace, describedBy, type = 'button', ...rest }: GuardedProps) {
   const button = useRef<HTMLButtonElement>(null);
   const state = useRef({ label: '', top: -Infinity, readyAt: 0, placedAt: -REST }).current;
+  const isOld = useIsOld();
   const [, redraw] = useState({});
   const restUntil = (time: number): void => {
     state.readyAt = time;
@@ -57,16 +62,16 @@ export function GuardedButton({ onClick, mayReplace, describedBy, type = 'button
   useLayoutEffect(() => {
     const element = button.current!;
     const now = performance.now();
-    if (state.label && state.label !== element.textContent)
-      state.readyAt = Math.max(state.readyAt, now + REST);
-    state.label = element.textContent;
+    const label = `${isOld} ${element.textContent}`;
+    if (state.label && state.label !== label) state.readyAt = Math.max(state.readyAt, now + REST);
+    state.label = label;
     if (mayReplace) {
       if (Math.abs(element.offsetTop - state.top) > SLIP) state.placedAt = now;
       state.top = element.offsetTop;
     }
     const wait = Math.max(state.readyAt, state.placedAt + REST) - now;
     // `disabled` would drop the keyboard's focus.
-    element.ariaDisabled = `${wait > 0}`;
+    element.ariaDisabled = `${isOld || wait > 0}`;
     const timer = wait > 0 && wait < Infinity ? setTimeout(() => redraw({}), wait) : undefined;
     return () => clearTimeout(timer);
   });
@@ -89,7 +94,7 @@ export function GuardedButton({ onClick, mayReplace, describedBy, type = 'button
     event.preventDefault();
     // The event has the time of the click itself, even if a busy page handles it later.
     const { timeStamp, detail } = event;
-    if (timeStamp < state.readyAt || (detail > 0 && timeStamp < state.placedAt + REST)) return;
+    if (isOld || timeStamp < state.readyAt || (detail > 0 && timeStamp < state.placedAt + REST)) return;
     const { form } = button.current!;
     if (type === 'submit' && !form!.reportValidity()) return;
     const action = onClick(form);

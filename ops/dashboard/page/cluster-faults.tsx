@@ -21,12 +21,12 @@ const FAULTS: ReadonlySet<ClusterProblem['event']> = new Set([
 
 /** Whether all mailboxes are on nodes that answer. The summary of work misses a node only while it has mailboxes. */
 export function useAllMailboxesServed(isNodeDown: boolean): boolean {
-  const { data, error } = usePoll(
+  const { data } = usePoll(
     async (signal) => isNodeDown && (await ask<WorkPage>('work', {}, { signal })).missing.length === 0,
     INTERVAL,
     [isNodeDown],
   );
-  return data === true && error === undefined;
+  return data === true;
 }
 
 export function ClusterFaults() {

@@ -5,6 +5,9 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo } from 'preact/hooks';
 
+/** With this content type, the broker takes an object or an array as JSON, and all else as text. So does the command line. */
+export const JSON_OR_TEXT = 'application/x-www-form-urlencoded';
+
 /** Laying out more tokens and marks would freeze the page. */
 const MAX_PARTS = 5000;
 /** Deeper fields would leave no width for their values. */

@@ -1,11 +1,12 @@
 /** The frame of the page: the token, the navigation, and the results of changes. */
 
 import { type FunctionComponent, render } from 'preact';
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
 import { isUnauthorized, token, whoami } from './api.js';
 import { dropStrayClicks } from './clicks.js';
-import { linkTo, useNavigation, usePoll } from './hooks.js';
+import { linkTo, type Polled, useNavigation, usePoll } from './hooks.js';
+import { type Lapse, NO_ANSWER, OldDataNotice, Page, useLapse } from './old-data.js';
 import { PageStateContext } from './page-state.js';
 import { Badge, ChangeButton, Problem } from './parts.js';
 import { SendDialog } from './send.js';
@@ -53,8 +54,9 @@ const GROUPS: Readonly<Record<string, readonly View[]>> = {
 };
 const VIEWS = Object.values(GROUPS).flat();
 
-/** Milliseconds. Rights change, and tokens end. */
-const WHOAMI_INTERVAL = 5000;
+/** Milliseconds. Rights change, tokens end, and the broker may fall silent. */
+const WHOAMI_INTERVAL = 2000;
+const WHOAMI_PATIENCE = 4000;
 const OUTCOME_TIME = 10_000;
 
 interface Outcome {
@@ -159,14 +161,32 @@ function Dashboard({ me, onSignOut }: { me: Whoami; onSignOut: () => void }) {
   );
 }
 
+/** This request waits for no disk and no other node. So if it is late, the broker is paused or cut off. */
+function useWhoami(): Polled<Whoami> {
+  const [silence, setSilence] = useState<Lapse>();
+  const since = useRef<number>(undefined);
+  useLapse(silence);
+  const load = async (signal: AbortSignal): Promise<Whoami> => {
+    const timer = setTimeout(
+      () => setSilence({ reason: NO_ANSWER, since: since.current, isTotal: true }),
+      WHOAMI_PATIENCE,
+    );
+    const me = await whoami(signal).finally(() => clearTimeout(timer));
+    since.current = Date.now();
+    setSilence(undefined);
+    return me;
+  };
+  return usePoll(load, WHOAMI_INTERVAL);
+}
+
 /** Lives as long as one token, so that nothing loaded with it outlasts it. */
 function Visit({ onToken }: { onToken: (value: string | null, refusal?: Error) => void }) {
-  const { data: me, error } = usePoll(whoami, WHOAMI_INTERVAL);
+  const { last: me, error, lapse } = useWhoami();
   useEffect(() => {
     if (isUnauthorized(error)) onToken(null, token.get() === null ? undefined : error);
   }, [error]);
   if (me !== undefined) return <Dashboard me={me} onSignOut={() => onToken(null)} />;
-  return <main>{!isUnauthorized(error) && <Problem error={error} />}</main>;
+  return <main>{!isUnauthorized(error) && !lapse && <Problem error={error} />}</main>;
 }
 
 function App() {
@@ -176,7 +196,13 @@ function App() {
     else token.set(value);
     setSignIn(value === null ? { refusal } : null);
   };
-  return signIn ? <SignIn refusal={signIn.refusal} onToken={onToken} /> : <Visit onToken={onToken} />;
+  if (signIn) return <SignIn refusal={signIn.refusal} onToken={onToken} />;
+  return (
+    <Page>
+      <OldDataNotice />
+      <Visit onToken={onToken} />
+    </Page>
+  );
 }
 
 dropStrayClicks();

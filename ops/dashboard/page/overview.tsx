@@ -19,8 +19,7 @@ const INTERVAL = 2000;
 
 export function Overview({ activity }: { activity?: ActivityPage }) {
   const { clustered } = usePageState();
-  const { data, error } = usePoll((signal) => ask<Stats>('stats', { window: '10s' }, { signal }), INTERVAL);
-  const stats = error ? undefined : data;
+  const { data: stats } = usePoll((signal) => ask<Stats>('stats', { window: '10s' }, { signal }), INTERVAL);
   const missing = stats?.missing ?? [];
   const isServed = useAllMailboxesServed(missing.length > 0);
   const { throughput, liveLatency, reliability, stored } = stats?.cluster ?? {};

@@ -5,6 +5,7 @@ import { useId, useLayoutEffect, useRef } from 'preact/hooks';
 import { showMissing } from '../../../lib/telemetry/format.js';
 import { GuardedButton, type GuardedProps } from './clicks.js';
 import type { Polled } from './hooks.js';
+import { OldDataNotice, Part } from './old-data.js';
 import { usePageState } from './page-state.js';
 
 interface Parent {
@@ -60,16 +61,13 @@ export function Loaded<T extends object>(props: {
   polled: Polled<T & { readonly missing?: readonly string[] }>;
   children: (data: T) => ComponentChildren;
 }) {
-  const { data, error } = props.polled;
+  const { error, lapse, last, data = last } = props.polled;
+  if (data === undefined)
+    return error && !lapse ? <Problem error={error} /> : <Note>{lapse ? 'Not loaded.' : 'Loading…'}</Note>;
   return (
     <>
-      <Problem error={error} />
-      <Missing names={data?.missing ?? []} />
-      {data ? (
-        <div class={error ? 'loaded stale' : 'loaded'}>{props.children(data)}</div>
-      ) : (
-        !error && <Note>Loading…</Note>
-      )}
+      <Missing names={lapse ? [] : (data.missing ?? [])} />
+      <Part isOld={lapse !== undefined}>{props.children(data)}</Part>
     </>
   );
 }
@@ -173,6 +171,7 @@ export function Dialog({
           Close
         </button>
       </header>
+      <OldDataNotice />
       {children}
       {usePageState().outcome}
     </dialog>

@@ -7,7 +7,7 @@ import type { TaskApi } from '../../../lib/telemetry/task-api.js';
 import { itemTexts, memberText } from '../../../lib/wire/json-text.js';
 import { hasEnded, type TaskRecord } from '../../../lib/wire/task.js';
 import { ask, askExactly, brokerTime } from './api.js';
-import { type Polled, usePoll, useRepeat } from './hooks.js';
+import { type Polled, usePoll } from './hooks.js';
 import { usePageState } from './page-state.js';
 import { type JsonBody, type JsonStep, NO_STORY, type Story, storyAfter } from './task-story.js';
 
@@ -76,23 +76,15 @@ async function catchUp(name: string, last: FollowedTask | null, signal: AbortSig
 export function useTask(name: string): Polled<FollowedTask> {
   const { changes } = usePageState();
   const last = useRef<FollowedTask | null>(null);
-  const [polled, setPolled] = useState<Polled<FollowedTask>>({});
-  useRepeat(
+  return usePoll(
     async (signal) => {
-      const next = await catchUp(name, last.current, signal).catch((error: Error) => error);
-      if (signal.aborted) return 0;
-      if (next instanceof Error) {
-        setPolled(({ data }) => ({ data, error: next }));
-        return INTERVAL;
-      }
-      last.current = next;
-      setPolled({ data: next });
-      if (isBehind(next)) return 0;
-      return hasEnded(next.task.state) ? INTERVAL : OPEN_INTERVAL;
+      const next = await catchUp(name, last.current, signal);
+      if (!signal.aborted) last.current = next;
+      return next;
     },
+    (next) => (isBehind(next) ? 0 : hasEnded(next.task.state) ? INTERVAL : OPEN_INTERVAL),
     [changes],
   );
-  return polled;
 }
 
 /** `step` is undefined if the broker has dropped it. */
@@ -114,21 +106,20 @@ export function taskApi(signal?: AbortSignal): TaskApi {
 export function useRun(address: string, limits: Readonly<Record<string, number>>): Polled<Waterfall> {
   const { changes } = usePageState();
   const [reader] = useState(() => new RunReader(address));
-  const [polled, setPolled] = useState<Polled<Waterfall>>({});
-  useRepeat(
-    async (signal) => {
-      let requests = 0;
+  const requests = useRef(0);
+  return usePoll(
+    (signal) => {
+      requests.current = 0;
       const api: TaskApi = (...request) => {
-        requests++;
+        requests.current++;
         return taskApi(signal)(...request);
       };
-      const next = await reader.read(api, (task) => limits[task], brokerTime).catch((error: Error) => error);
-      if (signal.aborted) return 0;
-      setPolled(({ data }) => (next instanceof Error ? { data, error: next } : { data: next }));
-      const isOpen = !(next instanceof Error) && next.rows.some(({ record }) => record?.endedAt === null);
-      return Math.max(isOpen ? OPEN_INTERVAL : INTERVAL, requests * PAUSE_PER_REQUEST);
+      return reader.read(api, (task) => limits[task], brokerTime);
+    },
+    ({ rows }) => {
+      const isOpen = rows.some(({ record }) => record?.endedAt === null);
+      return Math.max(isOpen ? OPEN_INTERVAL : INTERVAL, requests.current * PAUSE_PER_REQUEST);
     },
     [limits, changes],
   );
-  return polled;
 }

@@ -228,10 +228,10 @@ export function Agents() {
 
   return (
     <>
-      <Overview activity={polled.error ? undefined : polled.data} />
+      <Overview activity={polled.data} />
       <OpenEntries entries={withoutCard} />
       {troubled.length > 0 && (
-        <section class={polled.error ? 'cards stale' : 'cards'} aria-label="Agents in trouble">
+        <section class="cards" aria-label="Agents in trouble">
           {troubled.map((agent) => (
             <TroubleCard key={agent.agentId} agent={agent} agents={agents} onOpen={() => open(agent.agentId)}>
               {entriesOf(agent.agentId, entries, true)}

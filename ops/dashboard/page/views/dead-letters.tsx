@@ -184,7 +184,7 @@ export function DeadLetters() {
   );
   // The previous list stays on screen until the next has come. Its selection is not the one in the fields.
   const isCurrent = [text, topic, mailbox, kind].every(
-    (value, i) => value.trim() === polled.data?.inputs[i].trim(),
+    (value, i) => value.trim() === polled.last?.inputs[i].trim(),
   );
 
   const tools = (
@@ -200,8 +200,8 @@ export function DeadLetters() {
       <Loaded polled={polled}>
         {({ letters, selection, read, hasMore }) => (
           <>
-            {!isCurrent && !polled.error && <Note>Searching…</Note>}
-            {isCurrent && letters.length > 0 && !polled.error && (
+            {!isCurrent && !polled.lapse && <Note>Searching…</Note>}
+            {isCurrent && letters.length > 0 && (
               <div class="tools bar">
                 <span class="dim">
                   {hasMore && 'The newest '}

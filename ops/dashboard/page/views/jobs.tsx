@@ -12,7 +12,7 @@ import {
 } from '../../../../lib/telemetry/jobs.js';
 import { ActionButton } from '../actions.js';
 import { ask } from '../api.js';
-import { linkTo, useFilter } from '../hooks.js';
+import { linkTo, linkToList, useFilter } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { usePages } from '../pages.js';
 import { Badge, ChangeButton, Choice, Dialog, Facts, Loaded, Opener, Panel, type Tone } from '../parts.js';
@@ -128,7 +128,8 @@ export function Jobs({ mailbox }: { mailbox: string }) {
   const { polled, buttons } = usePages<JobPage>(pathOf(mailbox), { state });
   const tools = (
     <>
-      <a href={linkTo('mailboxes')}>All mailboxes</a>
+      <a href={linkToList('mailboxes')}>All mailboxes</a>
+      <a href={linkTo('dead-letters', { mailbox })}>Its dead letters</a>
       <ActionButton action="route-around" title="Pause" on={['mailbox', mailbox]} />
       <Choice label="State" value={state} onChange={setState} options={JOB_STATES} none="All states" />
       {buttons}

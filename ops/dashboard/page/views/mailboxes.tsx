@@ -97,7 +97,9 @@ function AllMailboxes() {
         </Panel>
       )}
       <Panel title="Mailboxes" tools={<Search label="Search by name" value={search} onChange={setSearch} />}>
-        <Loaded polled={isServed ? { ...polled, data: { ...polled.data!, missing: [] } } : polled}>
+        <Loaded
+          polled={isServed && polled.data ? { ...polled, data: { ...polled.data, missing: [] } } : polled}
+        >
           {({ mailboxes, isComplete }) => (
             <>
               <Table

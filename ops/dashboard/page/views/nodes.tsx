@@ -14,7 +14,7 @@ import {
 import { ask } from '../api.js';
 import { usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
-import { Badge, Loaded, Note, Panel, Problem, type Tone } from '../parts.js';
+import { Badge, Loaded, Note, Panel, type Tone } from '../parts.js';
 import { type Column, Table } from '../table.js';
 import { showAge } from '../text.js';
 
@@ -85,27 +85,28 @@ const NODE_COLUMNS: readonly Column<ClusterNode>[] = [
 const ZONE_COLUMN: Column<ClusterNode> = { title: 'Zone', class: 'minor', cell: ({ zone }) => zone ?? '-' };
 
 function Cluster() {
-  const { data, error } = usePoll(
-    (signal) => ask<{ nodes: ClusterNode[] }>('cluster', {}, { signal }),
-    MESH_INTERVAL,
-  );
-  if (data === undefined) return <Problem error={error} />;
-  const healed = damageReports(data.nodes, Date.now()).filter(({ isHealed }) => isHealed);
-  const columns = data.nodes.some(({ zone }) => zone) ? [...NODE_COLUMNS, ZONE_COLUMN] : NODE_COLUMNS;
+  const polled = usePoll((signal) => ask<{ nodes: ClusterNode[] }>('cluster', {}, { signal }), MESH_INTERVAL);
+  const nodes = polled.last?.nodes ?? [];
+  const healed = damageReports(nodes, Date.now()).filter(({ isHealed }) => isHealed);
+  const columns = nodes.some(({ zone }) => zone) ? [...NODE_COLUMNS, ZONE_COLUMN] : NODE_COLUMNS;
   return (
     <Panel title="Cluster">
-      {findingsOfCluster(data.nodes).map(({ message }) => (
-        <p key={message} class="problem">
-          {message}
-        </p>
-      ))}
-      {healed.map(({ message }) => (
-        <p key={message} class="problem mild">
-          {message}
-        </p>
-      ))}
-      <Loaded polled={{ data, error }}>
-        {({ nodes }) => <Table columns={columns} rows={nodes} keyOf={({ node }) => node} empty="" />}
+      <Loaded polled={polled}>
+        {() => (
+          <>
+            {findingsOfCluster(nodes).map(({ message }) => (
+              <p key={message} class="problem">
+                {message}
+              </p>
+            ))}
+            {healed.map(({ message }) => (
+              <p key={message} class="problem mild">
+                {message}
+              </p>
+            ))}
+            <Table columns={columns} rows={nodes} keyOf={({ node }) => node} empty="" />
+          </>
+        )}
       </Loaded>
     </Panel>
   );

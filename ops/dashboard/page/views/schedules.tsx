@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { showRunState, showSkip, showTiming } from '../../../../lib/telemetry/schedules.js';
 import type { SchedulePage, ScheduleRecord, ScheduleRun } from '../../../../lib/wire/schedule.js';
 import { ask } from '../api.js';
-import { linkTo, useFilter, useSettled } from '../hooks.js';
+import { linkTo, linkToList, useFilter, useSettled } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { usePages } from '../pages.js';
 import { Badge, ChangeButton, Dialog, Facts, Loaded, Note, Panel, Search } from '../parts.js';
@@ -74,7 +74,7 @@ function Buttons({ schedule }: { schedule: ScheduleRecord }) {
   const send = (method: string, rest: string, outcome: string) =>
     change(async () => {
       await ask(`schedules/${encodeURIComponent(name)}${rest}`, filterOf(schedule), { method });
-      if (method === 'DELETE') location.hash = linkTo('schedules');
+      if (method === 'DELETE') location.hash = linkToList('schedules');
       return `${outcome} ${name}.`;
     });
   const toggle = () => (paused ? send('POST', '/resume', 'Resumed') : send('POST', '/pause', 'Paused'));

@@ -6,7 +6,7 @@ import { HOST_GONE_PREFIX, isStopped } from '../../../../lib/wire/stops.js';
 import { canRunAgain, hasEnded, splitTarget, type TaskRecord } from '../../../../lib/wire/task.js';
 import { hasLimit, MAX_TREE } from '../../../../lib/wire/usage.js';
 import { ask, brokerTime } from '../api.js';
-import { linkTo } from '../hooks.js';
+import { linkToList } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { ChangeButton, Dialog } from '../parts.js';
 import { StateBadge } from '../task-links.js';
@@ -101,7 +101,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
   return (
     <section class="task-head" aria-label={`Task ${task.id}`}>
       <div>
-        <a href={linkTo('tasks')}>All tasks</a>
+        <a href={linkToList('tasks')}>All tasks</a>
         <h2>
           <bdi>{task.id}</bdi> <StateBadge state={task.state} />
         </h2>

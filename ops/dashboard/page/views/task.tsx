@@ -1,23 +1,22 @@
 /** One task, with all that an admin can do to it. */
 
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import { exactly } from '../../../../lib/telemetry/format.js';
 import { isEncryptedValue } from '../../../../lib/telemetry/model-call-reader.js';
 import { showBudget, showUsage } from '../../../../lib/telemetry/tokens.js';
 import { showHost, showTenantLimit, showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
-import { canRunAgain, type TaskFailure, type TaskRecord, topicOfTarget } from '../../../../lib/wire/task.js';
-import { ask, brokerTime } from '../api.js';
+import { canRunAgain, type TaskFailure, topicOfTarget } from '../../../../lib/wire/task.js';
+import { brokerTime } from '../api.js';
 import { linkTo } from '../hooks.js';
 import { usePageState } from '../page-state.js';
-import { ChangeButton, Choice, Dialog, Facts, Loaded, Note, Panel } from '../parts.js';
-import { CONTENT_TYPES } from '../send.js';
+import { Dialog, Facts, Loaded, Note, Panel } from '../parts.js';
 import { StateBadge, TaskLink } from '../task-links.js';
-import { type JsonBody, type JsonStep, MAX_TEXT, textOf } from '../task-story.js';
-import { type FollowedTask, pathOf, useRecord, useTask } from '../tasks.js';
+import { type JsonBody, MAX_TEXT, textOf } from '../task-story.js';
+import { type FollowedTask, useRecord, useTask } from '../tasks.js';
 import { ENCRYPTED } from '../text.js';
 import { HiddenPayload } from '../tokens.js';
-import { QuestionText } from './question.js';
+import { OpenQuestion } from './question.js';
 import { RunAgain, TaskHead } from './task-head.js';
 import { RunPanel } from './task-run.js';
 import { StatesPanel } from './task-states.js';
@@ -43,51 +42,6 @@ function Parent({ address }: { address: string }) {
     <>
       <TaskLink task={task ?? { id: address, address }} /> {task && <StateBadge state={task.state} />}
     </>
-  );
-}
-
-function Question(props: { task: TaskRecord; step: JsonStep; isHidden: boolean; isNew: boolean }) {
-  const { task, step, isHidden, isNew } = props;
-  const { change, may } = usePageState();
-  const field = useRef<HTMLTextAreaElement>(null);
-  const [format, setFormat] = useState('text');
-  const answer = async (): Promise<string> => {
-    const headers = { 'Content-Type': CONTENT_TYPES[format] };
-    const request = { method: 'POST', headers, body: field.current!.value };
-    // With its number, a late answer cannot reach the next question.
-    await ask(pathOf(task.address, '/answer'), { question: step.n }, request);
-    return `Answered ${task.id}.`;
-  };
-  return (
-    <Panel title="Question">
-      <div class="inside">
-        {step.source ? <QuestionText step={step} /> : <Body body={step} isHidden={isHidden} />}
-        {may.changeTopics && (
-          <form>
-            <label>
-              Your answer
-              <textarea ref={field} rows={2} required />
-            </label>
-            <div class="tools">
-              <Choice
-                label="Format"
-                value={format}
-                onChange={setFormat}
-                options={Object.keys(CONTENT_TYPES)}
-              />
-              <ChangeButton
-                type="submit"
-                class="primary last"
-                mayReplace={isNew}
-                onClick={() => change(answer)}
-              >
-                Answer
-              </ChangeButton>
-            </div>
-          </form>
-        )}
-      </div>
-    </Panel>
   );
 }
 
@@ -134,22 +88,6 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
         {hidden && <HiddenPayload topic={topicOfTarget(task.to)} />}
       </div>
     </Panel>
-  );
-}
-
-function OpenQuestion({ followed: { task, story, hidden } }: { followed: FollowedTask }) {
-  const { question } = story;
-  const [first] = useState(task.question);
-  return (
-    question?.n === task.question && (
-      <Question
-        key={question.n}
-        task={task}
-        step={question}
-        isHidden={hidden === true}
-        isNew={question.n !== first}
-      />
-    )
   );
 }
 
