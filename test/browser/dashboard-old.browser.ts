@@ -89,7 +89,7 @@ describe('old data', function () {
     await tab.tapped(row, () => agent.publish('news', 1));
     await shared.sees('Refund 40 euros?');
     const signalAll = (signal: string): void => {
-      for (const { pid } of node.processes()) process.kill(pid, signal);
+      for (const { pid } of node.processes()) process.kill(pid!, signal);
     };
     signalAll('SIGSTOP');
     try {
