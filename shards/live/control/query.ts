@@ -69,9 +69,10 @@ interface Row {
   readonly timeout?: number;
   /**
    * Which silent nodes the answer names as missing. By default: all that have not left. `disks`: all. `homes`: the live
-   * ones, and those with mailboxes. `live`: the live ones.
+   * ones, and those with mailboxes. `live`: the live ones. `data`: like `homes` if mailboxes fail over, or else like
+   * `disks`, because a node that has restarted may never have heard of the mailboxes that are gone.
    */
-  readonly needs?: 'disks' | 'homes' | 'live';
+  readonly needs?: 'data' | 'disks' | 'homes' | 'live';
   /** A home that is cut off must not answer. It may still list its jobs and workers for an operator. */
   readonly needsMajority?: true;
   /** A node with a lower protocol number does not know the query, and would end its connection. */
@@ -89,14 +90,14 @@ const session = { agentId: text, shard: count };
 // biome-ignore format: a table
 const QUERIES = {
   // Dead letters. `put` stores a replayed one in a mailbox of the receiver.
-  list: { ask: letters.page, by: 'letters', at: 'allShards', needs: 'disks' },
+  list: { ask: letters.page, by: 'letters', at: 'allShards', needs: 'data' },
   show: { ask: letters.one, by: 'letters', at: 'named' },
-  replay: { ask: letters.oneOrMany, by: 'letters', at: 'named', needs: 'disks' },
-  purge: { ask: letters.oneOrMany, by: 'letters', at: 'named', needs: 'disks' },
+  replay: { ask: letters.oneOrMany, by: 'letters', at: 'named', needs: 'data' },
+  purge: { ask: letters.oneOrMany, by: 'letters', at: 'named', needs: 'data' },
   put: { ask: letters.put, by: 'letters', at: 'named', timeout: SHORT },
 
   // Mailboxes. The answer to `move` does not wait for the move.
-  mailboxes: { ask: mailboxes.page, by: 'mailboxes', at: 'allShards', needs: 'disks' },
+  mailboxes: { ask: mailboxes.page, by: 'mailboxes', at: 'allShards', needs: 'data' },
   remove: { ask: object({ mailbox: text, force: flag }), by: 'mailboxes', at: 'named', needsMajority: true },
   release: { ask: object({ mailbox: text, agentId: text }), by: 'mailboxes', at: 'named' },
   move: { ask: object({ mailbox: text, to: text }), by: 'mailboxes', at: 'named' },

@@ -276,7 +276,8 @@ export class ClusterQuery {
 
   /** Whether a node counts for a query, so that its silence leaves a gap. */
   #mayKnow({ node, state, waiting, givesUp }: OtherNode, query: Query): boolean {
-    const { needs } = rowOf(query);
+    let { needs } = rowOf(query);
+    if (needs === 'data') needs = this.#cluster.replicas > 1 ? 'homes' : 'disks';
     if (needs === 'live') return state === 'alive';
     if (needs !== 'homes' || node === '*') return state !== 'left' || needs === 'disks';
     if (state === 'alive' && !givesUp) return true;

@@ -8,7 +8,6 @@ import {
   readMailboxes,
 } from '../../../../lib/telemetry/mailbox-state.js';
 import { ask, brokerTime } from '../api.js';
-import { useAllMailboxesServed } from '../cluster-faults.js';
 import { OpenEntries, useOpenEntries } from '../entries.js';
 import { linkTo, useFilter, usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
@@ -83,10 +82,8 @@ function AllMailboxes() {
   const { may, changes } = usePageState();
   const [search, setSearch] = useFilter('search');
   const polled = usePoll((signal) => load(may.readBus, signal), INTERVAL, [may.readBus, changes]);
-  // After a failover, a dead node has no mailboxes that the list could lack.
-  const isServed = useAllMailboxesServed(Boolean(polled.data?.missing.length));
   const held = polled.data?.held ?? [];
-  const found = polled.data?.mailboxes.filter(({ name }) => contains(name, search.trim())) ?? [];
+  const found = polled.last?.mailboxes.filter(({ name }) => contains(name, search.trim())) ?? [];
   return (
     <>
       {held.length > 0 && (
@@ -97,9 +94,7 @@ function AllMailboxes() {
         </Panel>
       )}
       <Panel title="Mailboxes" tools={<Search label="Search by name" value={search} onChange={setSearch} />}>
-        <Loaded
-          polled={isServed && polled.data ? { ...polled, data: { ...polled.data, missing: [] } } : polled}
-        >
+        <Loaded polled={polled}>
           {({ mailboxes, isComplete }) => (
             <>
               <Table

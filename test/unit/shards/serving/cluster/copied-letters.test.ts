@@ -53,6 +53,25 @@ describe('dead letters with replicas 2', () => {
     assert.deepEqual(consumer.sink.texts.toSorted(), ['1', '2']);
   });
 
+  it('are complete without a dead node whose mailboxes have failed over, and so are the mailboxes', async () => {
+    const { nodes, consumer, publisher, topic } = await replicated();
+    const [a, b] = nodes;
+    await assured(publisher, topic, '1');
+    await runUntil(() => consumer.sink.got.length === 1);
+    rejectAll(consumer);
+    await runUntil(() => countOn(b) === 1 && haveWitness(b));
+    const { deadLetterAdmin: admin, mailboxAdmin, table } = a.shards[0];
+    const names = b.shards.flatMap((shard, slot) =>
+      [...shard.table.inSlot(slot)].map((ref) => ref.notice.name),
+    );
+    await kill('b');
+    await skipUntil(() => names.every((name) => table.named(name)?.node !== 'b'));
+    assert.deepEqual((await answered(admin.list(EVERY, null, 10))).missing, []);
+    assert.deepEqual((await answered(mailboxAdmin.list(null, null, 10))).missing, []);
+    assert.deepEqual(await answered(admin.purge(ALL)), { done: 1, refused: [], cursor: null, missing: [] });
+    assert.deepEqual((await answered(admin.replay(ALL))).missing, []);
+  });
+
   it('leave their messages on both nodes until the box has its copy, and are then there once', async () => {
     const { nodes, consumer, publisher, topic, name } = await replicated();
     const b = nodes[1];
