@@ -32,7 +32,7 @@ export const usePhone = (): boolean => useWatched(PHONE, 'change', () => PHONE.m
 
 export const useDark = (): boolean => useWatched(DARK, 'change', () => DARK.matches);
 
-const addressQuery = (): URLSearchParams => new URLSearchParams(location.hash.replace(/^[^?]*/, ''));
+export const addressQuery = (): URLSearchParams => new URLSearchParams(location.hash.replace(/^[^?]*/, ''));
 const viewName = (hash = location.hash): string => hash.slice(1).split('?')[0];
 
 /** The parameters that open one item of a view, in place of its list. */
@@ -56,11 +56,13 @@ export function useNavigation(): { name: string; query: URLSearchParams } {
   return navigation;
 }
 
-/** Keeps a filter in the address, so that it survives a reload and Back. This adds no entry to the history. */
-export function storeFilter(name: string, value: string): void {
+/** Keeps a filter or a page in the address, so that it survives a reload and Back. This adds no entry to the history. */
+export function storeFilter(name: string, values: string | readonly string[]): void {
   const query = addressQuery();
-  if (value === '') query.delete(name);
-  else query.set(name, value);
+  const wanted = [values].flat().filter(Boolean);
+  if (`${query.getAll(name)}` === `${wanted}`) return;
+  query.delete(name);
+  for (const value of wanted) query.append(name, value);
   history.replaceState(null, '', `#${viewName()}${query.size > 0 ? `?${query}` : ''}`);
 }
 

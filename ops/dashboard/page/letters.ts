@@ -11,7 +11,7 @@ const SEARCH_DEPTH = 50;
 /** The filters that the broker knows. An empty one matches every letter. */
 export type Filter = Readonly<Record<'topic' | 'mailbox' | 'kind', string>>;
 
-/** The broker cannot search for text, so such a search selects its letters by their ids. */
+/** The broker cannot search for text or for a part of a name, so such a search selects its letters by their ids. */
 export type Selection = { readonly ids: readonly string[] } | { readonly filter: Filter };
 
 export interface Found {
@@ -26,26 +26,38 @@ export interface Found {
 const textOf = ({ id, topic, mailbox, from, kind, reason }: LetterSummary): string =>
   [id, topic, mailbox, from, kind, reason].join('\n');
 
+/** Whether a letter has exactly this mailbox. */
+async function isWholeName(mailbox: string, signal: AbortSignal): Promise<boolean> {
+  const { letters } = await ask<LetterPage>('dead-letters', { mailbox, limit: 1 }, { signal });
+  return letters.length > 0;
+}
+
+/** The mailbox may be any part of a name. */
 export async function findLetters(
-  filter: Filter,
+  given: Filter,
   text: string,
   wanted: number,
   signal: AbortSignal,
 ): Promise<Found> {
+  const part = given.mailbox === '' || (await isWholeName(given.mailbox, signal)) ? '' : given.mailbox;
+  const filter = part === '' ? given : { ...given, mailbox: '' };
+  const isSearch = text + part !== '';
   const matching: LetterSummary[] = [];
   const missing = new Set<string>();
-  const limit = text === '' ? Math.min(wanted, PAGE) : PAGE;
+  const limit = isSearch ? PAGE : Math.min(wanted, PAGE);
   let read = 0;
   let cursor: string | null = null;
   do {
     const page: LetterPage = await ask('dead-letters', { ...filter, limit, cursor }, { signal });
-    matching.push(...page.letters.filter((letter) => contains(textOf(letter), text)));
+    matching.push(
+      ...page.letters.filter((letter) => contains(textOf(letter), text) && contains(letter.mailbox, part)),
+    );
     for (const name of page.missing) missing.add(name);
     read += page.letters.length;
     cursor = page.cursor;
   } while (cursor !== null && matching.length < wanted && read < SEARCH_DEPTH * wanted);
   const letters = matching.slice(0, wanted);
-  const selection = text === '' ? { filter } : { ids: letters.map(({ id }) => id) };
+  const selection = isSearch ? { ids: letters.map(({ id }) => id) } : { filter };
   return {
     letters,
     selection,

@@ -76,10 +76,12 @@ export function OldDataNotice() {
   if (all.length === 0) return null;
   const { reason } = all.find(({ isTotal }) => isTotal) ?? all[0];
   const times = all.flatMap(({ since }) => since ?? []);
-  const since = times.length > 0 && new Date(Math.min(...times)).toLocaleTimeString('en-GB');
+  const since =
+    times.length > 0 &&
+    new Date(Math.min(...times)).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
   return (
     <p class="old-notice" role="alert">
-      <strong>{reason}</strong> {since && `What is dimmed is old, from ${since}. `}The page keeps trying.
+      <strong>{reason}</strong> {since && `What is dimmed dates from ${since}. `}The page keeps trying.
     </p>
   );
 }

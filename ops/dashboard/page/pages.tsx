@@ -1,14 +1,16 @@
 /** A list that the broker divides into pages. */
 import type { ComponentChildren } from 'preact';
-import { useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import { ask, type Parameters, queryOf } from './api.js';
-import { type Polled, usePoll } from './hooks.js';
+import { addressQuery, type Polled, storeFilter, usePoll } from './hooks.js';
 import { usePageState } from './page-state.js';
 import { PageButton } from './table.js';
 
 /** Milliseconds. */
 const INTERVAL = 3000;
 const ROWS = 50;
+/** The address keeps this many cursors. After a reload, the page before the oldest is the first one. */
+const KEPT_CURSORS = 20;
 
 /** Polls one page, and returns it with the buttons that lead to the others. A new `filter` starts at the first. */
 export function usePages<Page extends { readonly cursor: string | null }>(
@@ -18,7 +20,8 @@ export function usePages<Page extends { readonly cursor: string | null }>(
   const { changes } = usePageState();
   const query = queryOf(filter);
   /** The cursors that led to this page. */
-  const [way, setWay] = useState({ query, cursors: [] as string[] });
+  const [way, setWay] = useState(() => ({ query, cursors: addressQuery().getAll('cursor') }));
+  useLayoutEffect(() => storeFilter('cursor', way.cursors.slice(-KEPT_CURSORS)), [way]);
   if (way.query !== query) setWay({ query, cursors: [] });
   const cursors = way.query === query ? way.cursors : [];
   const cursor = cursors.at(-1) ?? null;

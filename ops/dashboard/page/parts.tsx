@@ -81,6 +81,15 @@ export function Opener({ name, onOpen }: { name: string; onOpen: () => void }) {
   );
 }
 
+/** A text of any length in a table. Its first lines show, and its title has all of it. */
+export function Lines({ text }: { text: string }) {
+  return (
+    <span class="lines" title={text}>
+      {text}
+    </span>
+  );
+}
+
 /** Leaves out the facts whose value is null. */
 export function Facts({
   facts,

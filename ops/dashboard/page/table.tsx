@@ -11,8 +11,9 @@ import {
   useTable,
 } from '@tanstack/preact-table';
 import type { ComponentChildren } from 'preact';
-import { useLayoutEffect } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 import { exactly } from '../../../lib/telemetry/format.js';
+import { addressQuery, storeFilter, usePhone } from './hooks.js';
 
 const PAGE_SIZE = 100;
 const DIRECTIONS = { asc: 'ascending', desc: 'descending' } as const;
@@ -27,7 +28,10 @@ const features = tableFeatures({
 export interface Column<Row> {
   readonly title: string;
   readonly cell: (row: Row) => ComponentChildren;
-  /** Any of: `number` aligns right, `wide` takes the spare room, `minor` is left out on a phone. */
+  /**
+   * Any of: `number` aligns right, `wide` takes the spare room, and `wrap` has several lines. On a phone, `minor` is left
+   * out, and `below` moves under the first cell.
+   */
   readonly class?: string;
   /** With one of these, a click on the title sorts the rows. Numbers sort the highest first. */
   readonly byText?: (row: Row) => string;
@@ -72,6 +76,24 @@ export function PageButton({
   );
 }
 
+const isBelow = ({ class: look = '' }: { class?: string }): boolean => look.split(' ').includes('below');
+
+function Stacked({ own, below }: { own: ComponentChildren; below: ComponentChildren[] }) {
+  return (
+    <>
+      <div class="own">{own}</div>
+      {below.map(
+        (cell, i) =>
+          cell && (
+            <div key={i} class="dim moved">
+              {cell}
+            </div>
+          ),
+      )}
+    </>
+  );
+}
+
 export function Table<Row extends object>(props: {
   columns: readonly Column<Row>[];
   rows: readonly Row[];
@@ -79,28 +101,54 @@ export function Table<Row extends object>(props: {
   empty: string;
 }) {
   const { columns, rows, keyOf } = props;
+  // The address keeps the order and the page. A view may have several tables.
+  const [sortName, pageName] = ['sort', 'page'].map((name) => `${name}-${columns[0]?.title}`);
+  const kept = useRef(addressQuery()).current;
+  const [sortedBy, direction] = kept.getAll(sortName);
   const table = useTable({
     features,
     data: rows,
     columns: columns.map(definitionOf),
-    initialState: { pagination: { pageIndex: 0, pageSize: PAGE_SIZE } },
+    initialState: {
+      pagination: {
+        pageIndex: Math.max(0, Math.trunc(Number(kept.get(pageName))) - 1 || 0),
+        pageSize: PAGE_SIZE,
+      },
+      sorting: columns.some(({ title }) => title === sortedBy)
+        ? [{ id: sortedBy, desc: direction === 'desc' }]
+        : [],
+    },
     // Each poll brings new rows, and the reader must stay on the page.
     autoResetPageIndex: false,
   });
   const { pagination, sorting } = table.state;
   const first = pagination.pageIndex * PAGE_SIZE;
   const isPastEnd = first >= rows.length;
-  // Return to the first page after sorting, or when this page has no rows left.
-  useLayoutEffect(() => table.firstPage(), [sorting, isPastEnd]);
+  useLayoutEffect(() => {
+    if (isPastEnd) table.firstPage();
+  }, [isPastEnd]);
+  useLayoutEffect(() => {
+    storeFilter(
+      sortName,
+      sorting.flatMap(({ id, desc }) => [id, desc ? 'desc' : 'asc']),
+    );
+    storeFilter(pageName, first > 0 ? `${pagination.pageIndex + 1}` : '');
+  }, [sorting, first]);
+  const below = usePhone() ? columns.filter(isBelow) : [];
+  const beside = columns.filter((column) => !below.includes(column));
   if (rows.length === 0) return <p class="empty">{props.empty}</p>;
 
   const heading = ({ title, class: look }: Column<Row>) => {
     const column = table.getColumn(title)!;
     const sorted = column.getIsSorted();
+    const sort = (): void => {
+      column.toggleSorting();
+      table.firstPage();
+    };
     return (
       <th key={title} scope="col" class={look} aria-sort={sorted ? DIRECTIONS[sorted] : undefined}>
         {column.getCanSort() ? (
-          <button type="button" onClick={column.getToggleSortingHandler()}>
+          <button type="button" onClick={sort}>
             {title}
           </button>
         ) : (
@@ -128,14 +176,18 @@ export function Table<Row extends object>(props: {
       <div class="scroller">
         <table>
           <thead>
-            <tr>{columns.map(heading)}</tr>
+            <tr>{beside.map(heading)}</tr>
           </thead>
           <tbody>
             {shown.map((row) => (
               <tr key={keyOf(row)}>
-                {columns.map((column) => (
+                {beside.map((column, i) => (
                   <td key={column.title} class={column.class}>
-                    {column.cell(row)}
+                    {i === 0 && below.length > 0 ? (
+                      <Stacked own={column.cell(row)} below={below.map(({ cell }) => cell(row))} />
+                    ) : (
+                      column.cell(row)
+                    )}
                   </td>
                 ))}
               </tr>

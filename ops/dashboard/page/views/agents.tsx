@@ -216,9 +216,9 @@ export function Agents() {
     INTERVAL,
     [search, changes],
   );
-  const agents = polled.data?.agents ?? [];
+  const agents = polled.last?.agents ?? [];
   // Agents that are only late for a moment get no card, or the page would jump with each answer.
-  const troubled = agents
+  const troubled = (polled.data?.agents ?? [])
     .filter(({ state, trouble }) => state === 'stuck' || trouble === 'holding')
     .slice(0, MAX_CARDS);
   const entries = useOpenEntries();

@@ -105,10 +105,33 @@ function optionsOf({ lines, show, floor }: Plot, element: HTMLElement): UPlot.Op
   };
 }
 
+/** Moves the cursor as a pointer would, so that the legend shows that minute. */
+function moveCursor(chart: UPlot, event: KeyboardEvent): void {
+  const [times] = chart.data;
+  const at = chart.cursor.idx ?? lastWithValues(chart);
+  const to = {
+    ArrowLeft: at - 1,
+    ArrowRight: at + 1,
+    PageUp: at - 60,
+    PageDown: at + 60,
+    Home: 0,
+    End: times.length,
+  }[event.key];
+  if (to === undefined) return;
+  event.preventDefault();
+  const time = times[Math.max(0, Math.min(to, times.length - 1))];
+  chart.setCursor({ left: chart.valToPos(time, 'x'), top: 0 });
+}
+
 function Chart({ plot, history }: { plot: Plot; history: StatsHistory }) {
   const box = useRef<HTMLDivElement>(null);
   const chart = useRef<UPlot | null>(null);
   const isDark = useDark();
+  const [hasFocus, setFocus] = useState(false);
+  const leave = (): void => {
+    setFocus(false);
+    chart.current!.setCursor({ left: -1, top: -1 });
+  };
   useLayoutEffect(() => {
     const element = box.current!;
     const created = new UPlot(optionsOf(plot, element), dataOf(plot, history), element);
@@ -125,7 +148,18 @@ function Chart({ plot, history }: { plot: Plot; history: StatsHistory }) {
   useLayoutEffect(() => chart.current!.setData(dataOf(plot, history)), [history]);
   return (
     <Panel title={plot.title}>
-      <div ref={box} class="chart" />
+      <div
+        ref={box}
+        class="chart"
+        role="application"
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: it takes keys.
+        tabIndex={0}
+        aria-label={`${plot.title}. The arrow keys choose a minute.`}
+        aria-live={hasFocus ? 'polite' : 'off'}
+        onFocus={() => setFocus(true)}
+        onKeyDown={(event) => moveCursor(chart.current!, event)}
+        onBlur={leave}
+      />
     </Panel>
   );
 }

@@ -13,7 +13,7 @@ import {
   type Selection,
 } from '../letters.js';
 import { usePageState } from '../page-state.js';
-import { ChangeButton, Choice, Dialog, Facts, Loaded, Note, Opener, Panel, Search } from '../parts.js';
+import { ChangeButton, Choice, Dialog, Facts, Lines, Loaded, Note, Opener, Panel, Search } from '../parts.js';
 import { type Column, numberColumn, Table, textColumn } from '../table.js';
 import { showAge } from '../text.js';
 import { HiddenPayload } from '../tokens.js';
@@ -148,18 +148,19 @@ function LetterDialog({
 
 function columnsOf(open: (id: string) => void): Column<LetterSummary>[] {
   return [
-    { title: 'Died', class: 'dim', cell: ({ diedAt }) => `${showAge(diedAt)} ago` },
     {
       title: 'Topic',
+      class: 'name',
       cell: ({ id, topic }) => <Opener name={topic} onOpen={() => open(id)} />,
       byText: ({ topic }) => topic,
     },
-    textColumn('Mailbox', 'minor', ({ mailbox }) => mailbox),
+    { title: 'Died', class: 'dim', cell: ({ diedAt }) => `${showAge(diedAt)} ago` },
+    textColumn('Mailbox', 'below', ({ mailbox }) => mailbox),
     textColumn('Kind', 'minor', ({ kind }) => kind),
     {
       title: 'Reason',
-      class: 'wide',
-      cell: ({ hidden, reason }) => (hidden ? <span class="dim">hidden</span> : reason),
+      class: 'wide reason below',
+      cell: ({ hidden, reason }) => (hidden ? <span class="dim">hidden</span> : <Lines text={reason} />),
     },
     numberColumn('Failures', 'minor', ({ failures }) => failures, String),
   ];

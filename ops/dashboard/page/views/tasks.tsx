@@ -11,7 +11,7 @@ import { ApiError, ask, brokerTime } from '../api.js';
 import { storeFilter, usePoll, useSettled } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { usePages } from '../pages.js';
-import { ChangeButton, Loaded, Note, Panel } from '../parts.js';
+import { ChangeButton, Lines, Loaded, Note, Panel } from '../parts.js';
 import { type Column, Table } from '../table.js';
 import { StateBadge, TaskLink } from '../task-links.js';
 import { showAge } from '../text.js';
@@ -47,8 +47,11 @@ const COLUMNS: readonly Column<TaskRecord>[] = [
   { title: 'State', cell: ({ state }) => <StateBadge state={state} /> },
   {
     title: 'Reason',
-    class: 'minor',
-    cell: (task) => (task.error ? task.error.message || task.error.cause : showWaiting(task, brokerTime())),
+    class: 'wide reason below',
+    cell: (task) => {
+      const text = task.error ? task.error.message || task.error.cause : showWaiting(task, brokerTime());
+      return text ? <Lines text={text} /> : null;
+    },
   },
   {
     title: 'To',
