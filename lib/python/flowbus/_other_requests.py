@@ -11,9 +11,11 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+from ._attempt import Attempt
 from ._checkpoints import as_unstorable
 from ._durable import Durable
 from ._errors import FlowbusError
+from ._logins import credential_in
 from ._model_call import MOST_ANSWER, MOST_REFUSAL, ModelCall
 from ._refusals import Reply, refusal_for
 from ._secrets import masked
@@ -51,7 +53,7 @@ class OtherRequests:
         try:
             durable.check_caller("an HTTP client that was made outside the step")
             run = ToolRun(self._tools, tool, _input_of(request), None, Tries(most=1, backoff=0, timeout=None))
-            stored = await run_step(run, lambda: _storable(send()), ())
+            stored = await run_step(run, lambda: _storable(send(), request, durable.attempt), ())
         except RefusedRequest as refused:
             return Reply(refused.status, getattr(refused, "kept", {}), refused.flowbus_verbatim)
         except FlowbusError as error:
@@ -72,19 +74,29 @@ def _input_of(request: Any) -> list[object]:
     return [url.scheme, url.netloc.decode(), url.path, query, hashlib.sha256(body).hexdigest()]
 
 
-async def _storable(call: ModelCall) -> bytes:
+async def _storable(call: ModelCall, request: Any, attempt: Attempt) -> bytes:
     """A line of JSON with the status and the headers, and then the body."""
     try:
-        status, headers = head_of(*await call.head())
+        status, all_headers = await call.head()
         body = bytearray()
         while len(body) <= MOST_ANSWER and (part := await call.read()):
             body += part
     finally:
         await call.close()
+    status, headers = head_of(status, all_headers)
     if status >= 400:
         raise RefusedRequest(status, headers, bytes(body))
     if len(body) > MOST_ANSWER:
         problem = f"A response has more than {MOST_ANSWER} bytes, so it cannot be stored."
         remedy = "Make the request inside task.step(), and return what you need of it."
         raise as_unstorable(FlowbusError("PAYLOAD_TOO_LARGE", f"{problem} {remedy}"))
+    if credential := credential_in(all_headers, bytes(body), request):
+        error = FlowbusError(
+            "SECRET_IN_RESPONSE",
+            f"The response to a {request.method} to {request.url.netloc.decode()} has a credential "
+            f"({credential}), so task.http_client() cannot store it. If the request is a login, send it with "
+            "another client. Otherwise make it inside task.step(), and return no secret.",
+        )
+        attempt.fail(error, error)  # A client or a retry would repeat the request, which has had its effect.
+        raise error.copy()
     return json.dumps([status, headers]).encode() + b"\n" + body

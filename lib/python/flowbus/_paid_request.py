@@ -11,11 +11,11 @@ from typing import Any, Literal
 from ._estimates import FILE_TOKENS, excess_of_files, tokens_of
 from ._growing_json import parse_json
 from ._line import Event
+from ._logins import is_login
 from ._token_counts import sum_of
 
 _FREE_METHODS = ("GET", "HEAD", "OPTIONS")
-# /token is OAuth's. Its answer is a secret that expires, so no replay may get it.
-_FREE_PATH = re.compile(r"(?i)\bcount[-_]?tokens|/(input_tokens|tokenize|moderations|(access_)?token/?)$")
+_FREE_PATH = re.compile(r"(?i)\bcount[-_]?tokens|/(input_tokens|tokenize|moderations)$")
 _KNOWN_PATH = re.compile(
     r"/(completions|responses|responses/compact|messages|embeddings|interactions|language-model)$"
     r"|/model/.+/(invoke|converse)$|:(generateContent|streamGenerateContent|rawPredict|streamRawPredict)$"
@@ -65,13 +65,16 @@ def read_request(request: Any, parse: Callable[[bytes], Any] = parse_json) -> Pa
     # The gateway of the AI SDK has its model and its streaming in headers.
     of_header = headers.get("ai-language-model-id") or headers.get("ai-model-id")
     named = of_header or (found[found.lastindex or 0] if (found := _NAMING_PATH.search(path)) else None)
+    api = _api_of(path, fields, named) if request.method == "POST" and fields else "other"
+    if api == "other" and is_login(request):
+        return None
     streams = (
         fields.get("stream", bool(_OLLAMA_PATH.search(path))) is True
         or url.params.get("alt") == "sse"
         or headers.get("ai-language-model-streaming") == "true"
     )
     return PaidRequest(
-        api=_api_of(path, fields, named) if request.method == "POST" and fields else "other",
+        api=api,
         model=str(fields.get("model") or named or url.host),
         place=f"{url.scheme}://{url.netloc.decode()}{path}" + (f" {of_header}" if of_header else ""),
         body=body,

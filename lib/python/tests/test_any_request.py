@@ -4,6 +4,7 @@ import asyncio
 import json
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import httpx
 import pytest
@@ -13,8 +14,10 @@ import flowbus
 from flowbus import Budget, FlowbusError, _other_requests, capability
 from flowbus._answer_parser import AnswerParser
 from flowbus._failures import Failures
+from flowbus._logins import credential_in
 from flowbus._paid_request import read_request
 
+LOGINS = json.loads((Path(__file__).parents[3] / "test/support/logins.json").read_text())
 CHAT = {"model": "m", "messages": [{"role": "user", "content": "Otters."}]}
 
 
@@ -76,6 +79,44 @@ async def test_a_new_key_or_boundary_repeats_no_upload_and_free_requests_are_not
         return [one.json()["draft"] for one in (upload, await client.get("/"), await client.post("/token"))]
 
     assert await deploy(play) == [[1, 2, 3], [1, 4, 5]]
+
+
+def _body(body):
+    return (body if isinstance(body, str) else json.dumps(body)).encode()
+
+
+@pytest.mark.parametrize("case", LOGINS["requests"], ids=lambda case: case["path"])
+def test_only_a_login_is_free(case):
+    method, body = case.get("method", "POST"), _body(case.get("body", ""))
+    request = httpx.Request(method, case["path"], content=body, headers=case.get("headers"))
+    assert (read_request(request) is None) == case["login"]
+
+
+@pytest.mark.parametrize("case", LOGINS["responses"], ids=lambda case: case["credential"])
+def test_a_credential_in_a_response_is_found(case):
+    request = httpx.Request("POST", "/", json=case.get("request", {}))
+    assert credential_in(case.get("headers", {}), _body(case["body"]), request) == case["credential"]
+
+
+async def test_every_run_logs_in_and_gets_its_cookie(deploy):
+    server = Server(lambda n: httpx.Response(200, headers={"set-cookie": f"sid={n}"}, json={"token": n}))
+
+    async def play(task, _):
+        client = server.client(task)
+        return (await client.post("/login")).json()["token"], client.cookies["sid"]
+
+    assert await deploy(play) == [(1, "1"), (2, "2")]
+
+
+async def test_another_request_that_yields_a_credential_is_neither_stored_nor_repeated(url, name):
+    server = Server(lambda _: httpx.Response(201, json={"id": 1, "api_key": "secret-1"}))
+    async with flowbus.connect(url) as bus:
+        bus.work(name, durable=True)(lambda task: server.client(task).post("/keys").text)
+        handle = await bus.task(capability(name), retry=True)
+        with pytest.raises(FlowbusError, match=r"has a credential \(api_key\)"):
+            await handle.result()
+        assert "checkpoint" not in [step.kind async for step in handle]
+    assert len(server.requests) == 1
 
 
 @pytest.mark.parametrize("part", ["json", "params"])

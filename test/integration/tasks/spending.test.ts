@@ -171,6 +171,35 @@ describe('The spending of a task', () => {
       assert.deepEqual([seen, paid], [[201, '/orders/1', null], 1]);
     });
 
+    it('stores no login, and goes on with a fresh token behind a stored 401', async () => {
+      const orders: unknown[] = [];
+      let logins = 0;
+      answer = (res) => {
+        if (res.req.url === '/login') return res.end(JSON.stringify({ token: `secret-${++logins}` }));
+        const { authorization } = res.req.headers;
+        orders.push(authorization);
+        res.writeHead(authorization === 'secret-1' ? 401 : 201).end();
+      };
+      const seen = await replayed(async (task, round) => {
+        const logIn = async () => (await (await post(task.fetch, { password: 'a' }, '/login')).json()).token;
+        const buy = async (body: string, authorization: string) =>
+          (await task.fetch(`${modelUrl()}/orders`, { method: 'POST', body, headers: { authorization } })).status;
+        const statuses = [await buy('tea', await logIn()), await buy('tea', await logIn())];
+        return round === 1 ? statuses : [...statuses, await buy('milk', await logIn())];
+      });
+      assert.deepEqual(seen, [401, 201, 201]);
+      assert.deepEqual(orders, ['secret-1', 'secret-2', 'secret-5']);
+    });
+
+    it('neither stores nor repeats another request that yields a credential', async () => {
+      answer = (res) => res.end(JSON.stringify({ id: 1, api_key: 'secret-1' }));
+      await work((task) => order(task.fetch, 'key').catch(() => order(task.fetch, 'key')).then(() => 'done'));
+      const task = await submit({ retry: { maxAttempts: 3, base: 1 } });
+      await assert.rejects(task.result(), /has a credential \(api_key\)/);
+      const kinds = (await Array.fromAsync(task)).map(({ kind }) => kind);
+      assert.deepEqual([paid, kinds.includes('checkpoint')], [1, false]);
+    });
+
     it('finds the upload of a form again, whatever its boundary and the key in its query', async () => {
       await replayed(async (task, round) => {
         const body = new FormData();

@@ -15,6 +15,7 @@ import { VERBATIM } from '../durable/stored-errors.js';
 import { MAX_TOOL_NAME, Tools } from '../durable/tools.js';
 import { asUnstorable } from '../durable/values.js';
 import { MAX_ANSWER } from './answer-parser.js';
+import { credentialIn, type Sent } from './logins.js';
 import { responseTo, startOf } from './refusals.js';
 import type { Fetch } from './request.js';
 import { sha256 } from './request-hasher.js';
@@ -25,6 +26,7 @@ const REQUEST_TOOL = /^[A-Z]+ \S+ [0-9a-f]{20}-/;
 const CREDENTIAL = /^(api|access|auth)[-_]?(key|token)$|^sig$|signature$/i;
 
 export class OtherRequests {
+  readonly #attempt: Host;
   readonly #durable: Durable;
   readonly #tools: Tools;
   /** No such request is stored. Release 0.5.0 has sent them without storing them, so one may come before finished tools. */
@@ -33,6 +35,7 @@ export class OtherRequests {
   readonly #failures = new Map<string, Step>();
 
   constructor(attempt: Host, durable: Durable) {
+    this.#attempt = attempt;
     this.#durable = durable;
     this.#tools = new Tools(attempt, durable);
     this.#mayBeInserted = !durable.replay.known
@@ -40,11 +43,12 @@ export class OtherRequests {
       .some((step) => REQUEST_TOOL.test(step) && TOOL_STEP.test(step));
   }
 
-  /** `send` passes the budget and the quota. */
-  async fetch(send: Fetch, ...[input, init]: Parameters<Fetch>): Promise<Response> {
+  /** `send` passes the budget and the quota. `text` is the body, if that is text. */
+  async fetch(send: Fetch, text: string, ...[input, init]: Parameters<Fetch>): Promise<Response> {
     const { idleness, replay, steps } = this.#durable;
     const request = new Request(input, { ...init, duplex: 'half' } as RequestInit);
-    const tool = `${request.method} ${new URL(request.url).host}`.slice(0, MAX_TOOL_NAME);
+    const sent = { method: request.method, url: new URL(request.url), headers: request.headers, text };
+    const tool = `${sent.method} ${sent.url.host}`.slice(0, MAX_TOOL_NAME);
     const { body, digest } = await this.#durable.fetching(idleness.work(() => read(request)));
     const sendBody = (): Promise<Response> =>
       send(request.url, {
@@ -57,19 +61,35 @@ export class OtherRequests {
     const run = (step: string): Promise<unknown> => {
       const stored = replay.checkpoints.get(step);
       if (stored?.checkpoint?.threw) this.#failures.set(digest, stored);
-      return steps.call({ name: step, fn: async () => storable(await sendBody()) });
+      return steps.call({ name: step, fn: async () => this.#storable(await sendBody(), sent) });
     };
     try {
       const failure = this.#failures.get(digest);
       if (this.#failures.delete(digest)) await this.#beforeRepeat(failure!, request.signal);
       const stored = await this.#tools.call(tool, digest, undefined, run, this.#mayBeInserted);
-      const { head, bytes } = stored as Awaited<ReturnType<typeof storable>>;
+      const { head, bytes } = stored as { head: Head; bytes: Uint8Array };
       return responseOf(head, bytes);
     } catch (error) {
       const refusal = Object(error)[VERBATIM];
       if (refusal !== undefined) return responseOf(refusal.head, utf8(refusal.text));
       return responseTo(error) ?? Promise.reject(error);
     }
+  }
+
+  /** A refusal is thrown, so that it counts as a failed step, which a retry may run again. */
+  async #storable(response: Response, sent: Sent): Promise<{ head: Head; bytes: Uint8Array }> {
+    const head = headOf(response);
+    if (head.status >= 400) throw await refusedRequest(head, response);
+    const bytes = await bytesOf(response, 'response');
+    const credential = credentialIn(response.headers, new TextDecoder().decode(bytes), sent);
+    if (credential === undefined) return { head, bytes };
+    const error = new FlowbusError(
+      'SECRET_IN_RESPONSE',
+      `The response to a ${sent.method} to ${sent.url.host} has a credential (${credential}), so task.fetch cannot store it. If the request is a login, send it with the global fetch. Otherwise make it inside task.step(), and return no secret.`,
+    );
+    // A client or a retry would repeat the request, which has had its effect.
+    this.#attempt.finish({ ...this.#attempt.failure('error', error), final: true }, error);
+    throw error;
   }
 
   /** As for the calls of models, a repeat that no earlier run has made waits for the signal that has prevented it then. */
@@ -98,12 +118,9 @@ async function read(request: Request): Promise<{ body: BodyInit | null; digest: 
   };
 }
 
-/** A refusal is thrown, so that it counts as a failed step, which a retry may run again. */
-async function storable(response: Response): Promise<{ head: Head; bytes: Uint8Array }> {
-  const head = headOf(response);
-  if (head.status < 400) return { head, bytes: await bytesOf(response, 'response') };
+async function refusedRequest(head: Head, response: Response): Promise<Error> {
   for (const [name, value] of Object.entries(head.headers)) head.headers[name] = masked(value);
-  throw Object.assign(new Error(`The server has answered with the status ${head.status}.`), {
+  return Object.assign(new Error(`The server has answered with the status ${head.status}.`), {
     name: 'RefusedRequest',
     [VERBATIM]: { head, text: masked(await startOf(response)) },
   });
