@@ -9,6 +9,7 @@ import { Bodies, type TaskInput } from '../../lib/client/tasks/bodies.js';
 import type { Capability } from '../../lib/client/tasks/capability.js';
 import { nameOfAction, nameOfStep } from '../../lib/client/tasks/durable/actions.js';
 import { CHECK_PAUSE } from '../../lib/client/tasks/durable/guard.js';
+import { watchForBypasses } from '../../lib/client/tasks/models/bypasses.js';
 import { RunningTask } from '../../lib/client/tasks/running-task.js';
 import type { Proposal } from '../../lib/client/tasks/step-writer.js';
 import { type TaskHandler, withCheckedInput } from '../../lib/client/tasks/typed-handler.js';
@@ -185,7 +186,7 @@ class DryRun {
     task.fetchWith = (options) => fetchWith({ ...options, fetch: () => this.#park('a new request') });
     // The attempt would wait for the parked calls before its last step.
     try {
-      await parts.handlerTimers.watch(attempt, () => handler(task));
+      await parts.handlerTimers.watch(attempt, () => watchForBypasses(attempt, parts, () => handler(task)));
       this.#outcome.resolve(null);
     } catch (error) {
       this.#outcome.resolve(this.#outcomeOf(attempt.failure('error', error)));

@@ -86,6 +86,8 @@ class Attempt(Scope):
         """Why the handler may no longer act for the task."""
         self.has_external_failure = False
         """A budget or a model has failed the handler, so its stored answers are not to blame."""
+        self.has_checked_budget = False
+        """The handler has called `check_budget()`, and so counts its calls of LLMs itself."""
         self._is_stopping = False
         """A subtask has stopped. Only the running steps go on, until the task stops too."""
         self.on_end: Callable[[Event | None], Coroutine[Any, Any, None]] | None = None

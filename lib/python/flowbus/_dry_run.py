@@ -14,6 +14,7 @@ from typing import Any, Literal, NoReturn, cast
 
 from ._actions import name_of_step
 from ._attempt import Attempt, Workplace
+from ._bypasses import watch_for_bypasses
 from ._checks import Capability
 from ._consumers import Job
 from ._content import Content
@@ -109,6 +110,7 @@ class DryRun(Attempt):
     async def _handle(self, _: Attempt, content: Content) -> None:
         task = _DryTask(self, content)
         self.replay.idleness.after_turn = self._handler.after_turn
+        watch_for_bypasses(self)
         if content._failure is not None:
             return self._judge(unreadable(content._failure))
         try:

@@ -14,6 +14,7 @@ from typing import Any
 
 from ._answer_parser import AnswerParser, Holding
 from ._attempt import Attempt
+from ._bypasses import unwatch
 from ._checkpoints import as_unstorable, is_unstorable
 from ._dated_prompts import warn_if_dated
 from ._errors import FlowbusError
@@ -156,6 +157,7 @@ class ModelCall:
         self._news.set()
 
     async def _run(self) -> None:
+        unwatch()
         try:
             if not await self._replay():
                 await self._send()

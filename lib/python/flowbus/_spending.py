@@ -63,6 +63,7 @@ class Spending:
 
     async def check_budget(self) -> None:
         """A named budget reserves a guess for the call that follows."""
+        self._attempt.has_checked_budget = True
         await (self._queue(lambda: self._spend({})) if self._is_named else self.tokens_left())
 
     async def tokens_left(self) -> float:
@@ -70,6 +71,12 @@ class Spending:
         if "budget" not in self._attempt.record:
             return math.inf
         return await self._spend(self._reservation(0) if self._is_named else {})
+
+    async def has_token_limit(self) -> bool:
+        """Only the broker knows whether a task above limits tokens, or only subtasks."""
+        if self._attempt.record.get("budget", {}).keys() & {"tokens", "name"}:
+            return True
+        return await self.tokens_left() < math.inf
 
     def _reservation(self, tokens: int) -> Event:
         return {"reserve": {"tokens": tokens, "begun": self._begun, "ended": self._ended}}

@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeVar, overload
 from . import _checks as check
 from ._asking import starting
 from ._attempt import Attempt, Workplace, failed_step
+from ._bypasses import watch_for_bypasses
 from ._consumers import MAX_PREFETCH, Begins, Consumer, Consumers, Job
 from ._content import Content, dumps
 from ._directory import Directory
@@ -371,6 +372,7 @@ class _Worker:
         if attempt.durable is not None:
             attempt.durable.idleness.after_turn = self._handler.after_turn
         traceparent.set(task.traceparent)
+        watch_for_bypasses(attempt)
         try:
             with self._line.tracing.working(self._topic, task):
                 result = await self._handler(task if self._handler.is_async else BlockingTask(task))

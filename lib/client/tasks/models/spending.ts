@@ -70,6 +70,7 @@ export class Spending {
 
   /** Rejects with BUDGET_SPENT. A named budget reserves a guess for the call that follows. */
   async checkBudget(signal: AbortSignal): Promise<void> {
+    this.#attempt.hasCheckedBudget = true;
     if (this.#named === null) return this.checkAgain(signal);
     await this.#noteRefusal(this.#waitFor(this.#tokensLeft(signal)));
   }
@@ -78,6 +79,11 @@ export class Spending {
   async checkAgain(signal: AbortSignal): Promise<void> {
     if (this.#attempt.record?.budget !== undefined)
       await this.#noteRefusal(this.#tokensLeft(signal, this.#named?.current));
+  }
+
+  /** Whether this task, or one above it, has a limit of tokens. */
+  hasTokenLimit(): Promise<boolean> {
+    return this.#tokensLeft(this.#attempt.end.signal).then(Number.isFinite, ({ code }) => code === 'BUDGET_SPENT');
   }
 
   /** See `Reservations.reserve`. Undefined without a budget. */
