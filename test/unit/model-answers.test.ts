@@ -11,7 +11,7 @@ const TEXT = { type: 'response.output_text.delta', delta: 'Text.' };
 function parse(events: readonly unknown[]): AnswerParser {
   const parser = new AnswerParser(
     { api: 'known', model: 'm', format: '', input: 7, maxOutput: 0 } as PaidRequest,
-    'events',
+    new Headers({ 'content-type': 'text/event-stream' }),
     'unknown',
   );
   const lines = events.map((event) => `data:${event === '[DONE]' ? event : JSON.stringify(event)}\r\n\r\n`);

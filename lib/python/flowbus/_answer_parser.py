@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Mapping
 from typing import Any, Literal
 
+from ._aws_events import event_of, size_of_message
 from ._estimates import FILE_TOKENS, USUAL_OUTPUT, text_size, tokens_of
 from ._growing_json import parse_json
 from ._line import Event
@@ -45,8 +47,8 @@ _TEXTS = (
     "reasoning_content",
 )
 
-Framing = Literal["events", "lines", "whole", "binary"]
-"""How an answer is divided: into server-sent events, into lines of JSON as Ollama does, or not at all."""
+Framing = Literal["events", "lines", "aws", "whole", "binary"]
+"""How an answer is divided: into server-sent events, into lines of JSON, into AWS's messages, or not."""
 Holding = Literal["nothing", "tools", "unknown"]
 """What the caller must not see before it is stored: nothing, tool calls, or also an unknown format."""
 
@@ -56,14 +58,17 @@ def _framing_of(content_type: str) -> Framing:
         return "events"
     if content_type.lower().startswith("application/x-ndjson"):
         return "lines"
+    if content_type.lower().startswith("application/vnd.amazon.eventstream"):
+        return "aws"
     return "whole" if is_text(content_type) else "binary"
 
 
 class AnswerParser:
-    def __init__(self, request: PaidRequest, content_type: str, holding: Holding) -> None:
-        self._framing = framing = _framing_of(content_type)
-        self.is_stream, self._has_events = framing in ("events", "lines"), framing == "events"
+    def __init__(self, request: PaidRequest, headers: Mapping[str, str], holding: Holding) -> None:
+        self._framing = framing = _framing_of(headers.get("content-type", ""))
+        self.is_stream, self._has_events = framing not in ("whole", "binary"), framing == "events"
         self.counts = TokenCounts()
+        self.counts.read_headers(headers)
         self.is_known = False
         """It has a vendor's format."""
         self.error: bytes | None = None
@@ -121,7 +126,7 @@ class AnswerParser:
         if not self.is_stream or not self._is_holding or self._is_finished or self.error:
             return b""
         if not self._has_events:
-            return b" "
+            return b" " if self._framing == "lines" else b""
         if self._is_response:
             return b'event: keepalive\ndata: {"type":"keepalive"}\n\n'
         if self._request.format.startswith("streamGenerateContent"):
@@ -139,9 +144,8 @@ class AnswerParser:
         start, api = max(len(self._rest) - 3, 0), self._request.api
         self._size += len(part)
         self._rest += b"" if self._framing == "binary" else part
-        separator = _EVENT_END if self._has_events else _LINE_END
-        while self.is_stream and (end := separator.search(self._rest, start)):
-            self._take(end.end())
+        while self.is_stream and (size := self._size_of_event(start)):
+            self._take(size)
             start = 0
         is_opaque = self._framing == "binary" or api == "other" or (api == "similar" and not self.is_stream)
         if is_opaque and not self._is_holding:
@@ -150,13 +154,23 @@ class AnswerParser:
             self._rest, self._has_skipped = bytearray(), True
 
     def end(self) -> None:
-        self._take(len(self._rest))
+        if self._framing != "aws":
+            self._take(len(self._rest))
+
+    def _size_of_event(self, start: int) -> int:
+        """0 until the next event is whole. It does not end before `start`."""
+        if self._framing != "aws":
+            end = (_EVENT_END if self._has_events else _LINE_END).search(self._rest, start)
+            return end.end() if end else 0
+        if (size := size_of_message(self._rest)) is None:
+            self._framing, self._rest, self._has_skipped = "binary", bytearray(), True
+        return size or 0
 
     def _take(self, size: int) -> None:
         raw = bytes(self._rest[:size])
         del self._rest[:size]
         lines = [line[5:] for line in raw.splitlines() if line[:5] == b"data:"] if self._has_events else [raw]
-        data = parse_json(b"\n".join(lines))
+        data = event_of(raw) if self._framing == "aws" else parse_json(b"\n".join(lines))
         self._has_data |= data is not None or (bool(lines) and raw.endswith(b"\n"))
         # Without `alt=sse`, Gemini sends its events as one array.
         for event in filter(None, map(_object, data if isinstance(data, list) else [data])):
@@ -175,6 +189,8 @@ class AnswerParser:
             self._read_known(event, kind)
         elif not is_error:
             self._read_unknown(event)
+        # Bedrock adds these to the last event of any model.
+        self._is_finished |= self.counts.read(event.get("amazon-bedrock-invocationMetrics"))
         if is_error:
             error = event.get("error") or _object(event.get("response")).get("error") or event
             self.error, self.refusal = raw, self.refusal or refusal_of(error)
@@ -196,14 +212,16 @@ class AnswerParser:
         if isinstance(model := event.get("model") or whole.get("model") or event.get("modelVersion"), str):
             self.model = model
         usage = whole.get("usage") or event.get("usage") or whole.get("usageMetadata")
-        self.counts.read(event if _is_ollama(event) else usage or _object(event.get("x_groq")).get("usage"))
+        usage = usage or _object(event.get("x_groq") or event.get("metadata")).get("usage")
+        self.counts.read(event if _is_ollama(event) else usage)
         choices = event.get("choices", event.get("candidates"))
         self._is_finished |= kind in _LAST_EVENTS or _is_blocked(event) or not self.is_stream
-        self._is_finished |= _is_ollama(event) and event.get("done") is True
+        self._is_finished |= "messageStop" in event or (_is_ollama(event) and event.get("done") is True)
         self._is_response |= kind.startswith("response.")
         self._has_tool_call |= (
             kind in _TOOL_EVENTS
             or _object(event.get("content_block")).get("type") == "tool_use"
+            or "toolUse" in _object(_object(event.get("contentBlockStart")).get("start"))
             or _object(event.get("step")).get("type") == "function_call"
             or bool(_object(event.get("message")).get("tool_calls"))
             or any(map(self._calls_tool, map(_object, _list(choices))))
@@ -262,6 +280,7 @@ def _is_of_vendor(event: Event, kind: str) -> bool:
     return (
         isinstance(event.get("choices", event.get("candidates")), list)
         or kind.startswith(_FIRST_EVENTS)
+        or "messageStart" in event
         or (is_job and event.get("status") not in _PENDING)
         or (kind == "message" and event.get("role") == "assistant")
         or any("embedding" in _object(each) for each in _list(event.get("data")))

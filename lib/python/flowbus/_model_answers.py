@@ -33,7 +33,7 @@ _MOST_SYNC_COMPRESSION = 65_536
 # A replay never repeats an `on_question` that has ended, so nobody asks for its answers.
 _ON_QUESTION = "@onQuestion"
 # Releases up to 0.5.0 have stored no calls of these APIs, or of unknown ones.
-_NEWER_APIS = ("interactions", "language-model")
+_NEWER_APIS = ("interactions", "language-model", "converse-stream", "invoke-with-response-stream")
 
 
 @dataclasses.dataclass

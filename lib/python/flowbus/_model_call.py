@@ -285,7 +285,7 @@ class ModelCall:
                 self._begin(response.status_code, _decoded(response.headers))
 
         holding: Holding = "unknown" if self._must_store else "tools" if self._answers else "nothing"
-        self._parser = answer = AnswerParser(self._paid, response.headers.get("content-type", ""), holding)
+        self._parser = answer = AnswerParser(self._paid, response.headers, holding)
         # The head of a whole answer waits, so that a refusal can take its place if it cannot be stored.
         holds_head = self._must_store and not answer.is_stream
         patience = _HEAD_PATIENCE if answer.is_stream and self._model else 0

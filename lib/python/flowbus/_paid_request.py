@@ -18,7 +18,8 @@ _FREE_METHODS = ("GET", "HEAD", "OPTIONS")
 _FREE_PATH = re.compile(r"(?i)\bcount[-_]?tokens|/(input_tokens|tokenize|moderations)$")
 _KNOWN_PATH = re.compile(
     r"/(completions|responses|responses/compact|messages|embeddings|interactions|language-model)$"
-    r"|/model/.+/(invoke|converse)$|:(generateContent|streamGenerateContent|rawPredict|streamRawPredict)$"
+    r"|/model/.+/(invoke|converse)[\w-]*$"
+    r"|:(generateContent|streamGenerateContent|rawPredict|streamRawPredict)$"
 )
 # Vertex and Bedrock name the model in the path.
 _NAMING_PATH = re.compile(

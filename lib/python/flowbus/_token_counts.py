@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from ._usage import MOST_TOKENS
 
-# Each row adds up to the whole. They are OpenAI's chat, Anthropic and OpenAI's responses, Gemini, Bedrock,
-# Ollama, the gateway of the AI SDK, and Google's interactions.
+# Each row adds up to the whole. They are OpenAI's chat, Anthropic and OpenAI's responses, Gemini, Bedrock's
+# Converse and its metrics, Ollama, the gateway of the AI SDK, and Google's interactions.
 _INPUT = (
     "prompt_tokens",
     "input_tokens cache_read_input_tokens cache_creation_input_tokens",
     "promptTokenCount toolUsePromptTokenCount",
     "inputTokens cacheReadInputTokens cacheWriteInputTokens",
+    "inputTokenCount cacheReadInputTokenCount cacheWriteInputTokenCount",
     "prompt_eval_count",
     "inputTokens.total",
     "total_input_tokens total_tool_use_tokens",
@@ -20,12 +23,13 @@ _OUTPUT = (
     "output_tokens",
     "candidatesTokenCount thoughtsTokenCount",
     "outputTokens",
+    "outputTokenCount",
     "eval_count",
     "outputTokens.total",
     "total_output_tokens total_thought_tokens",
 )
 _TOTAL = ("total_tokens", "totalTokenCount")
-_UNMETERED = ("cache_read_input_tokens", "cacheReadInputTokens")
+_UNMETERED = ("cache_read_input_tokens", "cacheReadInputTokens", "cacheReadInputTokenCount")
 _CACHED = (
     *_UNMETERED,
     "prompt_tokens_details.cached_tokens",
@@ -44,6 +48,13 @@ _REASONING = (
     "total_thought_tokens",
 )
 _NAMES = set(" ".join(_INPUT + _OUTPUT + _TOTAL + _CACHED + _REASONING).split())
+# Bedrock's /invoke has its counts in headers, whatever the format of the model.
+_HEADERS = {
+    "inputTokenCount": "x-amzn-bedrock-input-token-count",
+    "outputTokenCount": "x-amzn-bedrock-output-token-count",
+    "cacheReadInputTokenCount": "x-amzn-bedrock-cache-read-input-token-count",
+    "cacheWriteInputTokenCount": "x-amzn-bedrock-cache-write-input-token-count",
+}
 # A search for counts goes this deep into an answer.
 _MOST_DEPTH = 4
 
@@ -65,6 +76,11 @@ class TokenCounts:
         }
         self._counts |= counts
         return bool(counts)
+
+    def read_headers(self, headers: Mapping[str, str]) -> None:
+        texts = {name: headers.get(header, "") for name, header in _HEADERS.items()}
+        if counts := {name: int(text) for name, text in texts.items() if text.isdecimal()}:
+            self.read(counts)
 
     def search(self, value: object, depth: int = 0) -> bool:
         """For an answer of an unknown format: reads the first object outside lists that has counts."""

@@ -18,6 +18,7 @@ from flowbus._logins import credential_in
 from flowbus._paid_request import read_request
 
 LOGINS = json.loads((Path(__file__).parents[3] / "test/support/logins.json").read_text())
+EVENTS = {"content-type": "text/event-stream"}
 CHAT = {"model": "m", "messages": [{"role": "user", "content": "Otters."}]}
 
 
@@ -280,7 +281,7 @@ async def test_a_retry_with_an_edit_weighs_only_the_last_answer_of_a_conversatio
 
 def parser_of(holding):
     request = read_request(httpx.Request("POST", "/responses", json=CHAT))
-    return AnswerParser(request, "text/event-stream", holding)
+    return AnswerParser(request, EVENTS, holding)
 
 
 def passed_by(parser, events):
@@ -348,7 +349,7 @@ def test_a_stream_of_unknown_format_is_held_back_only_outside_steps():
 )
 def test_a_newer_api_streams_its_text_and_has_exact_counts(path, events):
     request = httpx.Request("POST", path, json={"input": ""}, headers={"ai-language-model-id": "m"})
-    parser = AnswerParser(read_request(request), "text/event-stream", "unknown")
+    parser = AnswerParser(read_request(request), EVENTS, "unknown")
     assert passed_by(parser, events) == [1, 2, 2, 2]
     assert parser.usage() == {"model": "m", "input": 9, "output": 5, "cached": 4}
 

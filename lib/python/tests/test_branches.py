@@ -469,3 +469,39 @@ async def test_a_failed_branch_runs_again_although_the_other_pauses_before_its_s
             return await shaky
 
         assert (await (await bus.task(capability(name), retry=2)).result()).data == 1
+
+
+async def test_an_answer_keeps_its_place_although_the_other_branch_was_between_two_calls(
+    url, name, monkeypatch
+):
+    monkeypatch.setattr("flowbus._durable._BETWEEN_CALLS", 3600)
+    orders, is_asking = [], asyncio.Event()
+
+    async def work(task):
+        orders.append(order := [])
+
+        async def ask():
+            await task.ask("Go on?")
+            order.append("answer")
+
+        async def build():
+            await task.step("first", is_asking.wait)
+            order.append("first")
+            if len(orders) == 1:  # As on a busy machine, the branch makes its next call only late.
+                await asking
+            await task.step("second", int)
+            order.append("second")
+
+        await asyncio.gather(asking := asyncio.create_task(ask()), build())
+        if len(orders) == 1:
+            await task.later(0)
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, durable=True)(work)
+        handle = await bus.task(capability(name))
+        await anext(step async for step in handle if step.kind == "question")
+        is_asking.set()
+        await until(lambda: orders == [["first"]])
+        await handle.answer("yes")
+        await handle.result()
+    assert orders == [["first", "answer", "second"]] * 2

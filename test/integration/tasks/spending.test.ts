@@ -6,6 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import Anthropic from '@anthropic-ai/sdk';
 import OpenAI from 'openai';
 import type { Agent, RunningTask, TaskHandler, TaskOptions, WorkOptions } from '../../../lib/client/index.js';
+import { AWS_EVENTS, awsMessage } from '../../support/aws-events.js';
+import bedrock from '../../support/bedrock-streams.json' with { type: 'json' };
 import routes from '../../support/model-routes.json' with { type: 'json' };
 import streamErrors from '../../support/stream-errors.json' with { type: 'json' };
 import { tempDir } from '../../support/temp-dir.js';
@@ -141,6 +143,24 @@ describe('The spending of a task', () => {
       const { cached, reasoning } = task.usage ?? {};
       assert.deepEqual({ cached, reasoning }, { cached: undefined, reasoning: undefined, ...details });
     });
+
+  it("stores and counts Bedrock's stream, but not one that has failed", async () => {
+    const [whole, failed] = [bedrock[0], bedrock.find(({ status }) => status === 500)!].map(({ events }) =>
+      Buffer.concat(events.map(awsMessage)),
+    );
+    answer = (res) => res.writeHead(200, AWS_EVENTS).end(paid === 1 ? failed : whole);
+    let runs = 0;
+    await work(async (task) => {
+      const response = await post(task.fetch, { messages: [] }, '/model/nova/converse-stream');
+      runs++;
+      assert.deepEqual(Buffer.from(await response.arrayBuffer()), whole);
+      if (runs === 2) await task.later(0);
+    });
+    const task = await submit({ retry: { maxAttempts: 2, base: 1 } });
+    await task.result();
+    const { tokens, estimated } = task.usage!;
+    assert.deepEqual([runs, paid, tokens - estimated], [3, 2, 600]);
+  });
 
   describe('on a request that calls no model', () => {
     const order = (fetch: RunningTask['fetch'], what: string) => post(fetch, { what }, '/orders');

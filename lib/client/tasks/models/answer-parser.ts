@@ -1,5 +1,7 @@
 /** Follows a model's answer as it arrives: whether it is whole, and what it has used. */
+import { utf8 } from '../../../wire/text.js';
 import type { CallUsage } from '../../../wire/usage.js';
+import { AwsEvents } from './aws-events.js';
 import { CHARS_PER_TOKEN, FILE_TOKENS, textLengthOf, USUAL_OUTPUT } from './estimates.js';
 import { countOf, type Json, parseJson } from './json.js';
 import type { PaidRequest } from './request.js';
@@ -19,15 +21,16 @@ const TOOL_EVENT = /^tool-(call|approval-request)$/;
 const PASSIVE_ITEM =
   /^(message|reasoning|mcp_list_tools|(web_search|file_search|code_interpreter|image_generation|mcp)_call)$/;
 
-/** How an answer is divided: into server-sent events, into lines of JSON as Ollama does, or not at all. */
-export type Framing = 'events' | 'lines' | 'whole' | 'binary';
+/** How an answer is divided: into server-sent events, into lines of JSON as Ollama does, into AWS's messages, or not at all. */
+type Framing = 'events' | 'lines' | 'aws' | 'whole' | 'binary';
 
 /** The parts that are held back until the answer is stored: none, tool calls, or also all of an unknown format. */
 export type Holding = 'nothing' | 'tools' | 'unknown';
 
-export function framingOf(type: string): Framing {
+function framingOf(type: string): Framing {
   if (/^text\/event-stream/i.test(type)) return 'events';
   if (/^application\/x-ndjson/i.test(type)) return 'lines';
+  if (/^application\/vnd\.amazon\.eventstream/i.test(type)) return 'aws';
   return /^text\/|json|xml/i.test(type) ? 'whole' : 'binary';
 }
 
@@ -46,7 +49,7 @@ export class AnswerParser {
   /** The refusal that `error` stands for. */
   refusal: Response | null = null;
   /** The event of a stream that has reported `error`, ready to follow the deliverable bytes. */
-  errorEvent = '';
+  errorEvent: Uint8Array | undefined;
   /** The bytes before the first tool call, error or last event. The rest must wait until the answer is stored. */
   deliverable = 0;
   readonly counts = new TokenCounts();
@@ -54,6 +57,9 @@ export class AnswerParser {
   readonly #framing: Framing;
   readonly #holding: Holding;
   readonly #decoder = new TextDecoder();
+  readonly #awsEvents: AwsEvents | undefined;
+  /** The bytes of the whole messages of AWS. */
+  #awsSize = 0;
   readonly #openChoices = new Set<number>();
   /** The unfinished line of a stream, or all of another answer. */
   #rest = '';
@@ -74,11 +80,14 @@ export class AnswerParser {
   #textLength = 0;
   #allTextLength = 0;
 
-  constructor(request: PaidRequest, framing: Framing, holding: Holding) {
+  constructor(request: PaidRequest, headers: Headers, holding: Holding) {
+    const framing = framingOf(headers.get('content-type') ?? '');
     this.#request = request;
     this.#framing = framing;
-    this.isStream = framing === 'events' || framing === 'lines';
+    this.isStream = framing !== 'whole' && framing !== 'binary';
     this.#holding = holding;
+    if (framing === 'aws') this.#awsEvents = new AwsEvents();
+    this.counts.readHeaders(headers);
   }
 
   get #prefix(): string {
@@ -88,6 +97,10 @@ export class AnswerParser {
   get #isHolding(): boolean {
     if (this.#holding === 'nothing') return false;
     return this.isKnown ? this.hasToolCall || this.#hasStrangeItem : this.#holding === 'unknown';
+  }
+
+  get #mayPass(): boolean {
+    return !this.hasEnded && this.error === undefined && !this.#isHolding;
   }
 
   get isWhole(): boolean {
@@ -106,6 +119,7 @@ export class AnswerParser {
    */
   get heartbeat(): string {
     if (!this.isStream || !this.#isHolding || this.hasEnded || this.error !== undefined) return '';
+    if (this.#framing === 'aws') return '';
     if (this.#prefix === '') return ' ';
     if (this.#isResponse) return 'event: keepalive\ndata: {"type":"keepalive"}\n\n';
     if (this.#request.format.startsWith('streamGenerateContent'))
@@ -117,14 +131,14 @@ export class AnswerParser {
   }
 
   push(chunk: Uint8Array): void {
+    if (this.#awsEvents) return this.#pushToAws(this.#awsEvents, chunk);
     let start = 0;
     for (let at = 0; this.isStream && at < chunk.length; at++) {
       if (chunk[at] !== LF && chunk[at] !== CR) continue;
       this.#parseLine(this.#rest + this.#decoder.decode(chunk.subarray(start, at)));
       this.#rest = '';
       start = at + 1;
-      const holds = this.hasEnded || this.error !== undefined || this.#isHolding;
-      if (!holds && this.#nameLine === '') this.deliverable = this.#size + start;
+      if (this.#mayPass && this.#nameLine === '') this.deliverable = this.#size + start;
     }
     this.#size += chunk.length;
     const isOpaque = this.#framing === 'binary' || this.#request.api === 'other';
@@ -135,6 +149,19 @@ export class AnswerParser {
       this.#rest = '';
       this.#hasSkipped = true;
     }
+  }
+
+  #pushToAws(events: AwsEvents, chunk: Uint8Array): void {
+    this.#size += chunk.length;
+    for (const { event, bytes } of events.read(chunk)) {
+      this.#hasEvents = true;
+      this.#readEvent(event);
+      this.#awsSize += bytes.length;
+      if (this.error !== undefined) this.errorEvent ??= bytes;
+      if (this.#mayPass) this.deliverable = this.#awsSize;
+    }
+    this.#hasSkipped = events.hasGivenUp;
+    if (this.#hasSkipped && this.#mayPass) this.deliverable = this.#size;
   }
 
   end(): void {
@@ -175,7 +202,7 @@ export class AnswerParser {
     if (data === '[DONE]') this.hasEnded ||= this.isKnown;
     else this.#readEvent(parseJson(data));
     if (this.error !== undefined)
-      this.errorEvent ||= this.#prefix ? `\n\n${this.#nameLine}\n${line}\n\n` : `${line}\n`;
+      this.errorEvent ??= utf8(this.#prefix ? `\n\n${this.#nameLine}\n${line}\n\n` : `${line}\n`);
     this.#nameLine = '';
   }
 
@@ -184,6 +211,8 @@ export class AnswerParser {
     this.#hasJson = true;
     if (this.#request.api === 'other') this.#readUnknown(event);
     else this.#readOfModel(event);
+    // Bedrock adds these to the last event of any model.
+    if (this.counts.read(event['amazon-bedrock-invocationMetrics'])) this.hasEnded = true;
   }
 
   #readOfModel(event: Json): void {
@@ -205,7 +234,7 @@ export class AnswerParser {
       Array.isArray(choices) ||
       isBlocked ||
       isOllama ||
-      (this.isStream ? FIRST_EVENT.test(type) : isResult(event));
+      (this.isStream ? FIRST_EVENT.test(type) || Boolean(event.messageStart) : isResult(event));
     // Another API may use the same names, and end its streams in another way.
     this.isKnown ||= isOfVendor && this.#request.api === 'known';
     if (!this.isKnown) {
@@ -214,9 +243,10 @@ export class AnswerParser {
     }
     this.#isResponse ||= type.startsWith('response.');
     if (Array.isArray(choices)) for (const choice of choices) this.#readChoice(choice ?? {});
-    this.hasEnded ||= isBlocked || LAST_EVENT.test(type) || (isOllama && event.done === true);
+    this.hasEnded ||= isBlocked || LAST_EVENT.test(type) || Boolean(event.messageStop) || (isOllama && event.done === true);
     this.hasToolCall ||=
       event.content_block?.type === 'tool_use' ||
+      Boolean(event.contentBlockStart?.start?.toolUse) ||
       event.message?.tool_calls?.length > 0 ||
       event.step?.type === 'function_call' ||
       TOOL_EVENT.test(type);
@@ -225,7 +255,7 @@ export class AnswerParser {
     // The other events of OpenAI's responses repeat the text.
     if (!type.startsWith('response.') || type.endsWith('.delta'))
       this.#textLength += textLengthOf(event, isTextField);
-    this.counts.read(isOllama ? event : (inner.usage ?? event.usageMetadata ?? event.x_groq?.usage));
+    this.counts.read(isOllama ? event : (inner.usage ?? event.usageMetadata ?? (event.x_groq ?? event.metadata)?.usage));
     if (event.choices?.length > 0 && !this.hasToolCall) this.#opening ??= event;
     this.hasBegun ||=
       this.#textLength > 0 ||

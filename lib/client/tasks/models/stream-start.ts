@@ -1,6 +1,6 @@
 /** Turns a stream that begins with an error into a refusal, which the quota and the vendor's client know how to handle. */
 import { onAbort } from '../../aborting.js';
-import { AnswerParser, framingOf } from './answer-parser.js';
+import { AnswerParser } from './answer-parser.js';
 import type { PaidRequest } from './request.js';
 
 /** The caller waits this long (ms) for the headers at most, because its client has a timeout for them. */
@@ -15,7 +15,7 @@ export async function unlessRefused(
   signal: AbortSignal,
 ): Promise<Response> {
   if (request === null || !response.ok || response.body === null) return response;
-  const parser = new AnswerParser(request, framingOf(response.headers.get('content-type') ?? ''), 'nothing');
+  const parser = new AnswerParser(request, response.headers, 'nothing');
   if (!parser.isStream) return response;
   const reader = response.clone().body!.getReader();
   const leave = (): void => void reader.cancel().catch(() => undefined);

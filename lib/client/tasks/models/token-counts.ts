@@ -3,7 +3,7 @@ import { countOf, type Json } from './json.js';
 
 /**
  * Each row adds up to the whole. In order: OpenAI's chat, Anthropic and OpenAI's responses, Gemini and its interactions,
- * Bedrock, Ollama, and the gateway of the AI SDK.
+ * Bedrock's Converse and its metrics, Ollama, and the gateway of the AI SDK.
  */
 const INPUT = [
   ['prompt_tokens'],
@@ -11,6 +11,7 @@ const INPUT = [
   ['promptTokenCount', 'toolUsePromptTokenCount'],
   ['total_input_tokens', 'total_tool_use_tokens'],
   ['inputTokens', 'cacheReadInputTokens', 'cacheWriteInputTokens'],
+  ['inputTokenCount', 'cacheReadInputTokenCount', 'cacheWriteInputTokenCount'],
   ['prompt_eval_count'],
   ['inputTokens.total'],
 ];
@@ -20,11 +21,12 @@ const OUTPUT = [
   ['candidatesTokenCount', 'thoughtsTokenCount'],
   ['total_output_tokens', 'total_thought_tokens'],
   ['outputTokens'],
+  ['outputTokenCount'],
   ['eval_count'],
   ['outputTokens.total'],
 ];
 const TOTAL = [['total_tokens'], ['totalTokenCount']];
-const UNMETERED = [['cache_read_input_tokens'], ['cacheReadInputTokens']];
+const UNMETERED = [['cache_read_input_tokens'], ['cacheReadInputTokens'], ['cacheReadInputTokenCount']];
 const CACHED = [
   ...UNMETERED,
   ['prompt_tokens_details.cached_tokens'],
@@ -63,6 +65,18 @@ export class TokenCounts {
       hasAny ||= count > 0;
     }
     return hasAny;
+  }
+
+  /** Bedrock's `/invoke` has its counts there, whatever the format of the model. */
+  readHeaders(headers: Headers): void {
+    if (!headers.has('x-amzn-bedrock-input-token-count')) return;
+    const countOfKind = (kind: string): number => Number(headers.get(`x-amzn-bedrock-${kind}-token-count`));
+    this.read({
+      inputTokenCount: countOfKind('input'),
+      outputTokenCount: countOfKind('output'),
+      cacheReadInputTokenCount: countOfKind('cache-read-input'),
+      cacheWriteInputTokenCount: countOfKind('cache-write-input'),
+    });
   }
 
   /** For an answer of an unknown format: reads the first object outside lists that has counts. */

@@ -3,7 +3,7 @@ import { createOpenAI } from '@ai-sdk/openai';
 import Anthropic from '@anthropic-ai/sdk';
 import { createGateway, generateText, jsonSchema, streamText } from 'ai';
 import OpenAI from 'openai';
-import { AnswerParser, framingOf } from '../../../../lib/client/tasks/models/answer-parser.js';
+import { AnswerParser } from '../../../../lib/client/tasks/models/answer-parser.js';
 import { asStream, canStream } from '../../../../lib/client/tasks/models/as-stream.js';
 import type { Json } from '../../../../lib/client/tasks/models/json.js';
 import { type Fetch, readRequest } from '../../../../lib/client/tasks/models/request.js';
@@ -37,7 +37,7 @@ describe('a whole answer as a stream', () => {
       const wanted = await read(streamPath, true);
       assert.ok(canStream((await read(path, false)).format, wanted.format));
       const { type, body } = asStream(wanted.format, bytesOf(answer));
-      const parser = new AnswerParser(wanted, framingOf(type), 'nothing');
+      const parser = new AnswerParser(wanted, new Headers({ 'content-type': type }), 'nothing');
       parser.push(body);
       assert.ok(parser.isWhole);
       assert.deepEqual(parser.usage, { model: 'm', input: 7, output: 5 });
