@@ -10,7 +10,7 @@ async function search(query) {
 }
 
 async function research(task) {
-  // A plain string as the model would use the default gateway, and bypass the task's fetch.
+  // A plain string as the model would bypass the task's fetch, and so fail the task.
   const gateway = createGateway({ fetch: task.fetchWith({ name: 'research' }) });
   const result = streamText({
     model: gateway('openai/gpt-5'), // any other provider takes `fetch` too, such as createOpenAI()

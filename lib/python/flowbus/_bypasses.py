@@ -111,7 +111,7 @@ async def _harm_of(attempt: Attempt, caller: Caller) -> tuple[str, str] | None:
     is_in_step = durable is not None and bool(durable.around or durable.is_left_behind)
     if durable and not is_in_step:
         return "each replay would pay again", "make the call inside task.step()"
-    # Whoever wraps a request in a step has chosen its client. A framework chooses for its user.
+    # In a step, another client is the choice of the handler, unless a framework has made that choice.
     if attempt.has_checked_budget or (is_in_step and caller == "client"):
         return None
     if not await Spending(attempt).has_token_limit():

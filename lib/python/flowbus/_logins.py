@@ -40,7 +40,8 @@ _NAME = (
 # A shorter value is rather the name of a coin, and one with stars is masked.
 _VALUE = rb'(?!\*)[^"<&\s]{5}'
 _IN_TEXT = re.compile(
-    rb'(?i)"(%b)"\s*:\s*"%b|<(%b)>%b|(?:^|")(?:Bearer [\w.~+/=-]{16,}"|eyJ[\w-]+\.eyJ)' % (2 * (_NAME, _VALUE))
+    rb'(?i)"(%b)"\s*:\s*"%b|<(%b)>%b|(?:^|")(?:Bearer [\w.~+/=-]{16,}"|eyJ[\w-]+\.eyJ)'
+    % (2 * (_NAME, _VALUE))
 )
 _IN_FORM = re.compile(rb"(?i)(?:^|&)(%b)=%b" % (_NAME, _VALUE))
 _IN_LOCATION = re.compile(rb"[?&#]((?:access|id)_token)=")

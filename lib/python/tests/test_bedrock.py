@@ -60,4 +60,8 @@ def test_an_answer_that_is_no_stream_of_aws_after_all_is_estimated_and_passed_on
 
 def test_an_answer_that_is_no_stream_has_its_counts_in_headers():
     headers = {"x-amzn-bedrock-input-token-count": "7", "x-amzn-bedrock-output-token-count": "9"}
-    assert parsed("invoke", headers, [b'{"generation":"So."}']).usage() == {"model": "m", "input": 7, "output": 9}
+    assert parsed("invoke", headers, [b'{"generation":"So."}']).usage() == {
+        "model": "m",
+        "input": 7,
+        "output": 9,
+    }

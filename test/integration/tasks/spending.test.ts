@@ -203,7 +203,8 @@ describe('The spending of a task', () => {
       const seen = await replayed(async (task, round) => {
         const logIn = async () => (await (await post(task.fetch, { password: 'a' }, '/login')).json()).token;
         const buy = async (body: string, authorization: string) =>
-          (await task.fetch(`${modelUrl()}/orders`, { method: 'POST', body, headers: { authorization } })).status;
+          (await task.fetch(`${modelUrl()}/orders`, { method: 'POST', body, headers: { authorization } }))
+            .status;
         const statuses = [await buy('tea', await logIn()), await buy('tea', await logIn())];
         return round === 1 ? statuses : [...statuses, await buy('milk', await logIn())];
       });
@@ -213,7 +214,11 @@ describe('The spending of a task', () => {
 
     it('neither stores nor repeats another request that yields a credential', async () => {
       answer = (res) => res.end(JSON.stringify({ id: 1, api_key: 'secret-1' }));
-      await work((task) => order(task.fetch, 'key').catch(() => order(task.fetch, 'key')).then(() => 'done'));
+      await work((task) =>
+        order(task.fetch, 'key')
+          .catch(() => order(task.fetch, 'key'))
+          .then(() => 'done'),
+      );
       const task = await submit({ retry: { maxAttempts: 3, base: 1 } });
       await assert.rejects(task.result(), /has a credential \(api_key\)/);
       const kinds = (await Array.fromAsync(task)).map(({ kind }) => kind);

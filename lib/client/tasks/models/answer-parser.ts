@@ -131,7 +131,11 @@ export class AnswerParser {
   }
 
   push(chunk: Uint8Array): void {
-    if (this.#awsEvents) return this.#pushToAws(this.#awsEvents, chunk);
+    if (this.#awsEvents) this.#pushMessages(this.#awsEvents, chunk);
+    else this.#pushText(chunk);
+  }
+
+  #pushText(chunk: Uint8Array): void {
     let start = 0;
     for (let at = 0; this.isStream && at < chunk.length; at++) {
       if (chunk[at] !== LF && chunk[at] !== CR) continue;
@@ -151,7 +155,7 @@ export class AnswerParser {
     }
   }
 
-  #pushToAws(events: AwsEvents, chunk: Uint8Array): void {
+  #pushMessages(events: AwsEvents, chunk: Uint8Array): void {
     this.#size += chunk.length;
     for (const { event, bytes } of events.read(chunk)) {
       this.#hasEvents = true;
@@ -243,7 +247,8 @@ export class AnswerParser {
     }
     this.#isResponse ||= type.startsWith('response.');
     if (Array.isArray(choices)) for (const choice of choices) this.#readChoice(choice ?? {});
-    this.hasEnded ||= isBlocked || LAST_EVENT.test(type) || Boolean(event.messageStop) || (isOllama && event.done === true);
+    this.hasEnded ||=
+      isBlocked || LAST_EVENT.test(type) || Boolean(event.messageStop) || (isOllama && event.done === true);
     this.hasToolCall ||=
       event.content_block?.type === 'tool_use' ||
       Boolean(event.contentBlockStart?.start?.toolUse) ||
@@ -255,7 +260,9 @@ export class AnswerParser {
     // The other events of OpenAI's responses repeat the text.
     if (!type.startsWith('response.') || type.endsWith('.delta'))
       this.#textLength += textLengthOf(event, isTextField);
-    this.counts.read(isOllama ? event : (inner.usage ?? event.usageMetadata ?? (event.x_groq ?? event.metadata)?.usage));
+    this.counts.read(
+      isOllama ? event : (inner.usage ?? event.usageMetadata ?? (event.x_groq ?? event.metadata)?.usage),
+    );
     if (event.choices?.length > 0 && !this.hasToolCall) this.#opening ??= event;
     this.hasBegun ||=
       this.#textLength > 0 ||

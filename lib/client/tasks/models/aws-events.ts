@@ -37,7 +37,10 @@ export class AwsEvents {
       this.#needed = size;
       if (this.hasGivenUp || rest.length < size) break;
       const payload = parseJson(decoder.decode(rest.subarray(headersEnd, size - CHECKSUM)));
-      yield { event: eventOf(headersOf(rest.subarray(PRELUDE, headersEnd)), payload), bytes: rest.slice(0, size) };
+      yield {
+        event: eventOf(headersOf(rest.subarray(PRELUDE, headersEnd)), payload),
+        bytes: rest.slice(0, size),
+      };
       rest = rest.subarray(size);
     }
     [this.#parts, this.#size] = [[rest], rest.length];
@@ -61,8 +64,11 @@ function headersOf(bytes: Uint8Array): Map<string, string> {
 /** An event of Converse gets its type as its only field, as Amazon's own models have it. A chunk holds the model's event. */
 function eventOf(headers: Map<string, string>, payload: Json): Json {
   const failure = headers.get(':exception-type') ?? headers.get(':error-code');
-  if (failure) return { error: { type: failure, message: payload?.message ?? headers.get(':error-message') } };
+  if (failure)
+    return { error: { type: failure, message: payload?.message ?? headers.get(':error-message') } };
   const type = headers.get(':event-type') ?? '';
   if (type !== 'chunk') return { [type]: payload };
-  return typeof payload?.bytes === 'string' && parseJson(decoder.decode(fromBase64(payload.bytes) ?? undefined));
+  return (
+    typeof payload?.bytes === 'string' && parseJson(decoder.decode(fromBase64(payload.bytes) ?? undefined))
+  );
 }

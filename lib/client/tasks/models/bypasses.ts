@@ -86,14 +86,17 @@ function judge(watch: Watch, attempt: Attempt, caller: 'framework' | 'client', h
   };
   const scopes = attempt.durable?.scopes;
   const isInStep = scopes !== undefined && (scopes.around.length > 0 || scopes.isLeftBehind);
-  if (scopes && !isInStep) return refuse('each replay would pay again', 'make the call inside task.step()');
   const { budget, parent } = attempt.record!;
-  // Whoever wraps a request in a step has chosen its `fetch`. A framework chooses for its user.
-  if (budget === undefined || attempt.hasCheckedBudget || (isInStep && caller === 'client')) return;
+  // In a step, the global `fetch` is the choice of the handler, unless a framework has made that choice.
+  const mayEscape =
+    budget !== undefined && !attempt.hasCheckedBudget && (!isInStep || caller === 'framework');
   const escapes = (): void =>
     refuse('its budget would not hold', 'call task.checkBudget() before it, and task.addUsage() after it');
-  if ((budget.tokens ?? budget.name) !== undefined) escapes();
+  if (scopes && !isInStep) refuse('each replay would pay again', 'make the call inside task.step()');
+  else if (mayEscape && (budget.tokens ?? budget.name) !== undefined) escapes();
   // Only the broker knows whether a task above limits tokens, or only subtasks.
-  else if (parent !== null)
-    void new Spending(attempt, watch.parts).hasTokenLimit().then((has) => has && attempt.isRunning && escapes());
+  else if (mayEscape && parent !== null)
+    void new Spending(attempt, watch.parts)
+      .hasTokenLimit()
+      .then((has) => has && attempt.isRunning && escapes());
 }

@@ -79,7 +79,10 @@ const has = (fields: Json, name: RegExp): boolean =>
 
 /** The path, and then the name that AWS, JSON-RPC or GraphQL give the call. */
 function operationOf({ url, headers }: Sent, { Action, jsonrpc, method, query }: Json): string {
-  const call = headers.get('x-amz-target') ?? Action ?? (jsonrpc ? method : typeof query === 'string' && MUTATION.exec(query)?.[1]);
+  const call =
+    headers.get('x-amz-target') ??
+    Action ??
+    (jsonrpc ? method : typeof query === 'string' && MUTATION.exec(query)?.[1]);
   const path = url.pathname.replace(/(\.(php|json|aspx?)|\/)$/, '');
   return (typeof call === 'string' ? `${path}/${call}` : path)
     .toLowerCase()

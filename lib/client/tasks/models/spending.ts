@@ -83,7 +83,10 @@ export class Spending {
 
   /** Whether this task, or one above it, has a limit of tokens. */
   hasTokenLimit(): Promise<boolean> {
-    return this.#tokensLeft(this.#attempt.end.signal).then(Number.isFinite, ({ code }) => code === 'BUDGET_SPENT');
+    return this.#tokensLeft(this.#attempt.end.signal).then(
+      Number.isFinite,
+      ({ code }) => code === 'BUDGET_SPENT',
+    );
   }
 
   /** See `Reservations.reserve`. Undefined without a budget. */

@@ -25,6 +25,6 @@ describe('A response', () => {
   for (const { credential, body, headers, request } of cases.responses)
     it(`has ${credential ?? 'no credential'} in ${textOf(body || headers)}`, () => {
       const sent = { method: 'POST', url: new URL(ORIGIN), headers: new Headers(), text: textOf(request) };
-      assert.equal(credentialIn(new Headers(headers as HeadersInit), textOf(body), sent) ?? null, credential);
+      assert.equal(credentialIn(new Headers(Object(headers)), textOf(body), sent) ?? null, credential);
     });
 });
