@@ -69,6 +69,7 @@ const LABELS: Readonly<Record<string, string>> = {
   tasks: 'finished tasks',
   coldTasks: 'finished tasks in the first 3 s',
   cpuPerCall: 'CPU of all servers per call',
+  time: 'time per call',
   cpuPerRecovered: 'broker CPU of the start, per message',
   cpuPerWrite: 'broker CPU per write',
   allCpuPerWrite: 'CPU per write, with the clients',

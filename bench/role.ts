@@ -9,6 +9,7 @@ export type RoleName =
   | 'broker'
   | 'failover'
   | 'flooder'
+  | 'grower'
   | 'pairs'
   | 'publisher'
   | 'replay'

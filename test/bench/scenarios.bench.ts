@@ -609,6 +609,15 @@ describe('the bench', function () {
     checkResult(result, 'durable', '2 in flight', ['checkpoints', 'resume', 'heapGrowth']);
   });
 
+  it('growth: gets the right answer to each call', async () => {
+    const few = ['--counts', '3', '--seconds', '0.05', '--interfaces', 'typescript,http,cli'];
+    const { code, out, err } = await run(['growth', ...few, '--json']);
+    assert.equal(code, 0, err);
+    const { results } = JSON.parse(out) as Report;
+    assert.equal(results.length, 5 + 7 * 3);
+    for (const result of results) assert.ok(figure(result, 'time') > 0, result.case);
+  });
+
   it("replay: takes at most twice the handler's time at 250 turns, and pays for no call again", async () => {
     const { code, out, err } = await run(['replay', '--runs', '3', '--json']);
     assert.equal(code, 0, err);
