@@ -314,12 +314,14 @@ class Surplus {
 
 /**
  * Picks the consumer to ask and the number of messages, so that idle consumers get their share. Returns null
- * if there is none to ask. Call it only when the mailbox has no ready message.
+ * if there is none to ask. Call it only when the mailbox has no ready message. See also `Mailbox.holders`.
  */
 export function findSurplus(
   consumers: readonly Consumer[],
   now: number,
+  holders = consumers,
 ): { consumer: Consumer; count: number } | null {
+  const most = holders.reduce((most, { inFlight }) => Math.max(most, inFlight), 0);
   let idle = 0;
   let room = 0;
   let isReaderIdle = false;
@@ -328,10 +330,12 @@ export function findSurplus(
     idle++;
     room += consumer.prefetch;
     isReaderIdle ||= consumer.readsStandIns;
+    // With one idle consumer for each message, further ones change nothing.
+    if (isReaderIdle && idle >= most) break;
   }
   if (idle === 0) return null;
   let busiest: Consumer | null = null;
-  for (const consumer of consumers) {
+  for (const consumer of holders) {
     const { inFlight, surplus, readsStandIns } = consumer;
     if (surplus.isAsked || surplus.state === 'none' || inFlight <= (busiest?.inFlight ?? 0)) continue;
     // A stand-in that no idle consumer reads would go straight back, again and again.

@@ -74,6 +74,8 @@ export class Hosts {
   /** The hosts that may have room, and those among them for which jobs wait. */
   readonly #free = new Rotation<Host>(() => new Host(NO_HOST));
   readonly #due = new Rotation<Host>(() => new Host(NO_HOST));
+  /** The workers that may have jobs in flight. */
+  readonly #holders = new Set<Consumer>();
   /** When each host lost its last worker, oldest first. */
   readonly #departures = new Map<string, number>();
   readonly #createdAt: number;
@@ -105,6 +107,17 @@ export class Hosts {
     return this.#byName.values().find(({ workers }) => workers.consumers.length === 0)?.name;
   }
 
+  /** The workers with jobs in flight. */
+  get holders(): ReadonlySet<Consumer> {
+    for (const worker of this.#holders) if (worker.inFlight === 0) this.#holders.delete(worker);
+    return this.#holders;
+  }
+
+  /** The worker may have jobs that `gave` has not heard of. */
+  mayHold(worker: Consumer): void {
+    this.#holders.add(worker);
+  }
+
   workersOf(host: string): readonly Consumer[] {
     return this.#byName.get(host)?.workers.consumers ?? [];
   }
@@ -124,6 +137,7 @@ export class Hosts {
     const host = this.#named(worker.sticky?.host ?? NO_HOST);
     host.workers.add(worker);
     this.#byWorker.set(worker, host);
+    this.#holders.add(worker);
     this.#counts[kindOf(host)]++;
     this.#departures.delete(host.name);
     worker.onRoom = () => this.#wake(host);
@@ -134,6 +148,7 @@ export class Hosts {
     const host = this.#byWorker.get(worker)!;
     host.workers.remove(worker);
     this.#byWorker.delete(worker);
+    this.#holders.delete(worker);
     this.#lastKind = kindOf(host);
     this.#counts[this.#lastKind]--;
     worker.onRoom = null;
@@ -167,6 +182,7 @@ export class Hosts {
     const host = this.#byWorker.get(worker);
     if (host === undefined) return;
     host.workers.gave(worker);
+    this.#holders.add(worker);
     this.#free.endTurn(host.name);
   }
 

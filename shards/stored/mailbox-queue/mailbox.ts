@@ -169,6 +169,8 @@ export class Mailbox {
   unloaded: Unloaded | null = null;
   /** Null until a task has stored a step that lasts. */
   gate: Gate | null = null;
+  /** By name: the consumers that are not superseded. Null until the first. */
+  #latest: Map<string, Consumer> | null = null;
   /** Null until the first sticky worker or task. */
   hosts: Hosts | null = null;
   /** When the gate last barred tasks (ms since the epoch, without clock changes). Their age counts from then. */
@@ -486,7 +488,10 @@ export class Mailbox {
    */
   attach(consumer: Consumer, wall: number): void {
     consumer.suspects = this.#suspects;
-    for (const other of this.consumers) other.isSuperseded ||= other.name === consumer.name;
+    this.#latest ??= new Map();
+    const namesake = this.#latest.get(consumer.name);
+    if (namesake !== undefined) namesake.isSuperseded = true;
+    this.#latest.set(consumer.name, consumer);
     this.#balancer.add(consumer);
     this.hosts?.add(consumer);
     const before = this.#away?.get(consumer.name);
@@ -525,10 +530,10 @@ export class Mailbox {
     consumer.left = true;
     consumer.failure = failure;
     const { name, inFlight, prefetch } = consumer;
+    if (!consumer.isSuperseded) this.#latest!.delete(name);
     if (inFlight === 0 && prefetch > 0) this.#lastPrefetch = prefetch;
     if (inFlight === 0 || consumer.isRequeueing) return;
-    const isSuccessor = (other: Consumer): boolean => other.name === name && !other.isSuperseded;
-    const successor = until === 0 ? undefined : this.consumers.find(isSuccessor);
+    const successor = until === 0 ? undefined : this.#latest?.get(name);
     if (successor !== undefined) this.#handOver(consumer, successor, wall);
     else if (until === 0 || this.#away?.has(name)) this.#giveUp(consumer, wall);
     else {
@@ -565,6 +570,11 @@ export class Mailbox {
   /** All consumers, including those that have left and are awaited. */
   get knownConsumers(): Consumer[] {
     return [...this.consumers, ...(this.#away?.values() ?? [])];
+  }
+
+  /** The consumers with messages in flight are among these. Most of a large pool of hosts may be idle. */
+  get holders(): readonly Consumer[] {
+    return this.hosts === null ? this.consumers : [...this.hosts.holders];
   }
 
   /** Whether a consumer other than this one takes work, and does it. */
@@ -1320,6 +1330,7 @@ export class Mailbox {
       return;
     }
     this.#leases.pass(before, consumer, this.#owed);
+    this.hosts?.mayHold(consumer);
     this.#owner.onDue();
   }
 

@@ -164,9 +164,9 @@ export class Dispatcher {
 
   /** Asks a consumer to give back messages that it has not started, if other consumers are idle. */
   share(home: Home, now: number): void {
-    const { consumers } = home.mailbox;
-    home.isShared = consumers.some(({ surplus, inFlight }) => inFlight > 0 && surplus.state === 'some');
-    const found = home.role.holdsJobs ? null : findSurplus(consumers, now);
+    const { consumers, holders } = home.mailbox;
+    home.isShared = holders.some(({ surplus, inFlight }) => inFlight > 0 && surplus.state === 'some');
+    const found = home.role.holdsJobs ? null : findSurplus(consumers, now, holders);
     if (found === null) return;
     const { consumer, count } = found;
     consumer.surplus.ask(count);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { Consumer } from '../../../../../shards/stored/mailbox-queue/consumer.js';
+import { Consumer, findSurplus } from '../../../../../shards/stored/mailbox-queue/consumer.js';
 import type { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
 import type { Party } from '../../../../../shards/stored/mailbox-queue/party.js';
 import { Rig } from './mailbox-rig.js';
@@ -137,6 +137,32 @@ describe('Hosts of a mailbox', () => {
       const count = looks.mock.callCount();
       looks.mock.restore();
       return count;
+    };
+    assert.equal(looksWith(2000), looksWith(100));
+  });
+
+  it('look at as many workers for a join, a surplus and a leave with 2,000 hosts as with 100', () => {
+    const looksWith = (hosts: number): number => {
+      rig = new HostRig();
+      const workers = Array.from({ length: hosts }, (_, i) => rig.worker(`host-${i}`, 4));
+      for (const worker of workers) worker.readsStandIns = true;
+      for (let i = 0; i < 3; i++) rig.submit('host-50');
+      rig.dispatch();
+      const surplus = () => findSurplus(rig.mailbox.consumers, rig.now, rig.mailbox.holders);
+      // The first search drops the idle workers.
+      surplus();
+      const looked = new Set<Consumer>();
+      for (const worker of workers)
+        for (const field of ['name', 'inFlight'] as const) {
+          const value = worker[field];
+          Object.defineProperty(worker, field, { get: () => looked.add(worker) && value });
+        }
+      assert.deepEqual(surplus(), { consumer: workers[50], count: 3 });
+      const visitor = rig.worker('visitor');
+      rig.submit('visitor');
+      rig.dispatch();
+      rig.mailbox.detach(visitor, 'left', rig.wall, rig.now + 100);
+      return looked.size;
     };
     assert.equal(looksWith(2000), looksWith(100));
   });
