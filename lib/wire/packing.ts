@@ -58,9 +58,9 @@ export class Packer {
     if (Number.isSafeInteger(value) && value! >= 0) rest = value! + 1;
     else if (value != null) this.isExact = false;
     while (rest > 127) {
-      const higher = Math.floor(rest / 128);
-      bytes[this.at++] = (rest - higher * 128) | 128;
-      rest = higher;
+      // A bitwise operator keeps the lowest 32 bits of any safe integer.
+      bytes[this.at++] = rest | 128;
+      rest = rest > 0xffff_ffff ? Math.floor(rest / 128) : rest >>> 7;
     }
     bytes[this.at++] = rest;
   }

@@ -118,7 +118,7 @@ export class DiskRoom {
     this.#evictable += EVICTED_PER_BYTE * size;
     const free = this.#free;
     // Steps could outrun compaction, and take the space that it needs.
-    if (free - size < this.#space * CRAMPED && this.wantsCompaction) return false;
+    if (this.wantsCompaction && free - size < this.#space * CRAMPED) return false;
     return 2 * size + FOR_REMOVALS <= free;
   }
 

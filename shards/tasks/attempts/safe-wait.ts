@@ -6,13 +6,14 @@ import type { TaskIndex } from '../index/task-index.js';
 import type { Task, Watcher, Write } from '../life/task.js';
 
 type Details = Partial<Pick<TaskAnswer, 'after' | 'isRepeat' | 'timeLeft' | 'onDemand'>>;
+const NO_DETAILS: Details = {};
 
 /** Answers with the task's record. The number of its latest step is the default for `after`. */
 export function whenSafe(
   index: TaskIndex,
   task: Task,
   reply: Omit<Reply, 'pieces'>,
-  details: Details = {},
+  details = NO_DETAILS,
 ): void {
   index.watchers.add(new SafeWait(task, reply, details));
 }

@@ -745,8 +745,10 @@ export class TaskIndex {
     }
     if (mark.kind === 'input') this.replace(task, 'input', entry);
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
-    else if (mark.kind !== undefined)
-      for (const old of task.steps.add(entry, mark, this.spaceOf(task))) this.home.remove(old);
+    else if (mark.kind !== undefined) {
+      const dropped = task.steps.add(entry, mark, task.steps.dependsOnSpace ? this.spaceOf(task) : 'ample');
+      for (let i = 0; i < dropped.length; i++) this.home.remove(dropped[i]);
+    }
     if (mark.kind !== undefined && !task.isGone) this.begun.update(task);
     if ((mark.checkpoint !== undefined || mark.fresh) && !task.isGone)
       this.promises.applied(task, mark, entry);

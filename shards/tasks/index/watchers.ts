@@ -30,7 +30,8 @@ export class Watchers {
     const { watchers } = task;
     if (watchers === null) return;
     let kept = 0;
-    for (const watcher of watchers) {
+    for (let i = 0; i < watchers.length; i++) {
+      const watcher = watchers[i];
       if (watcher.look(false)) watchers[kept++] = watcher;
       else this.#due.delete(watcher as Timed);
     }

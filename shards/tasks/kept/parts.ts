@@ -33,6 +33,12 @@ export class TaskParts {
     for (const [name, list] of Object.entries(this.#with)) list.push(...parts.filter((part) => name in part));
   }
 
+  /** This runs for each step of each task, so it makes no iterator. */
+  changed(task: Task): void {
+    const parts = this.with('changed');
+    for (let i = 0; i < parts.length; i++) parts[i].changed(task);
+  }
+
   with<Name extends keyof TaskPart>(name: Name): readonly Required<Pick<TaskPart, Name>>[] {
     return this.#with[name] as Required<Pick<TaskPart, Name>>[];
   }

@@ -39,6 +39,7 @@ export type Input = Pick<
 export const NO_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
 
 const NO_OPTIONS: Partial<Input> = {};
+const NO_EXTENSIONS: Content['extensions'] = {};
 const extensions = new Extensions();
 
 export function jsonBody(value: unknown): Body {
@@ -84,12 +85,11 @@ export class TaskFrames {
   }
 }
 
-function contentOf(
-  body: Body,
-  lane: number,
-  { key, delay, headers, traceparent, retry }: Partial<Input>,
-): Content {
-  const { data } = body;
+function contentOf(body: Body, lane: number, options: Partial<Input>): Content {
+  const { data, encoding } = body;
+  if (options === NO_OPTIONS && body.signature === undefined && encoding !== STAND_IN_BODY)
+    return { lane, encoding, payload: data, extensions: NO_EXTENSIONS };
+  const { key, delay, headers, traceparent, retry } = options;
   const signature = body.signature === undefined ? undefined : Buffer.from(body.signature, 'hex');
   const info = body.encoding === STAND_IN_BODY ? readStandIn(data) : undefined;
   if (info === null) throw new FlowbusError('BAD_OPTION', 'The body is no valid stand-in.');

@@ -118,14 +118,24 @@ export class StepLog {
     return (text?.bytes ?? 0) + (reports?.bytes ?? 0);
   }
 
+  /** Whether `add` needs to know the free space. Most tasks are too short for that. */
+  get dependsOnSpace(): boolean {
+    const { text, reports } = this.#streams;
+    return Boolean(text?.dependsOnSpace || reports?.dependsOnSpace);
+  }
+
   numberOf(token: string): number | undefined {
     return this.#tokens?.get(token);
   }
 
   find(n: number | null | undefined): KeptStep | undefined {
-    const { all } = this;
-    const step = n == null ? undefined : all[partition(all.length, (index) => all[index].n < n)];
+    const step = n == null ? undefined : this.all[this.#indexBehind(n - 1)];
     return step?.n === n ? step : undefined;
+  }
+
+  #indexBehind(n: number): number {
+    const { all } = this;
+    return partition(all.length, (index) => all[index].n <= n);
   }
 
   /** Adds a step, and returns the messages that it displaces. Up to 0.5.0, a first `done` could stand for its `begin` too. */
@@ -188,7 +198,7 @@ export class StepLog {
     const { all } = this;
     const stream = this.#streams[name];
     for (let count = 0; stream?.mustDrop(space, count); count++) {
-      let at = partition(all.length, (index) => all[index].n <= stream.droppedUpTo);
+      let at = this.#indexBehind(stream.droppedUpTo);
       while (STREAM_OF[all[at].kind] !== name) at++;
       const [{ n, kind, entry }] = all.splice(at, 1);
       stream.droppedUpTo = n;
@@ -214,11 +224,7 @@ export class StepLog {
     const { all } = this;
     const entries: MailboxEntry[] = [];
     let left = 2 * room;
-    for (
-      let i = partition(all.length, (index) => all[index].n <= call.after);
-      i < all.length && left > 0;
-      i++
-    ) {
+    for (let i = this.#indexBehind(call.after); i < all.length && left > 0; i++) {
       const isRead = (call.live || isWanted(all[i].kind, call.only)) && !isHidden(all[i], call);
       if (!isRead || all[i].entry === NO_MESSAGE) continue;
       entries.push(all[i].entry);
@@ -236,7 +242,7 @@ export class StepLog {
     const { only, live } = call;
     const found = { steps: [] as Step[], after };
     let left = room;
-    for (let i = partition(all.length, (index) => all[index].n <= after); i < all.length; i++) {
+    for (let i = this.#indexBehind(after); i < all.length; i++) {
       const anew = (isRewrite(all[i]) && (live || isWanted('text', only))) || undefined;
       const { n, at, from, attempt, usage, origin, entry } = all[i];
       const kind = anew ? 'begin' : all[i].kind;

@@ -31,6 +31,11 @@ export class Stream {
   /** The number of the last step that it has dropped. A search for its oldest step begins there. */
   droppedUpTo = 0;
 
+  /** Whether the free space decides if it keeps a further step. */
+  get dependsOnSpace(): boolean {
+    return this.steps >= MAX_STEPS.cramped;
+  }
+
   /** `dropped` counts the steps that have just left. Each new step drops at most two for space, so that no turn removes thousands. */
   mustDrop(space: FreeSpace, dropped: number): boolean {
     return this.bytes > MAX_STREAM_BYTES || (this.steps > MAX_STEPS[space] && dropped < 2);

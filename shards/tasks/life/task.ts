@@ -271,7 +271,8 @@ export class Task implements HeapItem {
     if (this.seen !== null) kept.push(this.seen);
     if (this.input !== null) kept.push(this.input);
     if (this.tallies !== null) for (const { entry } of this.tallies.all.values()) kept.push(entry);
-    for (const { entry } of this.steps.all) if (entry !== NO_MESSAGE) kept.push(entry);
+    const { all } = this.steps;
+    for (let i = 0; i < all.length; i++) if (all[i].entry !== NO_MESSAGE) kept.push(all[i].entry);
     return kept;
   }
 }
