@@ -91,7 +91,11 @@ function childrenOf({ steps }: Task): string[] {
 }
 
 export async function inBatches<T>(subtasks: T[], visit: (subtask: T) => Promise<void>): Promise<void> {
-  while (subtasks.length > 0) await Promise.all(subtasks.splice(0, AT_ONCE).map(visit));
+  for (let at = 0; at < subtasks.length; at += AT_ONCE) {
+    // A home on this shard answers at once, so thousands of subtasks would make one long turn.
+    if (at > 0) await new Promise((resolve) => setImmediate(resolve));
+    await Promise.all(subtasks.slice(at, at + AT_ONCE).map(visit));
+  }
 }
 
 /** The task has failed other than by a stop, or was cancelled, or an admin has removed its mailbox. */
