@@ -57,7 +57,7 @@ journalRecords              6.15      12.17       6.15       1.00       0.00    
 journalBytes                4755       5810       4757        314       0.00       9377
 shard.jsonCalls             0.01       1.02       0.01       0.00       0.02       0.11
 shard.statements            0.05       0.10       0.07       0.00       0.00       0.30
-shard.allocatedBytes       48085      79582      57963       8429       1601     131000
+shard.allocatedBytes       48085      79582      57963       8423       1601     131000
 thread.jsonCalls            0.00       0.01       0.01       0.00       0.00       0.00
 thread.statements           1.03       4.06       1.05       0.00       0.00       0.00
 thread.allocatedBytes       2914       4731       3012      15.50       4.01      65.64
