@@ -436,20 +436,18 @@ export class Agent {
 
   /**
    * The state with this name that this agent shares with its tasks for `to`, and with their subtasks. Its calls need the
-   * right to submit such tasks. Throws BAD_OPTION.
+   * right to submit such tasks. With a task as `to`, it is the state that this task sees: a fork has its own. Throws BAD_OPTION.
    */
   state<Values = unknown>(
-    to: string | CapabilityTarget,
+    to: string | CapabilityTarget | Pick<Task, 'address'>,
     name: string,
     options: AskerStateOptions = {},
   ): SharedState<Values> {
-    checkCallOptions(options, ['tenant', 'plain']);
+    const task = (to as Partial<Task> | null)?.address;
+    checkCallOptions(options, task === undefined ? ['tenant', 'plain'] : ['plain']);
+    const place = task === undefined ? { to: mailboxOf(to), tenant: options.tenant } : { task };
     const { services, asker, keyring } = this.session;
-    return new SharedState(
-      lineOfAsker(services, asker, keyring.encryption, mailboxOf(to), options.tenant, name),
-      name,
-      options,
-    );
+    return new SharedState(lineOfAsker(services, asker, keyring.encryption, place, name), name, options);
   }
 
   /**

@@ -1,14 +1,12 @@
 /** Says what a fork would do again, for the command line and the dashboard. Browsers load this file. */
-import { STATE } from '../wire/checkpoint-names.js';
 import { shortNameIn } from '../wire/promise-waits.js';
+import { isStateWrite } from '../wire/state.js';
 import type { ChildLink, Step, TaskRecord } from '../wire/task.js';
 import { isTool, labelOf } from './checkpoint-labels.js';
 import { counted } from './format.js';
 import { type TaskApi, taskPath } from './task-api.js';
 
 type Event = Pick<Step<unknown>, 'kind' | 'checkpoint' | 'usage' | 'data'>;
-
-const STATE_WRITES = ['set', 'update', 'delete'].map((verb) => `${STATE}${verb} `);
 
 export interface ForkPreview {
   readonly task: TaskRecord;
@@ -42,7 +40,7 @@ function deedOf({ kind, checkpoint, usage, data }: Event): string[] {
   if (usage !== undefined) return [`a call of ${usage.model}`];
   if (checkpoint === undefined || checkpoint.until !== undefined) return [];
   if (isTool(checkpoint)) return [`the tool ${labelOf(checkpoint)}`];
-  if (STATE_WRITES.some((start) => checkpoint.name.startsWith(start)))
+  if (isStateWrite(checkpoint.name))
     return [`a write to the state ${shortNameIn(checkpoint.name).replace(/^\S+ |: .*/g, '')}`];
   return checkpoint.name.startsWith('@') ? [] : [`the step ${checkpoint.name}`];
 }

@@ -1,6 +1,6 @@
 /**
  * A *fork* is a new task that begins with copies of another task's events. Its finished subtasks are copies too. See
- * shards/tasks/commands/fork.ts. Browsers load this file.
+ * shards/tasks/forks/. Browsers load this file.
  */
 import { ADDRESS_DIGITS, type Step, type TaskRecord } from './task.js';
 

@@ -1,4 +1,5 @@
 /** The call for shared state. "Shared state" in docs/implementers/protocol.md has the rules. Browsers load this file. */
+import { STATE } from './checkpoint-names.js';
 import { MAX_AGENT_ID } from './control.js';
 import type { Fields, Writable } from './fields.js';
 import { Encoding } from './frame.js';
@@ -61,6 +62,8 @@ export interface StateRequest {
   readonly token?: string | undefined;
   /** A replay may repeat the write, so its receipt lasts longer. */
   readonly durable?: boolean | undefined;
+  /** The checkpoint that will record a durable write, see `nameAfterRetry`. A fork undoes the write unless it has that. */
+  readonly checkpoint?: string | undefined;
   readonly ttl?: number | undefined;
   /** The write counts only if the entry has this version. 0 means that there is none. */
   readonly ifVersion?: number | undefined;
@@ -148,6 +151,7 @@ export function stateCallFrom(f: Fields, body?: Body): StateCall {
   if (action === 'get') return call;
   call.token = nameFrom(f, 'token');
   call.durable = f.booleanOrNull('durable') ?? undefined;
+  call.checkpoint = f.textOrNull('checkpoint', 1, MAX_KEY) ?? undefined;
   call.ifVersion = f.integerOrNull('ifVersion', 0, Number.MAX_SAFE_INTEGER) ?? undefined;
   call.lock = f.textOrNull('lock', 1, MAX_KEY) ?? undefined;
   if (action !== 'set') return call;
@@ -173,6 +177,15 @@ function readPlace(f: Fields, place: Writable<StatePlace>): void {
   for (const name of ['to', 'tenant', 'owner']) if (has(name)) f.refuse(name, 'absent if a task is given');
   if (has('parent')) place.parent = parentFrom(f);
   else place.task = taskNameFrom(f);
+}
+
+/** A name may come again after a fresh retry. `freshAt` is the number of the last such retry, or 0. */
+export function nameAfterRetry(freshAt: number, checkpoint: string): string {
+  return `${freshAt} ${checkpoint}`;
+}
+
+export function isStateWrite(checkpoint: string): boolean {
+  return ['set', 'update', 'delete'].some((verb) => checkpoint.startsWith(`${STATE}${verb} `));
 }
 
 export function mayWait({ action, watch, cursor }: StateRequest): boolean {

@@ -73,16 +73,17 @@ describe('The example of a swarm', function () {
     );
 
   /** Each update has given one note its number, so a lost update repeats a number, and a doubled one skips one. */
-  async function assertNotes(rounds: number): Promise<void> {
-    const count = rounds * NOTES_PER_ROUND;
+  async function assertNotes(rounds: number[]): Promise<void> {
+    const numbersOf = (round: number): number[] =>
+      Array.from({ length: NOTES_PER_ROUND }, (_, i) => (round - 1) * NOTES_PER_ROUND + i + 1);
     const files = globSync('hosts/*/*/*.txt', { cwd: project.dir });
     assert.deepEqual(
       files.map((file) => Number(basename(file, '.txt'))).sort((a, b) => a - b),
-      Array.from({ length: count }, (_, i) => i + 1),
+      rounds.flatMap(numbersOf).sort((a, b) => a - b),
     );
-    assert.equal(await editor.state(LEAD, 'plan-otters').get('notes'), count);
+    assert.equal(await editor.state(LEAD, 'plan-otters').get('notes'), 2 * NOTES_PER_ROUND);
     const folders = globSync('hosts/*/*', { cwd: project.dir });
-    assert.equal(folders.length, rounds * PEERS_PER_ROUND);
+    assert.equal(folders.length, rounds.length * PEERS_PER_ROUND);
     for (const folder of folders) {
       const notes = files.filter((file) => file.startsWith(`${folder}/`));
       const facts = notes.map((file) => readFileSync(join(project.dir, file), 'utf8').at(-1));
@@ -147,7 +148,7 @@ describe('The example of a swarm', function () {
       asker.lines.at(-1),
       `${2 * NOTES_PER_ROUND} notes, ${calls} calls, ${calls * TOKENS_PER_CALL} tokens`,
     );
-    await assertNotes(2);
+    await assertNotes([1, 2]);
     await assertPaid(calls);
 
     const [first] = (await editor.tasks({ id: 'otters' })).tasks;
@@ -157,6 +158,7 @@ describe('The example of a swarm', function () {
     const laterCalls = calls - CALLS_PER_ROUND;
     assert.equal(fork.usage?.calls, laterCalls);
     await assertPaid(calls + laterCalls);
-    await assertNotes(3);
+    assert.equal(await editor.state(fork, 'plan-otters').get('notes'), 2 * NOTES_PER_ROUND);
+    await assertNotes([1, 2, 2]);
   });
 });

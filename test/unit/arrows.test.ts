@@ -21,9 +21,10 @@ const ROOMS: Record<string, string> = {
   shards: 'worker primary serving tasks stored live base',
   'shards/primary': 'processes recovery figures',
   'shards/serving': 'open-connections shard shard-control connections handover security cluster admin',
-  'shards/tasks': `state budgets quotas schedules sharing router tasks commands archiving promises reading subtasks spending attempts
+  'shards/tasks': `state budgets quotas schedules sharing router tasks commands archiving promises reading forks subtasks spending attempts
     kept index finished space life forward`,
-  'shards/stored': 'resharding payloads archive replication mailboxes marks dead-letters journal mailbox-queue',
+  'shards/stored':
+    'resharding payloads archive replication mailboxes marks dead-letters journal mailbox-queue',
   'shards/live': 'history agents routing control directory',
   'shards/base': 'links runtime telemetry memory queues',
   lib: `client telemetry config security mesh dead-letter queues wire mailbox topics write-at-once flush aead libc large-map

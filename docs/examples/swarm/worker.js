@@ -18,7 +18,7 @@ async function llm(task, name, request) {
 }
 
 async function lead(task) {
-  // A fork has another id. With this step it goes on in the first task's plan, which has the peers' writes.
+  // A fork has another id. With this step it finds its copy of the plan under the same name.
   const planName = await task.step('name the plan', () => `plan-${task.id}`);
   const plan = task.state(planName);
   const findings = [];

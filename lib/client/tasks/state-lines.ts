@@ -1,9 +1,13 @@
 /** How the calls of a `SharedState` reach the broker: in the name of an asker, or as part of an attempt. */
 import { FlowbusError } from '../../errors.js';
-import { STATE } from '../../wire/checkpoint-names.js';
 import { Fields } from '../../wire/fields.js';
-import { shortNameOf } from '../../wire/promise-waits.js';
-import { isWrite, type StateAnswer, type StateCall } from '../../wire/state.js';
+import {
+  isWrite,
+  nameAfterRetry,
+  type StateAnswer,
+  type StateCall,
+  type StatePlace,
+} from '../../wire/state.js';
 import { ADDRESS_DIGITS } from '../../wire/task.js';
 import { tenantFrom } from '../../wire/task-parser.js';
 import type { Encryption } from '../encryption/encryption.js';
@@ -13,25 +17,26 @@ import { digestOf } from './digest.js';
 import type { ServiceLine } from './on-behalf.js';
 import { startOf } from './starting.js';
 import type { StateLine } from './state.js';
+import { nameOfCall } from './state-names.js';
 import { StateWrites } from './state-writes.js';
 
 export function lineOfAsker(
   line: ServiceLine,
   asker: Asker,
   encryption: Encryption,
-  to: string,
-  tenant: string | undefined,
+  place: StatePlace,
   name: string,
 ): StateLine {
+  const { to = '', task = '', tenant } = place;
   if (tenant !== undefined) tenantFrom(new Fields({ tenant }, 'BAD_OPTION', 'state'));
   const writes = StateWrites.of(line);
-  const id = `${to}\n${tenant ?? ''}\n${name}`;
+  const id = `${to}\n${task}\n${tenant ?? ''}\n${name}`;
   const send = (call: StateCall): Promise<StateAnswer> =>
     isWrite(call) && call.lock === undefined ? writes.write(id, call) : writes.send(call);
   return {
-    place: { to, tenant },
+    place,
     encryption,
-    run: (_verb, _what, work) => work({ token: asker.newName(), durable: undefined, send }),
+    run: (_verb, _what, work) => work({ token: asker.newName(), send }),
     poll: async (call, signal) => {
       await startOf(to);
       return line.service(call, { signal });
@@ -49,15 +54,6 @@ export function lineOfAttempt(
   /** An `onQuestion` is never replayed. */
   const isReplayed = (): boolean => durable !== null && durable.scopes.around.at(-1)?.step !== null;
 
-  /** The next try of a step may set another value. That is a new write, and the entry's later calls are new too. */
-  const valuesOf = (what: string, value: Uint8Array | undefined): string => {
-    const step = durable!.scopes.steps.at(-1);
-    const before = step?.valuesSet?.get(what) ?? '';
-    if (step === undefined || value === undefined) return before;
-    step.valuesSet ??= new Map();
-    return step.valuesSet.set(what, digestOf(before + digestOf(encryption.disguise(value)))).get(what)!;
-  };
-
   const operate: StateLine['run'] = async (verb, what, work, value) => {
     let last: StateAnswer = {};
     const send = async (call: StateCall): Promise<StateAnswer> => {
@@ -65,17 +61,16 @@ export function lineOfAttempt(
       return last;
     };
     let result: unknown;
-    if (!isReplayed())
-      result = await attempt.fetch(() => work({ token: asker.newName(), durable: undefined, send }));
+    if (!isReplayed()) result = await attempt.fetch(() => work({ token: asker.newName(), send }));
     else {
-      const { scopes, steps, replay } = durable!;
-      const digest = digestOf(`${scopes.names.at(-1) ?? ''} ${what}${valuesOf(what, value)}`);
-      const stem = `${STATE}${shortNameOf(`${verb} ${what}`)} ${digest}`;
-      const name = `${stem}-${scopes.count(stem)}`;
+      const { steps, replay } = durable!;
+      const name = nameOfCall(durable!, verb, what, () =>
+        value ? digestOf(encryption.disguise(value)) : '',
+      );
+      const checkpoint = nameAfterRetry(replay.freshAt, name);
       // `createdAt` tells apart two tasks with one id, and `freshAt` lets a fresh retry write again.
-      const token =
-        record!.address.slice(0, ADDRESS_DIGITS) + digestOf(`${record!.createdAt} ${replay.freshAt} ${name}`);
-      result = await steps.call({ name, fn: () => work({ token, durable: true, send }) });
+      const token = record!.address.slice(0, ADDRESS_DIGITS) + digestOf(`${record!.createdAt} ${checkpoint}`);
+      result = await steps.call({ name, fn: () => work({ token, checkpoint, send }) });
     }
     // Only now has the checkpoint taken the place of the receipt.
     StateWrites.of(line).forget(last);

@@ -119,7 +119,7 @@ function takeCalls(waiting: Waiting[]): Waiting[][] {
 }
 
 function packed(waiting: readonly Waiting[]): StateCall {
-  const { to, tenant, name, token } = waiting[0].call;
+  const { to, tenant, task, name, token } = waiting[0].call;
   const data = briefBytes(waiting.reduce((sum, { call }) => sum + (call.body?.data.length ?? 0), 0));
   let at = 0;
   const writes = waiting.map(({ call: { key, ttl, body } }) => {
@@ -132,6 +132,7 @@ function packed(waiting: readonly Waiting[]): StateCall {
     action: 'write',
     to,
     tenant,
+    task,
     name,
     token,
     writes,

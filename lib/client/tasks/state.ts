@@ -51,7 +51,8 @@ type Value = Pick<StoredEntry, 'encoding' | 'base64'>;
 /** Internal: one call of a `SharedState`. A write has the same `token` in each repeat and replay. */
 export interface Operation {
   readonly token: string;
-  readonly durable: true | undefined;
+  /** Only in a durable handler. */
+  readonly checkpoint?: string;
   send(call: StateCall): Promise<StateAnswer>;
 }
 
@@ -114,9 +115,10 @@ export class SharedState<Values = unknown> {
   ): Promise<T> {
     const { ttl } = this.#callOf('set', key, options);
     if (typeof change !== 'function') throw badOption('The change', change, 'a function of the old value');
-    const written = await this.#run('update', key, async ({ token, durable, send }): Promise<Value> => {
+    const written = await this.#run('update', key, async ({ token, checkpoint, send }): Promise<Value> => {
+      const durable = checkpoint !== undefined || undefined;
       const callOf = (action: StateCall['action'], fields?: object): StateCall =>
-        Object.assign(this.#callOf(action), { key, token, durable }, fields);
+        Object.assign(this.#callOf(action), { key, token, durable, checkpoint }, fields);
       for (;;) {
         const { outcome, entry, lock } = await send(callOf('lock'));
         if (outcome === 'duplicate') return entry!;
@@ -189,9 +191,10 @@ export class SharedState<Values = unknown> {
   }
 
   #write(call: Writable<StateCall>, value?: Uint8Array): Promise<void> {
-    const work: Work<void> = async ({ token, durable, send }) => {
+    const work: Work<void> = async ({ token, checkpoint, send }) => {
       call.token = token;
-      call.durable = durable;
+      call.durable = checkpoint !== undefined || undefined;
+      call.checkpoint = checkpoint;
       await send(call);
     };
     return this.#run(call.action, call.key!, work, value);
@@ -205,12 +208,12 @@ export class SharedState<Values = unknown> {
     action: StateCall['action'],
     ...given: [key?: string, options?: EntryOptions | undefined]
   ): Writable<StateCall> {
-    const { to, tenant, parent } = this.#line.place;
+    const { to, tenant, parent, task } = this.#line.place;
     const [key, options] = given;
     if (given.length > 0) stateKeyFrom(fieldsOf({ key }));
     if (options !== undefined) checkCallOptions(options, ['ttl']);
     const ttl = options && ttlFrom(fieldsOf(options));
-    return { call: 'state', action, to, tenant, parent, name: this.name, key, ttl };
+    return { call: 'state', action, to, tenant, parent, task, name: this.name, key, ttl };
   }
 
   #encrypt(key: string, plain: Body): Body {

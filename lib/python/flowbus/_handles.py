@@ -81,7 +81,7 @@ class TaskRecord:
     sticky: dict[str, Any] | None = None
     """Its `host`, the seconds that it would `wait` for that, and `since` when it is there."""
     fork_of: dict[str, Any] | None = None
-    """For a fork: the `address` of the task whose events it has got, and the number `before` of the cut."""
+    """For a fork: the `address` of the task whose events it has got, the cut `before`, and its `states`."""
     copy_of: dict[str, Any] | None = None
     """For a finished subtask of a fork: the `address` and `endedAt` of the subtask that has done the work."""
 

@@ -43,8 +43,8 @@ class Scope:
     """It has begun with the context of its handler."""
     counts: Counter[str] = dataclasses.field(default_factory=Counter)
     """See `Durable.count`."""
-    values_set: dict[str, str] = dataclasses.field(default_factory=dict)
-    """By entry of a state: a digest of the values that this try has set."""
+    last_writes: dict[str, str] = dataclasses.field(default_factory=dict)
+    """By entry of a state: the name of this try's last `set` or `delete`."""
 
     @property
     def has_used(self) -> bool:
@@ -53,7 +53,7 @@ class Scope:
     def restart(self) -> None:
         """A try begins."""
         self.counts.clear()
-        self.values_set.clear()
+        self.last_writes.clear()
         for shared in filter(None, self.resets):
             shared.pop()()
         self.resets.clear()

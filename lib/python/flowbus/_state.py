@@ -14,8 +14,9 @@ from ._asking import Asker
 from ._content import Content, Encoding, encode
 from ._encryption import entry_context
 from ._errors import FlowbusError
+from ._handles import BlockingTaskHandle, TaskHandle
 from ._line import Event
-from ._state_lines import AskerLine, Operation, StateLine
+from ._state_lines import AskerLine, LineToTask, Operation, StateLine
 from ._threads import Blocking, blocking, on_line, wait
 
 _YEAR = 366 * 86_400
@@ -214,14 +215,20 @@ class BlockingState(Blocking[State]):
 
 
 def state(
-    self: Asker, to: check.Target, name: str, *, tenant: str | None = None, plain: bool = False
+    self: Asker, to: check.Target | TaskHandle[Any] | BlockingTaskHandle[Any], name: str, *, tenant: str | None = None, plain: bool = False
 ) -> State:
     """The state with this name that this agent shares with its tasks for `to`, and with their subtasks.
+
+    With a task as `to`, it is the state that this task sees: a fork has its own.
 
     Args:
         tenant: The tenant of those tasks.
         plain: Accepts unencrypted values although the agent encrypts.
     """
+    if isinstance(to, TaskHandle | BlockingTaskHandle):
+        if tenant is not None:
+            check.refuse("tenant", "absent if a task is given", tenant)
+        return State(LineToTask(self._scope, to.address), name, plain)
     return State(
         AskerLine(self._scope, to, None if tenant is None else _name("tenant", tenant, 64)), name, plain
     )

@@ -14,12 +14,12 @@ from . import _checks as check
 from ._actions import digest_of
 from ._asking import submit, target_field
 from ._attempt import Attempt
-from ._checkpoint_names import STATE, short_name_of
 from ._content import Content
 from ._durable import Durable
 from ._errors import FlowbusError
 from ._handles import Scope
 from ._line import Event
+from ._state_names import name_of_call
 from ._step_call import run_step
 from ._step_run import StepRun
 from ._task_calls import PATIENCE, TaskCalls
@@ -38,9 +38,9 @@ Send = Callable[[Event, Content | None], Awaitable[Event]]
 class Operation:
     """One call of a `State`. A write has the same `names` in each repeat and replay."""
 
-    def __init__(self, send: Send, token: str | None = None) -> None:
+    def __init__(self, send: Send, names: Event | None = None) -> None:
         self._send = send
-        self.names: Event = {"token": token, "durable": True} if token else {"token": secrets.token_hex(12)}
+        self.names: Event = names or {"token": secrets.token_hex(12)}
         self.last: Event = {}
 
     async def send(self, op: Event, content: Content | None = None) -> Event:
@@ -97,8 +97,21 @@ class AskerLine(StateLine):
         self._to = to
 
     async def send(self, op: Event, content: Content | None) -> Event:
-        patience = math.inf if "watch" in op else PATIENCE
-        return await submit(self._to, lambda: self.scope.calls.call(op, content, patience=patience))
+        return await submit(self._to, lambda: self.scope.calls.call(op, content, patience=_patience_for(op)))
+
+
+class LineToTask(StateLine):
+    """An asker's line to the states that one task sees."""
+
+    def __init__(self, scope: Scope, address: str) -> None:
+        super().__init__(scope, {"task": address})
+
+    async def send(self, op: Event, content: Content | None) -> Event:
+        return await self.scope.calls.call(op, content, patience=_patience_for(op))
+
+
+def _patience_for(op: Event) -> float:
+    return math.inf if "watch" in op else PATIENCE
 
 
 class AttemptLine(StateLine):
@@ -118,26 +131,16 @@ class AttemptLine(StateLine):
         if (durable := self._durable) is None:
             return await super().run(verb, what, work)
         durable.check_caller("a state")
-        digest = digest_of(f"{durable.step_name} {what}{self._values_of(durable, what, value)}")
-        stem = f"{STATE}{short_name_of(f'{verb} {what}')} {digest}"
-        name, record = f"{stem}-{durable.count(stem)}", self._record
+        keys, record = self.scope.calls.line.keys, self._record
+        name = name_of_call(durable, verb, what, lambda: digest_of(keys.digestibles(value.payload)[0]) if value is not None else "")
+        checkpoint = f"{durable.history.fresh_at} {name}"
         # `createdAt` tells apart two tasks with one id, and `fresh_at` lets a fresh retry write again.
-        unique = digest_of(f"{record['createdAt']} {durable.history.fresh_at} {name}")
-        operation = Operation(self.send, record["address"].partition("@")[0] + unique)
+        token = record["address"].partition("@")[0] + digest_of(f"{record['createdAt']} {checkpoint}")
+        operation = Operation(self.send, {"token": token, "durable": True, "checkpoint": checkpoint})
         result: R = await run_step(self._new_run(durable, name), work, (operation,))
         # Only now has the checkpoint taken the place of the receipt.
         self._forget(operation.last)
         return result
-
-    def _values_of(self, durable: Durable, what: str, value: Content | None) -> str:
-        """The next try of a step may set another value. That write is new, like the entry's later calls."""
-        if not (steps := durable.steps):
-            return ""
-        values = steps[-1].values_set
-        if value is not None:
-            disguised = self.scope.calls.line.keys.digestibles(value.payload)[0]
-            values[what] = digest_of(values.get(what, "") + digest_of(disguised))
-        return values.get(what, "")
 
     async def poll(self, op: Event) -> Event:
         if (durable := self._durable) is not None and not durable.steps:

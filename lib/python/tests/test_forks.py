@@ -50,6 +50,24 @@ def test_a_blocking_handle_forks(url, name):
         assert first.fork(before=1).result().data == "second"
 
 
+async def test_a_fork_gets_its_own_state_as_it_was_at_the_cut(url, name):
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def work(task):
+            await task.state("plan").update("log", lambda old: old + "a", default="")
+            await task.step("cut", int)
+            return await task.state("plan").update("log", lambda old: old + task.id)
+
+        first = await bus.task(capability(name), "", id="1")
+        await first.result()
+        [before] = [event.n async for event in first if (event.checkpoint or {}).get("name") == "cut"]
+        fork = await first.fork(before=before, id="2")
+        assert (await fork.result()).data == "a2"
+        assert await bus.state(fork, "plan").entries() == {"log": "a2"}
+        assert await bus.state(capability(name), "plan").entries() == {"log": "a1"}
+
+
 async def test_a_fork_stops_instead_of_reading_a_state_whose_name_holds_the_id(url, name):
     async with flowbus.connect(url) as bus:
 

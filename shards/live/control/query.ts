@@ -122,6 +122,7 @@ const QUERIES = {
   'task-list': { ask: tasks.page, by: 'tasks', at: 'allShards', needs: 'homes' },
   'task-delete': { ask: tasks.deletion, by: 'tasks', at: 'named', needsMajority: true },
   resolve: { ask: promises.resolve, by: 'tasks', at: 'named', needsMajority: true },
+  // It erases a tenant's states too. Nodes of 0.5.0 know it by this name, and must get it during an upgrade.
   'promise-delete': { ask: promises.deletion, by: 'tasks', at: 'allShards', needs: 'homes' },
   usage: { ask: usage.batch, by: 'tasks', at: 'named', needsMajority: true, protocol: USAGE_PROTOCOL },
   work: { ask: object({ scope }), by: 'work', at: 'allShards', needs: 'homes' },

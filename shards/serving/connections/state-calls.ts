@@ -5,7 +5,8 @@ import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { STATE_PROTOCOL } from '../../../lib/wire/protocol.js';
 import { STAND_IN_BODY } from '../../../lib/wire/stand-in.js';
 import { isWrite, largestValue, type StateAnswer, type StateCall } from '../../../lib/wire/state.js';
-import { ownerOf, type TaskRecord, topicOfTarget } from '../../../lib/wire/task.js';
+import { ADDRESS_DIGITS, ownerOf, type TaskRecord, topicOfTarget } from '../../../lib/wire/task.js';
+import type { Query } from '../../live/control/query.js';
 import { neverServed, unavailable } from '../../stored/mailboxes/errors.js';
 import { recordOf } from '../../tasks/forward.js';
 import { expectAnswer } from '../admin/answers.js';
@@ -19,7 +20,7 @@ const MAX_REMEMBERED = 10_000;
 /** How long the shard relies on the releases that it knows of the other nodes (ms). */
 const RELEASES_AGE = 1000;
 
-interface Place {
+interface Place extends Pick<Query<'state'>, 'tree' | 'fork'> {
   readonly to: string;
   readonly owner: string;
   readonly tenant?: string | undefined;
@@ -44,6 +45,7 @@ export async function callState(
     key,
     token,
     durable,
+    checkpoint,
     ttl,
     ifVersion,
     lock,
@@ -64,7 +66,7 @@ export async function callState(
     context.limiter.charge(client.rights, 'messages', Math.max(writes.length - 1, 0));
   const memory = memories.getOrInsertComputed(context, () => new Memory());
   if (context.cluster.exists) await checkReleases(context, memory);
-  const { to, owner, tenant } =
+  const { to, owner, tenant, tree, fork } =
     call.to === undefined
       ? await placeOfTask(context, memory, client, call)
       : namedPlace(context, client, call);
@@ -82,12 +84,15 @@ export async function callState(
     owner,
     from: client.name,
     task: call.parent?.task,
+    tree: call.parent && tree,
+    fork,
     request: {
       action,
       name,
       key,
       token,
       durable,
+      checkpoint,
       ttl,
       ifVersion,
       lock,
@@ -144,11 +149,17 @@ async function placeOfTask(
   const { task: record } = await callTaskOnce(context, client, read);
   const place = await placeOfTree(context, memory, record);
   if (run === undefined) checkRight(context, client, call, place);
+  // Erasing the subtask's tenant would leave its values in the state of another.
+  else if (record.tenant !== place.tenant && (isWrite(call) || call.action === 'lock'))
+    throw new FlowbusError(
+      'FORBIDDEN',
+      `The subtask ${record.id} has another tenant than its root task, so it can only read that task's states. Return the value as its result.`,
+    );
   return place;
 }
 
 async function placeOfTree(context: ConnectionContext, memory: Memory, task: TaskRecord): Promise<Place> {
-  if (task.parent === null) return { to: task.to, owner: ownerOf(task), tenant: task.tenant };
+  if (task.parent === null) return placeOfRoot(task);
   const id = `${task.address} ${task.createdAt}`;
   const known = memory.roots.get(id);
   if (known !== undefined) return known;
@@ -158,7 +169,23 @@ async function placeOfTree(context: ConnectionContext, memory: Memory, task: Tas
       'UNKNOWN_TASK',
       `The parent of the task ${task.id} is gone, and with it the way to its state.`,
     );
-  return remember(memory.roots, id, await placeOfTree(context, memory, parent));
+  const place = await placeOfTree(context, memory, parent);
+  const tree = {
+    root: place.tree!.root,
+    subtask: place.tree!.subtask ?? task.address.slice(0, ADDRESS_DIGITS),
+  };
+  return remember(memory.roots, id, { ...place, tree });
+}
+
+function placeOfRoot(root: TaskRecord): Place {
+  const { to, tenant, address, createdAt, forkOf } = root;
+  if (forkOf?.states === 'none')
+    throw new FlowbusError(
+      'BAD_OPTION',
+      `The task ${root.id} is the fork of a subtask, so it has no shared state. Fork the root task from before that subtask.`,
+    );
+  const fork = forkOf?.states === 'own' ? { address, createdAt, source: forkOf.address } : undefined;
+  return { to, owner: ownerOf(root), tenant, tree: { root: address.slice(0, ADDRESS_DIGITS) }, fork };
 }
 
 function remember<T>(map: Map<string, T>, key: string, value: T): T {

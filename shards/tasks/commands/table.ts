@@ -11,7 +11,8 @@ import type { TaskIndex } from '../index/task-index.js';
 import * as admin from './admin.js';
 import * as asker from './asker.js';
 import type { Command, CommandParts } from './command.js';
-import * as forks from './fork.js';
+import { copySubtask } from './copy-subtask.js';
+import { fork } from './fork.js';
 import * as homes from './homes.js';
 import * as parent from './parent.js';
 import * as readers from './readers.js';
@@ -24,7 +25,7 @@ const COMMANDS = {
   addNote: asker.tellHandler,
   cancel: asker.cancel,
   retry: asker.retry,
-  fork: forks.fork,
+  fork,
 
   // An admin, who also has the asker's commands.
   wake: admin.wake,
@@ -58,7 +59,7 @@ const COMMANDS = {
   wakeParent: homes.wakeParent,
   watchSubtask: homes.watchSubtask,
   resumeSubtask: homes.resumeSubtask,
-  copySubtask: forks.copySubtask,
+  copySubtask,
 
   // Anybody who may see the task.
   read: readers.read,

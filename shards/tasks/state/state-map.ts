@@ -29,7 +29,8 @@ export class Slot<Write extends Logged> {
   current: Write | null = null;
   /** Those that are being stored, oldest first. */
   readonly pending: Write[] = [];
-  /** The number of its writes in the table, including receipts. */
+  /** All its writes in the table, and the number of those that are not retired. */
+  readonly writes = new Set<Write>();
   count = 0;
 
   constructor(map: StateMap<Write>, key: string) {

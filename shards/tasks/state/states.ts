@@ -25,10 +25,12 @@ import type { Forward } from '../forward.js';
 import { confirmHome } from '../life/confirming.js';
 import { NO_BODY } from '../life/messages.js';
 import type { Tasks } from '../tasks.js';
+import { prefixIn, prefixOf } from './fork-names.js';
+import { StatesOfForks } from './forks.js';
 import { Locks } from './locks.js';
 import type { MapName } from './state-map.js';
 import { StateStore } from './store.js';
-import type { Write } from './write.js';
+import type { Write, Writer } from './write.js';
 
 /** The names of a page fit into the smallest frame, and so do the refusals of a packed call. */
 const NAMES_PER_PAGE = 40;
@@ -39,6 +41,7 @@ type Asked = Query<'state'>;
 export class States {
   readonly #tasks: Tasks;
   readonly #store: StateStore;
+  readonly #forks: StatesOfForks;
   readonly #locks = new Locks();
   /** A version that was not safe may mean another value at the next home, so an updater must name the home of its lock. */
   readonly #lockNames = new WeakMap<Home, string>();
@@ -46,12 +49,31 @@ export class States {
   constructor(tasks: Tasks, forward: Forward) {
     this.#tasks = tasks;
     this.#store = new StateStore(tasks, forward);
-    tasks.parts.add({ check: () => this.#locks.check(performance.now()) });
+    this.#forks = new StatesOfForks(this.#store, forward, () => this.#now);
+    tasks.parts.add(
+      { check: () => this.#locks.check(performance.now()) },
+      { check: (now) => void (tasks.isRecovered && this.#forks.check(now)) },
+    );
+    tasks.copyStates = (home, cut) => {
+      this.#checkServed(home);
+      return this.#forks.copyAtCut(home, cut);
+    };
   }
 
   /** Throws, or rejects. */
   answer(query: Asked): StateAnswer | Promise<StateAnswer> {
     const { home } = this.#tasks.servedIndex(query.mailbox);
+    const { fork, request } = query;
+    if (fork === undefined) return this.#answer(home, query);
+    const copying = this.#forks.copyAtFirstUse(home, query);
+    if (copying !== undefined) return copying.then(() => this.answer(query));
+    return this.#answer(home, {
+      ...query,
+      request: { ...request, name: prefixOf(fork) + (request.name ?? '') },
+    });
+  }
+
+  #answer(home: Home, query: Asked): StateAnswer | Promise<StateAnswer> {
     const { action, receipts } = query.request;
     for (const receipt of receipts ?? []) this.#forget(home, receipt, query.from);
     if (action === 'set' || action === 'delete') return this.#write(home, query);
@@ -67,7 +89,7 @@ export class States {
    */
   async #writeAll(
     home: Home,
-    { mailbox, holder, tenant, owner, from, task, request, value: data }: Asked,
+    { mailbox, holder, tenant, owner, from, task, tree, request, value: data }: Asked,
   ): Promise<StateAnswer> {
     const { name, token, writes = [] } = request;
     const refusals: { at: number; code: string; message: string }[] = [];
@@ -90,6 +112,7 @@ export class States {
         owner,
         from,
         task,
+        tree,
         request,
         encoding,
         value,
@@ -147,6 +170,7 @@ export class States {
       isDeleted: body === undefined || undefined,
       isDurable: request.durable || undefined,
       task: request.durable ? query.task : undefined,
+      by: query.tree && writerOf(query, this.#headOf(home, query)),
     };
     const payer = body === undefined || query.task !== undefined ? null : owner;
     const write = this.#store.write(home, state, body ?? NO_BODY, payer, now);
@@ -221,8 +245,16 @@ export class States {
   #list(home: Home, query: Asked): StateAnswer {
     const { cursor = '' } = query.request;
     const states: { name: string; entries: number }[] = [];
-    for (const [name, { entries }] of this.#store.mapsOf(home, mapNameOf(query)) ?? []) {
-      if (entries === 0 || name <= cursor || name > states[NAMES_PER_PAGE]?.name) continue;
+    const prefix = prefixOf(query.fork);
+    for (const [fullName, { entries }] of this.#store.mapsOf(home, mapNameOf(query)) ?? []) {
+      const name = fullName.slice(prefix.length);
+      if (
+        prefixIn(fullName) !== prefix ||
+        entries === 0 ||
+        name <= cursor ||
+        name > states[NAMES_PER_PAGE]?.name
+      )
+        continue;
       states.splice(states.findLastIndex((one) => one.name < name) + 1, 0, { name, entries });
       states.length = Math.min(states.length, NAMES_PER_PAGE + 1);
     }
@@ -255,6 +287,18 @@ async function untilSafe(write: Write): Promise<void> {
   await write.written?.catch(({ message }: FlowbusError) => {
     throw new FlowbusError('MAILBOX_UNAVAILABLE', message);
   });
+}
+
+function writerOf({ tree, request }: Asked, head: Write | null): Writer {
+  const { root, subtask } = tree!;
+  const isFirst = head === null || (head.state.isDeleted && head.state.by === undefined);
+  return {
+    root,
+    subtask,
+    checkpoint: subtask === undefined ? request.checkpoint : undefined,
+    follows: isFirst ? 0 : head.state.version,
+    isUpdate: request.ifVersion !== undefined || undefined,
+  };
 }
 
 function mapNameOf({ holder, tenant, request }: Asked): MapName {

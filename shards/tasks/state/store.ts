@@ -9,11 +9,15 @@ import { KeptTable } from '../kept/kept-table.js';
 import type { KeptServices } from '../kept/kept-writer.js';
 import { isDone } from '../life/life.js';
 import { NO_BODY, payloadSizeOf } from '../life/messages.js';
+import { isListOfCopies } from './fork-names.js';
+import { Past } from './past.js';
 import { type MapName, Slot, StateMap } from './state-map.js';
-import { Write, type WriteState } from './write.js';
+import { PAST_AGE, Write, type WriteState } from './write.js';
 
 /** The rest of a mailbox's bytes is left for its tasks. */
 const MAX_MAILBOX_FRACTION = 1 / 4;
+/** Retired writes may have this fraction of a mailbox's room for states, and of a shard's number of kept messages, on top. */
+const PAST_FRACTION = 1 / 4;
 /** The bytes that a write counts for beyond its key and its value. */
 const OVERHEAD = 256;
 /** A watched map keeps this many writes for its watchers. */
@@ -40,6 +44,8 @@ class Shelf {
   readonly byHolder = new Map<string, Group>();
   bytes = 0;
   version = 0;
+  /** The version of the latest deletion by a task that has left for lack of room. No trace of its key remains. */
+  horizon = 0;
 
   groupsFor({ tenant }: MapName): Map<string, Group> {
     return tenant === undefined ? this.byHolder : this.byTenant;
@@ -58,10 +64,13 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
   readonly #watched = new Map<StateMap<Write>, Home>();
   /** By the address of a task that is being asked for: its receipts. */
   readonly #asked = new Map<string, Set<Write>>();
+  readonly #past = new Past();
+  readonly #tasks: KeptServices;
   readonly #forward: Forward;
 
   constructor(tasks: KeptServices, forward: Forward) {
     super('state', tasks);
+    this.#tasks = tasks;
     this.#forward = forward;
   }
 
@@ -72,8 +81,10 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
   protected create(home: Home, key: string, state: WriteState): Write {
     const map = this.#openMap(home, state);
     const slot = map.slots.getOrInsertComputed(state.key, (key) => new Slot(map, key));
+    const write = new Write(home, key, slot, state);
+    slot.writes.add(write);
     slot.count++;
-    return new Write(home, key, slot, state);
+    return write;
   }
 
   protected takes({ home, slot, stored, draft }: Write, state: WriteState, isRestored: boolean): boolean {
@@ -95,20 +106,23 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
       this.#setCurrent(slot, null);
       slot.map.lose(write);
     }
-    if (--slot.count === 1 && slot.current?.stored) this.#review(slot.current);
-    if (slot.count > 0) return;
-    slot.map.slots.delete(slot.key);
-    this.#releaseMap(home, slot.map);
+    slot.writes.delete(write);
+    if (slot.writes.size === 0) {
+      slot.map.slots.delete(slot.key);
+      this.#releaseMap(home, slot.map);
+    }
+    if (write.retiredAt > 0) this.#past.delete(write);
+    else this.#uncount(slot);
   }
 
   protected override expire(write: Write, now: number): void {
-    if (write.slot.current === write && !write.state.isDeleted && !write.hasExpired) {
+    if (write.slot.current === write && write.hasValue(0) && !write.hasValue(now)) {
       write.hasExpired = true;
       write.slot.map.entries--;
       this.#log(write);
     }
     if (write.asksAt <= now) void this.#askForTask(write, now);
-    if (write.leavesAt <= now) this.drop(write);
+    if (write.leavesAt <= now) this.#leave(write);
     else this.set(write, write.stored);
   }
 
@@ -141,6 +155,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     for (const write of this.byHome.get(home)?.values() ?? []) {
       write.isListed = false;
       this.expiries.delete(write);
+      this.#past.delete(write);
     }
     this.byHome.delete(home);
     this.#shelves.delete(home);
@@ -150,6 +165,25 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
 
   mapsOf(home: Home, name: MapName): ReadonlyMap<string, StateMap<Write>> | undefined {
     return this.#shelves.get(home)?.groupOf(name)?.maps.get(name.holder);
+  }
+
+  *allMaps(): Generator<StateMap<Write>> {
+    for (const home of this.byHome.keys()) {
+      const { byTenant, byHolder } = this.#shelfOf(home);
+      for (const { maps } of [...byTenant.values(), ...byHolder.values()])
+        for (const ofHolder of maps.values()) yield* ofHolder.values();
+    }
+  }
+
+  /** A key that a task has deleted before this time may have left no trace. */
+  horizonOf(home: Home, now: number): number {
+    return Math.max(now - PAST_AGE, this.#shelfOf(home).horizon / 1000);
+  }
+
+  /** Removes a map that nobody can reach. */
+  discard({ slots }: StateMap<Write>): void {
+    for (const { writes } of slots.values())
+      for (const write of writes) if (write.isListed && write.stored !== null) this.drop(write);
   }
 
   slotOf(home: Home, name: MapName, key: string): Slot<Write> | undefined {
@@ -174,6 +208,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
   write(home: Home, state: Draft, body: Body, payer: string | null, now: number): Write {
     const shelf = this.#shelfOf(home);
     state.version = shelf.version = Math.max(shelf.version + 1, now * 1000);
+    if (state.by !== undefined && shelf.horizon > 0) state.by.horizon = shelf.horizon;
     const write = this.open(home, state);
     try {
       const size = sizeOf(state, body.data.length);
@@ -207,7 +242,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
   async #erase(home: Home, tenant: string, now: number): Promise<number> {
     let count = 0;
     for (const maps of this.#shelfOf(home).byTenant.get(tenant)?.maps.values() ?? [])
-      for (const { entries } of maps.values()) count += entries;
+      for (const { name, entries } of maps.values()) if (!isListOfCopies(name.name)) count += entries;
     const names = { holder: ERASURE, tenant, name: '', key: '', token: crypto.randomUUID(), owner: BUS_NAME };
     await this.write(home, { ...names, version: 0, isDeleted: true, isDurable: true }, NO_BODY, null, now)
       .written;
@@ -220,6 +255,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     this.#settle(write);
     this.#resize(write, sizeOf(state, payloadSizeOf(write.stored!.entry)));
     shelf.version = Math.max(shelf.version, state.version);
+    shelf.horizon = Math.max(shelf.horizon, state.by?.horizon ?? 0);
     if (former !== null && former.state.version > state.version) {
       this.#review(former);
       return;
@@ -227,6 +263,8 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     this.#setCurrent(slot, write);
     this.#log(write);
     if (former !== null) this.#review(former);
+    // No fork undoes the write of an asker, so none needs the earlier values.
+    if (state.by === undefined) this.#dropRetired(slot);
     if (state.holder !== ERASURE) return;
     shelf.groupOf(state)!.erased = state.version;
     for (const other of this.byHome.get(home)!.values()) {
@@ -266,8 +304,51 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
 
   /** A forgotten write leaves at once, because the periodic check could not keep up with the writers. */
   #review(write: Write): void {
-    if (write.leavesAt === 0) this.drop(write);
+    if (write.leavesAt === 0) this.#leave(write);
     else this.set(write, write.stored);
+  }
+
+  #leave(write: Write): void {
+    const { current } = write.slot;
+    const isNeeded = current === write ? write.state.holder !== ERASURE : current?.state.by !== undefined;
+    if (write.retiredAt > 0) this.#evict(write);
+    else if (isNeeded) this.#retire(write);
+    else this.drop(write);
+  }
+
+  #retire(write: Write): void {
+    const { home, slot, size, stored } = write;
+    const { exchange, keptMemory } = this.#tasks;
+    write.retiredAt = slot.current!.at;
+    this.#past.add(write, size);
+    this.#resize(write, 0);
+    keptMemory.free(home, stored!.entry.offset);
+    this.set(write, stored);
+    this.#uncount(slot);
+    const maxBytes = capacityOf(home) * PAST_FRACTION;
+    const maxCount = (exchange.settings.keptMessages ?? Number.POSITIVE_INFINITY) * PAST_FRACTION;
+    for (let old: Write | undefined; (old = this.#past.surplus(home, maxBytes, maxCount));) this.#evict(old);
+  }
+
+  #evict(write: Write): void {
+    const { home, slot, state } = write;
+    if (slot.current === write) {
+      const shelf = this.#shelfOf(home);
+      if (state.by?.follows) shelf.horizon = Math.max(shelf.horizon, state.version);
+      // The older writes go first, or a restart would take one of them for the entry.
+      this.#dropRetired(slot);
+    }
+    this.drop(write);
+  }
+
+  /** Spares the latest write. */
+  #dropRetired({ writes, count, current }: Slot<Write>): void {
+    if (writes.size === count) return;
+    for (const write of writes) if (write.retiredAt > 0 && write !== current) this.drop(write);
+  }
+
+  #uncount(slot: Slot<Write>): void {
+    if (--slot.count === 1 && slot.current?.stored) this.#review(slot.current);
   }
 
   #settle(write: Write): void {
@@ -309,8 +390,12 @@ function sizeOf({ key }: WriteState, valueSize: number): number {
   return OVERHEAD + key.length + valueSize;
 }
 
+/** The bytes that the states of a mailbox may have. */
+function capacityOf({ mailbox, room }: Home): number {
+  return Math.min(mailbox.policy.maxBytes, mailbox.bytes + room) * MAX_MAILBOX_FRACTION;
+}
+
 /** A tenant's entries may take only as many bytes as they leave free, so other tenants always find room. */
-function checkRoom({ mailbox, room }: Home, shelf: Shelf, group: Group, size: number): void {
-  const capacity = Math.min(mailbox.policy.maxBytes, mailbox.bytes + room) * MAX_MAILBOX_FRACTION;
-  if (group.bytes + size > capacity - shelf.bytes) throw new FlowbusError('STATE_FULL');
+function checkRoom(home: Home, shelf: Shelf, group: Group, size: number): void {
+  if (group.bytes + size > capacityOf(home) - shelf.bytes) throw new FlowbusError('STATE_FULL');
 }

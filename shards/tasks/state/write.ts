@@ -1,6 +1,7 @@
 /**
  * One write to a shared state, as a row of the table. The latest write of a key is its entry. An older one stays as a
  * receipt until its writer has said that it will not repeat it. So one message both changes a value and proves the change.
+ * After that it may be *retired*, see past.ts.
  */
 import type { StoredEntry } from '../../../lib/wire/state.js';
 import type { Body } from '../../../lib/wire/task.js';
@@ -17,6 +18,24 @@ const DURABLE_RECEIPT_AGE = 30 * 86_400_000;
 /** Milliseconds between two looks at the task of a receipt. */
 const ASK_PAUSE = 60_000;
 
+/** How long (ms) a write stays retired. */
+export const PAST_AGE = 30 * 86_400_000;
+
+/** What a fork must know to undo the write of a task. Tasks are named by the digits of their addresses. */
+export interface Writer {
+  readonly root: string;
+  /** The subtask of the root that has written, or has the writer below it. */
+  readonly subtask?: string | undefined;
+  /** See `StateRequest.checkpoint`. Only for a write of the root itself. */
+  readonly checkpoint?: string | undefined;
+  /** The version of the write before it. 0 if the key had no value. */
+  readonly follows: number;
+  /** Its value was made from that of the write before. */
+  readonly isUpdate?: true | undefined;
+  /** See `Shelf.horizon`. This field carries it through a restart. */
+  horizon?: number | undefined;
+}
+
 /** The mark of a write. */
 export interface WriteState extends MapName {
   readonly key: string;
@@ -30,6 +49,8 @@ export interface WriteState extends MapName {
   readonly isDurable?: true | undefined;
   /** The address of the task whose replay may repeat it. */
   readonly task?: string | undefined;
+  /** Absent unless a task has written. */
+  readonly by?: Writer | undefined;
 }
 
 export class Write extends Row<WriteState> {
@@ -45,6 +66,8 @@ export class Write extends Row<WriteState> {
   taskOpenAt = 0;
   /** Its ttl is over, and the log says so. */
   hasExpired = false;
+  /** 0 unless it is retired. */
+  retiredAt = 0;
   /** A watcher may still need it. */
   isRecent = false;
   /** Its place in the log of its map, and the bytes that it counts for. */
@@ -65,9 +88,10 @@ export class Write extends Row<WriteState> {
     return this.draft ?? bodyOf(this.stored!.entry);
   }
 
-  /** When its message may leave. That changes when another write of its key comes or goes. */
+  /** When it may leave or retire. That changes when another write of its key comes or goes. */
   get leavesAt(): number {
     const { slot, state } = this;
+    if (this.retiredAt > 0) return this.retiredAt + PAST_AGE;
     const isCurrent = slot.current === this;
     if (isCurrent && !state.isDeleted && !this.hasExpired) return state.expiresAt ?? Number.POSITIVE_INFINITY;
     // Without the last write, a restart would take a receipt for the entry.
@@ -78,7 +102,7 @@ export class Write extends Row<WriteState> {
   /** When to ask whether its task is done. A restart loses `isForgotten`, and a full state must not wait 30 days for its room. */
   get asksAt(): number {
     const isReceipt = this.slot.current !== this || !this.hasValue(0);
-    const isUnsure = isReceipt && !this.isForgotten && this.state.task !== undefined;
+    const isUnsure = isReceipt && !this.isForgotten && this.retiredAt === 0 && this.state.task !== undefined;
     return isUnsure ? this.taskOpenAt + ASK_PAUSE : Number.POSITIVE_INFINITY;
   }
 

@@ -82,6 +82,147 @@ describe('A fork', function () {
     await assert.rejects(fork.result(), /another state or key/);
   });
 
+  describe('with shared state', () => {
+    const append = (task: RunningTask, word: string): Promise<string> =>
+      task.state<string>('plan').update('log', (old = '') => old + word);
+    const planOf = async (task: Task | typeof to): Promise<object> =>
+      Object.fromEntries(await asker.state(task, 'plan').entries());
+
+    it('gets the state as it was at the cut, also after a restart, and leaves that of its original alone', async () => {
+      const keyed = { encryptionKey: randomBytes(32) };
+      const handler: TaskHandler = async (task) => {
+        const plan = task.state('plan');
+        await append(task, 'a');
+        await textOf(task.subtask(helper, 'b'));
+        await plan.set('draft', 1);
+        const seen = Object.fromEntries(await plan.entries());
+        await plan.delete('draft');
+        await plan.set(task.id.slice(0, 5), true);
+        await textOf(task.subtask(helper, 'c'));
+        await append(task, 'd');
+        return seen;
+      };
+      const serve = async (): Promise<void> => {
+        await worker.work(helper.capability, (task) => append(task, task.text()), DURABLE);
+        await worker.work(to.capability, handler, DURABLE);
+      };
+      await closeAgents();
+      await joinBoth(keyed);
+      await serve();
+      await asker.state(to, 'plan').set('log', '>');
+      await (await asker.task(to, '', { id: 'first' })).result();
+      await restart(keyed);
+      await serve();
+      const first = await found('first');
+      const expect = async (fork: Task): Promise<void> => {
+        assert.deepEqual((await fork.result()).data, { draft: 1, log: '>ab' });
+        assert.deepEqual(await planOf(fork), { [fork.id]: true, log: '>abcd' });
+      };
+      for (const [id, what] of Object.entries({ one: 'begin', two: '@state set', three: '@state entries' }))
+        await expect(await first.fork({ before: await numberOf(first, what), id }));
+      const three = await found('three');
+      await expect(await three.fork({ before: await numberOf(three, '@state delete'), id: 'four' }));
+      await assert.rejects(three.fork({ before: 1 }), /fork its original/);
+      assert.deepEqual(await planOf(to), { first: true, log: '>abcd' });
+      const listed = async (task: Task) =>
+        (await call(node, root, `GET /v1/states?task=${task.address}`)).body.states;
+      for (const task of [first, three]) assert.deepEqual(await listed(task), [{ name: 'plan', entries: 2 }]);
+    });
+
+    it('runs beside its original, in a state that neither had used, and is erased with its tenant', async () => {
+      const tenant = `t${serial}`;
+      await worker.work(to.capability, async (task) => append(task, String(await task.ask('?'))), DURABLE);
+      await asker.state(to, 'plan', { tenant }).set('log', '>');
+      const first = await asker.task(to, '', { tenant });
+      const fork = await first.fork({ before: (await numberOf(first, 'question')) + 1 });
+      await first.answer('yes', { question: await numberOf(first, 'question') });
+      assert.equal(await textOf(first), '>yes');
+      await until('the question', async () => (await fork.refresh()).question !== null);
+      await fork.answer('no');
+      assert.equal(await textOf(fork), '>no');
+      assert.deepEqual(await planOf(first), { log: '>yes' });
+      assert.equal((await call(node, root, `DELETE /v1/tasks?tenant=${tenant}`)).body.values, 2);
+    });
+
+    it('undoes the writes of an open subtask, and is refused if a finished one has built on them', async () => {
+      const gate = Promise.withResolvers<void>();
+      const help: TaskHandler = async (task) => {
+        ran.push(await append(task, task.text()));
+        if (task.text() === 's') await gate.promise;
+      };
+      await worker.work(helper.capability, help, DURABLE);
+      const first = await finished(async (task) => {
+        const slow = await task.subtask(helper, 's');
+        await task.step('written', () => until('the slow write', () => ran.at(-1) === 's'));
+        await task.sleep('pause', 5);
+        await textOf(task.subtask(helper, 'q'));
+        await task.step('mixed', () => {});
+        await task.sleep('another pause', 5);
+        gate.resolve();
+        await slow.result();
+      });
+      await assert.rejects(
+        first.fork({ before: await numberOf(first, 'mixed') }),
+        /entry log of the state plan mixes/,
+      );
+      const fork = await first.fork({ before: await numberOf(first, 'written') });
+      await fork.result();
+      assert.deepEqual(await planOf(fork), { log: 'sq' });
+    });
+
+    it('shares the state of a conversation, and that of a stopped task that has not written since', async () => {
+      const versionOf =
+        (tool: string): TaskHandler =>
+        async (task) => {
+          await append(task, 'a');
+          await task.tool('pay', { tool }, () => {});
+          if (task.conversation === null) await task.ask('Go?');
+          return append(task, 'b');
+        };
+      const old = await worker.work(to.capability, versionOf('old'), DURABLE);
+      const first = await asker.task(to, '');
+      await until('the suspension', async () => (await first.refresh()).suspended !== undefined);
+      await old.stop();
+      await worker.work(to.capability, versionOf('new'), DURABLE);
+      await first.answer('yes');
+      await assert.rejects(first.result(), /REPLAY_DIVERGED/);
+      const fork = await first.fork({ before: await numberOf(first, 'pay') });
+      await until('the question', async () => (await fork.refresh()).question !== null);
+      await fork.answer('yes');
+      await fork.result();
+      assert.deepEqual(await planOf(to), { log: 'ab' });
+      const turn = await asker.task(to, '', { conversation: 'c' });
+      await turn.result();
+      await (await turn.fork({ before: await numberOf(turn, 'pay') })).result();
+      assert.deepEqual(await planOf(to), { log: 'ababb' });
+    });
+
+    it('of a subtask is refused the state of the tree that it has left', async () => {
+      await worker.work(helper.capability, (task) => append(task, 'a'), DURABLE);
+      const first = await finished(async (task) => {
+        const subtask = await task.subtask(helper, '');
+        await subtask.result();
+        return subtask.address;
+      });
+      await call(node, root, `POST /v1/tasks/${await textOf(first)}/fork?before=1&id=alone`);
+      const errorOf = async () =>
+        ((await call(node, root, 'GET /v1/tasks/alone')).body.task as TaskRecord).error;
+      await until('the failure', errorOf);
+      assert.match((await errorOf())!.message, /fork of a subtask.*Fork the root task/);
+    });
+  });
+
+  it('adds no turn to a conversation with the copy of a subtask', async () => {
+    const handler: TaskHandler = async (task) =>
+      task.text() === 'below' ? 'sub' : textOf(task.subtask(to, 'below', { conversation: 'c' }));
+    const first = await finished(handler, { conversation: 'c' });
+    await textOf(first.fork({ before: first.steps, id: 'second' }));
+    assert.deepEqual(
+      (await asker.turns(to, 'c')).map(({ id }) => id),
+      ['second'],
+    );
+  });
+
   it('pays only for the calls from its cut on, and gives later tools new keys', async () => {
     const model = new PaidModel();
     const keys: string[] = [];
@@ -107,7 +248,7 @@ describe('A fork', function () {
     assert.equal(await textOf(fork), 'in t u x low');
     assert.deepEqual([model.paid, keys.length, new Set(keys).size], [4, 4, 4]);
     assert.equal(fork.usage?.tokens, CALL_TOKENS);
-    assert.deepEqual(fork.forkOf, { address: first.address, before });
+    assert.deepEqual(fork.forkOf, { address: first.address, before, states: 'own' });
     assert.equal(Math.round((fork.deadlineAt! - fork.createdAt) / 10_000), 6);
     assert.deepEqual({ ...(await first.refresh()) }, record);
     let text = '';

@@ -76,7 +76,7 @@ describe('Shared state', function () {
     const last = writes.map((_, n) => [`${n % 100}`, n] as const).filter(([, n]) => n >= 200 && n % 7 !== 6);
     assert.deepEqual(await board.entries(), new Map(last));
     await times(100, (n) => board.delete(`${n}`));
-    await until('the receipts to go', async () => (await storedBytes()) === 0);
+    await until('all but the deletions to go', async () => (await storedBytes()) < 100 * 500);
   });
 
   it('is one map for a tree of tasks and its asker, and another for each tenant and asker', async () => {
@@ -209,6 +209,42 @@ describe('Shared state', function () {
     assert.deepEqual([...(await board.entries())], [['count', 12]]);
   });
 
+  for (const [how, retry] of [
+    ['in one run', { base: 1 }],
+    ['across retries of the task', undefined],
+  ] as const)
+    it(`keeps the value of a step's last try if an earlier one has set it too, ${how}`, async () => {
+      const values = ['A', 'B', 'A', undefined, 'A'];
+      const seen: unknown[] = [];
+      await work(async (task) => {
+        const write = async (): Promise<void> => {
+          const value = values[seen.length];
+          await (value ? task.state('board').set('k', value) : task.state('board').delete('k'));
+          if (seen.push(await board.get('k')) < values.length) throw new Error('again');
+        };
+        await task.step('write', write, { retry });
+      });
+      const task = await agent.task(to, '');
+      while ((await outcomeOf(task.result())) !== 'ok') await task.retry();
+      assert.deepEqual(seen, values);
+    });
+
+  it('lets a subtask of another tenant only read, because erasing that tenant would miss its values', async () => {
+    const peer = `peer-${serial}`;
+    const tryAll: TaskHandler = async (task) => {
+      const state = task.state<number>('board');
+      const writes = [state.set('k', 2), state.update('k', addOne), state.delete('k')];
+      return [...(await Promise.all(writes.map(outcomeOf))), await state.get('k')];
+    };
+    await work(tryAll, {}, peer);
+    await work(
+      async (task) =>
+        (await (await task.subtask({ capability: peer }, '', { tenant: 'acme' })).result()).data,
+    );
+    await board.set('k', 1);
+    assert.deepEqual((await (await agent.task(to, '')).result()).data, [...Array(3).fill('FORBIDDEN'), 1]);
+  });
+
   it('shows a watcher the present entries, then each change in order, an expiry and an erasure', async () => {
     const state = agent.state(to, 'board', { tenant: 'gone' });
     await state.set('k/old', 0);
@@ -247,6 +283,24 @@ describe('Shared state', function () {
     for (const key of ['', 'a\nb', 'k'.repeat(513), undefined])
       await assert.rejects(board.get(key!), { code: 'BAD_OPTION' });
     await assert.rejects(agent.state({ capability: 'nobody' }, 'board').get('k'), { code: 'NO_MAILBOX' });
+  });
+
+  it('lets the values that tasks have replaced give way, and then refuses a fork that needs them', async () => {
+    await work(async (task) => {
+      for (let n = 0; n < 100; n++) await task.state('board').set('draft', `${n}`.padEnd(40_000));
+    });
+    const task = await agent.task(to, '');
+    await task.result();
+    await until('the receipts to go', async () => (await storedBytes()) < 1024 * 1024);
+    const writes = (await Array.fromAsync(task)).filter(({ checkpoint }) =>
+      checkpoint?.name.startsWith('@state'),
+    );
+    await assert.rejects(task.fork({ before: writes[10].n }), { code: 'PAYLOAD_GONE', message: /draft/ });
+    await closeAgents();
+    agent = await joinWith(node, agent.agentId);
+    const [found] = (await agent.tasks({ to })).tasks;
+    const fork = await found.fork({ before: writes[95].n });
+    assert.equal((await agent.state<string>(fork, 'board').get('draft'))!.trim(), '94');
   });
 
   it('frees the room of deleted entries after a restart, if the task that has set them is done', async () => {

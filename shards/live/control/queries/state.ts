@@ -23,12 +23,17 @@ export const request = object({
   from: text,
   /** The address of the running task that calls. It may need the write to end. */
   task: anyText,
+  /** Its place in its tree, see `Writer`. */
+  tree: orNothing(object({ root: text, subtask: anyText })),
+  /** The root, if that is a fork with states of its own. `source` is the address of its original. */
+  fork: orNothing(object({ address: text, createdAt: count, source: text })),
   request: shape<StateRequest>({
     action: oneOf(...STATE_ACTIONS),
     name: anyText,
     key: anyText,
     token: anyText,
     durable: anyFlag,
+    checkpoint: anyText,
     ttl: anyCount,
     ifVersion: anyCount,
     lock: anyText,

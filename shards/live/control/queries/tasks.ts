@@ -206,7 +206,13 @@ export const record = shape<TaskRecord>({
   budget,
   after: orNothing(orNull(text)),
   afterCreatedAt: orNothing(count),
-  forkOf: orNothing(shape<TaskRecord['forkOf'] & object>({ address, before: count })),
+  forkOf: orNothing(
+    shape<TaskRecord['forkOf'] & object>({
+      address,
+      before: count,
+      states: orNothing(oneOf('own', 'shared', 'none')),
+    }),
+  ),
   copyOf: orNothing(shape<TaskRecord['copyOf'] & object>({ address, endedAt: count })),
   usage: orNothing(shape<TaskUsage>({ ...sums, tokens: count, models, tasks: orNothing(count) })),
 });

@@ -1,0 +1,81 @@
+/** Plans the messages of a fork: the events of its source before the cut, and its job. */
+import { FlowbusError } from '../../../lib/errors.js';
+import { idTaken } from '../../../lib/wire/content.js';
+import { type ChildLink, isCleanUp, type TaskFailure, type Wait } from '../../../lib/wire/task.js';
+import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
+import type { Head, Mark } from '../../stored/marks/mark.js';
+import type { TaskIndex } from '../index/task-index.js';
+import { cleanUpOf, packCleanUp } from '../life/clean-up-steps.js';
+import { type Input, jsonBody, jsonOf } from '../life/messages.js';
+import type { Task } from '../life/task.js';
+import { childOfFork } from '../subtasks/child-ids.js';
+import { stepsBefore } from './cut.js';
+import { type Copy, copyOf, frameOf, inputOfTask, type Plan } from './step-copies.js';
+
+export function inputForFork(source: Task): Input {
+  const input = inputOfTask(source);
+  if (input !== null) return input;
+  throw new FlowbusError(
+    'PAYLOAD_GONE',
+    `The input of the task ${source.record.id} is evicted or damaged, so it cannot be forked. Raise archiveSize to keep more.`,
+  );
+}
+
+export function planFork(index: TaskIndex, source: Task, head: Head, forker: string): Plan<Task> {
+  const { address, id, forkOf } = head.task;
+  const input = inputForFork(source);
+  const copies = copiesForFork(source, head);
+  const last = copies.at(-1)?.mark;
+  // A step at the cut ends the copied attempt, for the replay and for all who follow the fork.
+  const progress = last && { steps: forkOf!.before, attempts: last.task.attempts };
+  const deadlineAt = input.deadline === undefined ? null : index.now + input.deadline;
+  const task = { ...head.task, ...progress, deadlineAt };
+  if (last !== undefined) {
+    const message = `The fork of ${source.record.id} begins here. The earlier events are copies.`;
+    const mark: Mark = { ...head, task, kind: 'interrupted', from: forker, origin: last.origin };
+    copies.push({ mark, body: jsonBody({ cause: 'lost', message } satisfies TaskFailure) });
+  }
+  const complete = (entries: readonly MailboxEntry[]): Task => {
+    if (index.findById(address, undefined) !== undefined)
+      throw idTaken({ id, address }, 'and is not this fork');
+    const made = index.create({ ...head, task }, input, null);
+    for (const [i, entry] of entries.entries()) {
+      const { mark } = copies[i];
+      for (const dropped of made.steps.add(entry, mark, 'ample')) index.home.remove(dropped);
+      if (mark.checkpoint !== undefined || mark.fresh) index.promises.applied(made, mark, entry);
+    }
+    return made;
+  };
+  return {
+    frames: copies.map((copy) => frameOf(index, copy)),
+    bodies: [input.body, ...copies.map(({ body }) => body)],
+    complete,
+  };
+}
+
+/** The addresses of subtasks and clean-ups follow from that of their parent, so the steps that name them change. */
+function copiesForFork(source: Task, head: Head): Copy[] {
+  const subtasks = new Map<string | undefined, string>();
+  let freshRetry = 0;
+  return stepsBefore(source, head.task.forkOf!.before).map((step): Copy => {
+    const { mark, body } = copyOf(step, source, head);
+    if (mark.fresh) freshRetry = step.n;
+    if (step.kind === 'child') {
+      const link = jsonOf<ChildLink>(step.entry);
+      const { address, token } = childOfFork(source.record, head.task, link, mark);
+      subtasks.set(link.address, address);
+      return { mark: { ...mark, token }, body: jsonBody({ ...link, address }) };
+    }
+    if (isCleanUp(step)) {
+      const cleanUp = cleanUpOf(step.entry);
+      const link = { ...cleanUp.call, address: cleanUp.address };
+      const { address, token } = childOfFork(source.record, head.task, link, mark, freshRetry);
+      const packed = packCleanUp({ ...cleanUp, address });
+      return { mark: { ...mark, token }, body: { ...packed, data: Buffer.from(packed.data) } };
+    }
+    if (step.kind !== 'suspended') return { mark, body };
+    const { waits } = jsonOf<{ waits: Wait[] }>(step.entry);
+    const renamed = waits.map((wait) => ({ ...wait, name: subtasks.get(wait.name) ?? wait.name }));
+    return { mark, body: jsonBody({ waits: renamed }) };
+  });
+}
