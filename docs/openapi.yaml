@@ -2580,6 +2580,7 @@ components:
           properties:
             address: { type: string, description: The address of that task. }
             before: { type: integer, description: The number of the first event that the fork has not got. }
+            states: { enum: [own, shared, none], description: 'Whether it has copies of the shared states, uses those themselves, or is the fork of a subtask.' }
         copyOf:
           type: object
           description: For a finished subtask of a fork, the subtask that has done the work.

@@ -81,6 +81,8 @@ export interface NodeStatus {
   readonly member?: string;
   /** Missing without a data directory, and until the node has met another one that has one. */
   readonly roll?: VoterRoll;
+  /** The nodes that it takes to run the last release. Missing if there are none. */
+  readonly oldNodes?: readonly string[];
   /** The members that were declared lost. */
   readonly lost?: readonly string[];
   /** The nodes that are alive, and to which it has no connection. Missing if there are none. */

@@ -3,6 +3,8 @@
  * frame, field or record raises it, and goes only to a side that has announced it. "The protocol number" in
  * docs/implementers/protocol.md lists what each has added. Browsers load this file.
  */
+import { FlowbusError } from '../errors.js';
+
 export const PROTOCOL = 3;
 
 /** From this number on, a node reads the message `hurry`. */
@@ -11,14 +13,18 @@ export const HURRY_PROTOCOL = 3;
 /** From this number on, a broker sums usage, and a node answers the queries for that. */
 export const USAGE_PROTOCOL = 3;
 
-/** From this number on, a node keeps forks. */
-export const FORK_PROTOCOL = 3;
+/** A `Feature` needs this number on all nodes. An earlier node would drop its data at a takeover, or leave it out. */
+export const FEATURE_PROTOCOL = 3;
 
-/** From this number on, a broker keeps tasks on the hosts of sticky workers. */
-export const STICKY_PROTOCOL = 3;
+export type Feature = 'sticky workers' | 'forks' | 'shared state' | 'sums of usage';
 
-/** From this number on, a node keeps shared state. */
-export const STATE_PROTOCOL = 3;
+/** `who` is a node, or the broker of an SDK. */
+export function lacksFeature(who: string, feature: Feature): FlowbusError {
+  return new FlowbusError(
+    'BROKER_TOO_OLD',
+    `All nodes need release 0.6.0 for ${feature}. Upgrade ${who} first.`,
+  );
+}
 
 /** The number of release 0.5.0. Earlier releases send none. */
 export const OLDEST_PROTOCOL = 2;

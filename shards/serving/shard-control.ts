@@ -109,6 +109,7 @@ export class ShardControl implements ControlHandler {
         break;
       case 'majority':
         cluster.heardMajority(message.isHeard);
+        cluster.oldNode = message.oldNode;
         break;
       case 'quota-homes':
         queries.setQuotaHomes(message.nodes);

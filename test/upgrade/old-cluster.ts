@@ -81,10 +81,14 @@ export class OldCluster {
     await Promise.all(this.nodes.map((node) => this.command(node, 'wait', `--nodes=${NAMES.length}`)));
   }
 
-  /** Stops the node at SIGTERM, and starts it with this release. */
-  async upgrade(node: Member): Promise<void> {
+  async shutDown(node: Member): Promise<void> {
     node.run!.child.kill('SIGTERM');
     assert.equal(await node.run!.ended, 0, node.run!.err);
+  }
+
+  /** Stops the node, and starts it with this release. */
+  async upgrade(node: Member): Promise<void> {
+    await this.shutDown(node);
     node.program = undefined;
     await node.start();
   }

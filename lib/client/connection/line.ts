@@ -8,7 +8,7 @@ import { REPLY_PREFIX } from '../../topics/topic.js';
 import type { Consume, ControlPayloads, Welcome } from '../../wire/control.js';
 import { TAKES_NOTES } from '../../wire/extensions.js';
 import { Encoding, FrameType, HEADER_SIZE } from '../../wire/frame.js';
-import { STICKY_PROTOCOL } from '../../wire/protocol.js';
+import { FEATURE_PROTOCOL, lacksFeature } from '../../wire/protocol.js';
 import { utf8 } from '../../wire/text.js';
 import { TimeLimit } from '../clock.js';
 import type { Emitter } from '../events.js';
@@ -163,9 +163,8 @@ export class Line implements CallSender {
   }
 
   private sendSticky(connection: BrokerConnection, payload: unknown, ref: number): void {
-    const problem = 'Sticky workers need release 0.6.0 on all nodes. Upgrade the brokers first.';
-    if (this.protocol < STICKY_PROTOCOL)
-      queueMicrotask(() => this.calls.fail(ref, new FlowbusError('BROKER_TOO_OLD', problem)));
+    if (this.protocol < FEATURE_PROTOCOL)
+      queueMicrotask(() => this.calls.fail(ref, lacksFeature('the broker', 'sticky workers')));
     else connection.sendFrame(FrameType.consumeSticky, Encoding.json, utf8(JSON.stringify(payload)), ref);
   }
 

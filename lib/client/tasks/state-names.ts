@@ -33,7 +33,8 @@ export function nameOfCall(
   const next = number + Number(before !== content);
   latest.set(place, [next, content]);
   const name = `${stem}.${next}.${content}`;
-  (step.lastWrites ??= new Map()).set(what, name);
+  step.lastWrites ??= new Map();
+  step.lastWrites.set(what, name);
   return name;
 }
 

@@ -1,7 +1,5 @@
 /** `Agent.usage()`. */
-import { FlowbusError } from '../../errors.js';
 import { Fields } from '../../wire/fields.js';
-import { USAGE_PROTOCOL } from '../../wire/protocol.js';
 import {
   sumOfPages,
   type UsageCall,
@@ -26,18 +24,12 @@ export interface UsageOptions extends Pick<TaskListOptions, 'since' | 'until'> {
 }
 
 interface UsageParts {
-  readonly line: { readonly protocol: number };
   readonly services: { service(call: UsageCall, options: { patience: number }): Promise<UsagePage> };
 }
 
-export async function usageOf(
-  { line, services }: UsageParts,
-  options: UsageOptions = {},
-): Promise<UsageRow[]> {
+export async function usageOf({ services }: UsageParts, options: UsageOptions = {}): Promise<UsageRow[]> {
   checkCallOptions(options, ['by', 'since', 'until', 'tenant', 'to', 'all']);
   const [since, until] = [timeOf('since', options.since), timeOf('until', options.until)];
-  if (line.protocol < USAGE_PROTOCOL)
-    throw new FlowbusError('BROKER_TOO_OLD', 'usage() needs a broker of 0.6.0 or later. Upgrade it.');
   const sum = (to?: string): Promise<UsageRow[]> => {
     const call = usageCallFrom(new Fields({ ...options, since, until, to }, 'BAD_OPTION', 'options'));
     return sumOfPages(call.by, (cursor) =>

@@ -13,9 +13,9 @@ from typing import Literal
 
 from ._checks import given
 from ._errors import FlowbusError
+from ._features import check_broker
 from ._line import CALL_TIMEOUT, Event, Line
 from ._repeating import is_outage, is_worth_repeating
-from ._sticky import check_broker
 
 MAX_PREFETCH = 10_000
 # This many acked jobs of a mailbox are remembered, because a break may swallow their acks.

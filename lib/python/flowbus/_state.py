@@ -215,7 +215,12 @@ class BlockingState(Blocking[State]):
 
 
 def state(
-    self: Asker, to: check.Target | TaskHandle[Any] | BlockingTaskHandle[Any], name: str, *, tenant: str | None = None, plain: bool = False
+    self: Asker,
+    to: check.Target | TaskHandle[Any] | BlockingTaskHandle[Any],
+    name: str,
+    *,
+    tenant: str | None = None,
+    plain: bool = False,
 ) -> State:
     """The state with this name that this agent shares with its tasks for `to`, and with their subtasks.
 

@@ -132,7 +132,12 @@ class AttemptLine(StateLine):
             return await super().run(verb, what, work)
         durable.check_caller("a state")
         keys, record = self.scope.calls.line.keys, self._record
-        name = name_of_call(durable, verb, what, lambda: digest_of(keys.digestibles(value.payload)[0]) if value is not None else "")
+        name = name_of_call(
+            durable,
+            verb,
+            what,
+            lambda: digest_of(keys.digestibles(value.payload)[0]) if value is not None else "",
+        )
         checkpoint = f"{durable.history.fresh_at} {name}"
         # `createdAt` tells apart two tasks with one id, and `fresh_at` lets a fresh retry write again.
         token = record["address"].partition("@")[0] + digest_of(f"{record['createdAt']} {checkpoint}")

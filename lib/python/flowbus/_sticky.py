@@ -12,9 +12,6 @@ from ._line import Event
 
 Sticky = bool | Literal["agent"]
 
-# An earlier broker would ignore the field `sticky`.
-_STICKY_PROTOCOL = 3
-
 
 def checked_host(host: object) -> str | None:
     if host is None:
@@ -41,9 +38,3 @@ def sticky_options(sticky: Sticky, host_wait: float | None, capability: str, hos
     return {
         "sticky": check.given(host=None if sticky == "agent" else host or socket.gethostname(), wait=wait)
     }
-
-
-def check_broker(subscribe: Event, welcome: Event) -> None:
-    if "sticky" in subscribe and welcome["protocol"] < _STICKY_PROTOCOL:
-        problem = "Sticky workers need release 0.6.0 on all nodes."
-        raise FlowbusError("BROKER_TOO_OLD", f"{problem} Upgrade the brokers first.")

@@ -18,7 +18,6 @@ from ._usage import UsageRow
 Group = Literal["tenant", "model", "to", "asker"]
 
 _FIGURES = ("calls", "tokens", "input", "output", "cached", "reasoning", "estimated", "ms")
-_PROTOCOL = 3
 _MOST_ROWS = 100_000
 _PATIENCE = 10.0
 """How long (s) a page is asked for again while a part of it is out of reach."""
@@ -54,8 +53,6 @@ async def usage(
         tenant=None if tenant is None else check.text("tenant", tenant, 64),
         all=bool(all),
     )
-    if calls.line.welcome["protocol"] < _PROTOCOL:
-        raise FlowbusError("BROKER_TOO_OLD", "usage() needs a broker of 0.6.0 or later. Upgrade it.")
     rows = await look_up(to, lambda target: _sum_of_pages(calls, op | target))
     return rows if rows or groups else [UsageRow(0, 0, 0, 0, tokens=0)]
 

@@ -61,7 +61,9 @@ class Bus(Blocking[_bus.Bus]):
         found = wait(self._inner.find_task(to, id))
         return None if found is None else TaskHandle(found)
 
-    def state(self, to: Target | TaskHandle[Any], name: str, *, tenant: str | None = None, plain: bool = False) -> State:
+    def state(
+        self, to: Target | TaskHandle[Any], name: str, *, tenant: str | None = None, plain: bool = False
+    ) -> State:
         """See `flowbus.Bus.state`."""
         return State(self._inner.state(to, name, tenant=tenant, plain=plain))
 

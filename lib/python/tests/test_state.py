@@ -8,6 +8,7 @@ from support import until
 
 import flowbus
 from flowbus import FlowbusError, StateChange, capability
+from flowbus.testing import check_replay
 
 
 def add_one(old):
@@ -87,6 +88,60 @@ async def test_the_next_try_of_a_step_sets_another_value_and_repeats_no_other_wr
         await (await bus.task(to, 0)).result()
         assert seen == ["bad", "good"]
         assert await bus.state(to, "board").entries() == {"count": 12}
+
+
+@pytest.mark.parametrize("tries", [5, 1])
+async def test_a_step_ends_with_the_value_of_its_last_try_although_an_earlier_has_set_it(url, name, tries):
+    to, values, seen = capability(name), ["A", "B", "A", None, "A"], []
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, durable=True)
+        async def work(task):
+            async def write():
+                value = values[len(seen)]
+                await (task.state("board").set("k", value) if value else task.state("board").delete("k"))
+                seen.append(await bus.state(to, "board").get("k"))
+                if len(seen) < len(values):
+                    raise ValueError("again")
+
+            await task.step("write", write, retry=tries, backoff=0.001)
+
+        task = await bus.task(to, 0)
+        for _ in range(len(values) - tries):
+            with pytest.raises(FlowbusError, match="again"):
+                await task.result()
+            await task.retry()
+        await task.result()
+        assert seen == values
+
+
+async def test_a_check_of_a_replay_reads_what_the_task_has_read_and_writes_nothing(url, name):
+    to, seen = capability(name), []
+
+    def version(*, resets):
+        async def work(task):
+            board = task.state("board")
+            seen.append([await board.get("count"), await board.update("count", add_one, default=0)])
+            if resets:
+                await board.set("count", 0)
+            await task.ask("go on?")
+
+        return work
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, durable=True, suspend_after=0)(version(resets=False))
+        task = await bus.task(to, 0)
+
+        async def is_suspended():
+            return (await task.refresh()).suspended
+
+        await until(is_suspended)
+        await bus.state(to, "board").set("count", 7)
+        for resets in (False, True):
+            report = await check_replay(bus, name, version(resets=resets))
+            assert (report.checked, report.problems) == (1, [])
+        assert seen == [[None, 1]] * 3
+        assert await bus.state(to, "board").get("count") == 7
 
 
 def test_a_watcher_gets_the_entries_and_then_each_change(url, name):

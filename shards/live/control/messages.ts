@@ -92,8 +92,8 @@ export type ControlMessage =
   | { t: 'retire'; round: number }
   /** From the gateway: the number of other nodes that can take mailboxes. */
   | { t: 'hosts'; count: number }
-  /** From the gateway: whether this node hears a majority, and has had time to hear the others too. */
-  | { t: 'majority'; isHeard: boolean }
+  /** From the gateway: whether this node hears a majority, and has had time to hear the others too. Also a node of the last release. */
+  | { t: 'majority'; isHeard: boolean; oldNode: string | null }
   /** From the gateway: the nodes that may be the home of a quota. There are none without a majority. */
   | { t: 'quota-homes'; nodes: readonly string[] }
   /** Through the gateway to all shards of `node`: agents wait for these mailboxes, whose homes are lost. */

@@ -2,6 +2,7 @@
 
 import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode, NodeLoss } from '../../../lib/mesh.js';
+import { type Feature, lacksFeature } from '../../../lib/wire/protocol.js';
 import type { Steps } from '../../base/queues/chores.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
 import { PendingRequests } from '../../live/control/pending-requests.js';
@@ -37,6 +38,8 @@ export class ClusterView {
   replicas: number;
   /** Why agents should use another node, or null. */
   trouble: string | null;
+  /** A node that lacks the features of this release. Undefined until the mesh worker has told. */
+  oldNode: string | null | undefined;
   /** The event streams that end when trouble begins. */
   readonly onTrouble = new Set<(trouble: string) => void>();
   #isReplicated = false;
@@ -60,6 +63,13 @@ export class ClusterView {
 
   get exists(): boolean {
     return this.#slot !== null;
+  }
+
+  /** Throws BROKER_TOO_OLD unless all nodes have the feature, or MAILBOX_UNAVAILABLE while that is not known. */
+  checkFeature(feature: Feature): void {
+    if (this.oldNode) throw lacksFeature(`the node ${this.oldNode}`, feature);
+    if (this.exists && this.oldNode === undefined)
+      throw new FlowbusError('MAILBOX_UNAVAILABLE', 'The releases of the other nodes are not known yet.');
   }
 
   /** Lists this node first, then the others by name. Rejects with MESH_OFF or MESH_DOWN. */

@@ -164,7 +164,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.#senders = new ForeignSenders(this.exchange);
     this.#majority = new Majority(
       this.exchange,
-      config.dataDir,
+      config,
       log,
       (node) => this.mailboxes.knowsThoseOf(node) && this.#connected.has(node),
       () => this.mailboxes.own.tellStatus(),

@@ -14,16 +14,18 @@ import type { Exchange } from '../../live/routing/exchange.js';
 import type { Peer } from '../../live/routing/peer.js';
 import { JsonFile } from './json-file.js';
 import { nodeNames, voterRoll } from './node-messages.js';
+import { OldNodes } from './old-nodes.js';
 import { SETTLING, Voters } from './voting/voters.js';
 
 const FILE = 'voters';
 
 /** Format 5 has only the names of the other voters. */
-type Saved = VoterRoll | readonly string[];
+type Saved = (VoterRoll & { readonly oldNodes?: readonly string[] }) | readonly string[];
 const saved: Check<Saved> = either(voterRoll, nodeNames);
 
 function rollIn(file: Saved | undefined, self: string): VoterRoll | undefined {
-  if (file === undefined || 'names' in file) return file;
+  if (file === undefined) return undefined;
+  if ('names' in file) return { foundedAt: file.foundedAt, version: file.version, names: file.names };
   return file.length === 0 ? undefined : { foundedAt: 0, version: 0, names: [...file, self].sort() };
 }
 
@@ -34,6 +36,10 @@ export class Majority {
   readonly #tellRoll: () => void;
   readonly #file: JsonFile<Saved> | null;
   readonly #voters: Voters;
+  readonly #hasCopies: boolean;
+  readonly #old = new OldNodes();
+  /** The old nodes that the shards and the file know. */
+  #oldNames: readonly string[];
   #roll: VoterRoll | undefined;
   /** Since when the node has had its majority, or lacked it (monotonic ms). */
   #since: number;
@@ -45,7 +51,7 @@ export class Majority {
   /** `hasListed` says whether a node has listed its mailboxes on its present connection. */
   constructor(
     exchange: Exchange,
-    dataDir: string | undefined,
+    { dataDir, replicas }: { readonly dataDir?: string | undefined; readonly replicas: number },
     log: Pick<Logger, 'warn'>,
     hasListed: (node: string) => boolean,
     tellRoll: () => void,
@@ -57,7 +63,12 @@ export class Majority {
     this.#tellRoll = tellRoll;
     this.#file = dataDir === undefined ? null : new JsonFile(join(dataDir, FILE), saved);
     this.#since = exchange.clock;
-    this.#roll = rollIn(this.#file?.read(), node);
+    this.#hasCopies = replicas > 1;
+    const file = this.#file?.read();
+    this.#roll = rollIn(file, node);
+    // An upgraded node takes all others for old until it has heard them.
+    this.#oldNames = (file && ('names' in file ? file.oldNodes : file)) ?? [];
+    this.#old.add(this.#oldNames, exchange.clock);
     this.#voters = new Voters(this.#file && node, this.#roll, exchange.clock);
   }
 
@@ -67,7 +78,11 @@ export class Majority {
   }
 
   /** A node has reported its status. */
-  onStatus(node: string, status: NodeStatus | null): void {
+  onStatus(node: string, status: NodeStatus | null, protocol: number): void {
+    const { clock, settings } = this.#exchange;
+    if (this.#roll === undefined)
+      this.#old.add(status?.oldNodes?.filter((old) => old !== settings.node) ?? [], clock);
+    this.#old.heard(node, protocol, clock);
     const hasRetired = status?.retiring && status.mailboxes + status.copies === 0;
     if (status?.journal && !hasRetired) this.#voters.onVoter(node, status.roll);
     else this.forget(node);
@@ -79,13 +94,14 @@ export class Majority {
 
   forget(node: string): void {
     this.#voters.forget(node);
+    this.#old.forget(node);
   }
 
   /** Called periodically. `copies` is the number of copies on this node. */
   check(copies: number): void {
     const { clock } = this.#exchange;
     this.#update();
-    if (this.#file?.isOutdated) void this.#file.save(this.#roll!);
+    if (this.#file?.isOutdated) this.#save();
     if (this.#hasMajority || this.#hasWarned || copies === 0 || clock - this.#since < SETTLING) return;
     this.#hasWarned = true;
     this.#log.warn(
@@ -105,6 +121,10 @@ export class Majority {
     return this.#voters.awaited.every(this.#hasListed);
   }
 
+  get oldNodes(): readonly string[] {
+    return this.#oldNames;
+  }
+
   get hasMajority(): boolean {
     return this.#hasMajority;
   }
@@ -119,7 +139,15 @@ export class Majority {
   }
 
   sync(peer: Peer): void {
-    peer.tell(encodeControlMessage({ t: 'majority', isHeard: this.#isHeard }));
+    peer.tell(
+      encodeControlMessage({ t: 'majority', isHeard: this.#isHeard, oldNode: this.#oldNames[0] ?? null }),
+    );
+  }
+
+  #save(): void {
+    const oldNodes = this.#oldNames;
+    if (this.#roll !== undefined)
+      void this.#file?.save({ ...this.#roll, ...(oldNodes.length > 0 && { oldNodes }) });
   }
 
   /** Tells the other nodes and the shards what has changed. */
@@ -127,9 +155,12 @@ export class Majority {
     const { clock, peers } = this.#exchange;
     const voters = this.#voters;
     voters.update(clock);
-    if (this.#roll !== voters.roll) {
-      this.#roll = voters.roll;
-      void this.#file?.save(voters.roll!);
+    this.#old.update(clock, this.#hasListed, (node) => this.#hasCopies && voters.unheard.includes(node));
+    const { names } = this.#old;
+    const hasOtherOld = `${names}` !== `${this.#oldNames}`;
+    if (this.#roll !== voters.roll || hasOtherOld) {
+      [this.#roll, this.#oldNames] = [voters.roll, names];
+      this.#save();
       this.#tellRoll();
     }
     if (this.#hasMajority !== voters.hearsMajority) {
@@ -138,8 +169,8 @@ export class Majority {
       this.#hasWarned = false;
     }
     const isSettled = this.#isHeard || clock - this.#since >= SETTLING || voters.hearsAwaited;
-    if ((this.#hasMajority && isSettled) === this.#isHeard) return;
-    this.#isHeard = !this.#isHeard;
+    if ((this.#hasMajority && isSettled) === this.#isHeard && !hasOtherOld) return;
+    this.#isHeard = this.#hasMajority && isSettled;
     for (const peer of peers) if (peer !== null) this.sync(peer);
     this.#exchange.tick();
   }

@@ -520,7 +520,7 @@ export class NodeMailboxes {
     this.own.heardStamps(node, message);
     if (first) this.#lists.begin(node);
     this.#foreign.setHosts(node.name, hosts);
-    this.#majority.onStatus(node.name, node.status);
+    this.#majority.onStatus(node.name, node.status, node.protocol);
     this.own.countHosts();
     this.#lists.fromNode(node, message);
     if (hasChanged) this.membership?.update();

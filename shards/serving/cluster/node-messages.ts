@@ -151,6 +151,7 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
         lost: orNothing(nodeNames),
         unreachable: orNothing(nodeNames),
         retired: orNothing(nodeNames),
+        oldNodes: orNothing(nodeNames),
         trouble: orNothing(text),
         sick: orNothing(text),
         givesUp: orNothing(flag),

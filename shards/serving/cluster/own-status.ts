@@ -129,7 +129,7 @@ export class OwnStatus {
     }
     const journal = dataDir !== undefined;
     const damage = this.#damage?.report;
-    const { roll } = this.#parts.majority;
+    const { roll, oldNodes } = this.#parts.majority;
     const retired = this.#settings.retired?.().slice(-MAX_LISTED) ?? [];
     return {
       version,
@@ -142,6 +142,7 @@ export class OwnStatus {
       ...this.#settings.site,
       ...(announce !== undefined && { announce }),
       ...(roll && { roll }),
+      ...(oldNodes.length > 0 && { oldNodes: oldNodes.slice(0, MAX_LISTED) }),
       ...(retired.length > 0 && { retired }),
       ...(this.notReady !== null && { trouble: this.notReady }),
       ...this.membership?.status,

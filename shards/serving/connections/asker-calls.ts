@@ -1,13 +1,11 @@
 /** Adds the door's part to three calls of askers: a submission under a chosen id, an answer and a fork. */
 import type { FlowbusError } from '../../../lib/errors.js';
 import type { AskCall, ReadCall, StepCall, TaskCall } from '../../../lib/wire/calls/tasks.js';
-import { FORK_PROTOCOL } from '../../../lib/wire/protocol.js';
 import type { TaskAnswer } from '../../../lib/wire/task.js';
 import { isGeneratedId } from '../../../lib/wire/task-ids.js';
 import { type Reply, replyWith } from '../../live/control/task-query.js';
 import type { ConnectionContext } from './context.js';
 import { checkSameInput } from './known-ids.js';
-import { refuseOldNodes } from './old-nodes.js';
 import { refuseAnswer } from './open-question.js';
 import { callTask, callTaskOnce, type TaskClient } from './task-calls.js';
 
@@ -19,10 +17,7 @@ export function callForClient(
   reply: Reply,
 ): void {
   if (call.call === 'step' && call.kind === 'fork') {
-    replyWith(
-      checkNodesKeepForks(context).then(() => callTaskOnce(context, client, call)),
-      reply,
-    );
+    replyWith(fork(context, client, call), reply);
     return;
   }
   // The id of a subtask is a name. A replay must find the subtask, even if a deploy has changed its input.
@@ -36,9 +31,9 @@ export function callForClient(
   );
 }
 
-/** A node of an earlier release would misread the copied events when it takes over. */
-async function checkNodesKeepForks({ cluster, exchange }: ConnectionContext): Promise<void> {
-  if (exchange.gateway !== null) refuseOldNodes(await cluster.nodes(), FORK_PROTOCOL, 'forks');
+async function fork(context: ConnectionContext, client: TaskClient, call: StepCall): Promise<TaskAnswer> {
+  context.cluster.checkFeature('forks');
+  return callTaskOnce(context, client, call);
 }
 
 /** It is a class, because closures for each call would be much garbage. */

@@ -267,15 +267,7 @@ export function consume(context: ConnectionContext, session: Session, request: C
   const spec = specOf(session.agent, request);
   const isAdmitted = (): boolean =>
     session.jobs.consumes?.values().some((one) => one.name === nameOf(spec) && one.spec.sticky) === true;
-  if (spec.sticky === undefined || isAdmitted()) return attach(context, session, spec);
-  const attached = admitSticky(context, session, spec).then(() => {
-    context.exchange.tick();
-    return attach(context, session, spec);
-  });
-  return session.stayUntil(attached);
-}
-
-function attach(context: ConnectionContext, session: Session, spec: ConsumeSpec): Promise<number> {
+  if (spec.sticky !== undefined && !isAdmitted()) admitSticky(context, session, spec);
   const rights = session.access?.rights;
   if (rights !== undefined && spec.kind === 'group') {
     const refusal = rights.groupRefusal(spec.name);

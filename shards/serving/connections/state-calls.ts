@@ -2,7 +2,6 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import { holderOf } from '../../../lib/security/names.js';
 import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
-import { STATE_PROTOCOL } from '../../../lib/wire/protocol.js';
 import { STAND_IN_BODY } from '../../../lib/wire/stand-in.js';
 import { isWrite, largestValue, type StateAnswer, type StateCall } from '../../../lib/wire/state.js';
 import { ADDRESS_DIGITS, ownerOf, type TaskRecord, topicOfTarget } from '../../../lib/wire/task.js';
@@ -12,13 +11,10 @@ import { recordOf } from '../../tasks/forward.js';
 import { expectAnswer } from '../admin/answers.js';
 import type { ConnectionContext } from './context.js';
 import { mayExist } from './empty-mailboxes.js';
-import { isIntroduced, refuseOldNodes } from './old-nodes.js';
 import { adminOf, callTaskOnce, checkSending, pay, type TaskClient } from './task-calls.js';
 
 /** The shard remembers the roots of this many subtasks, and the holders of as many names. */
 const MAX_REMEMBERED = 10_000;
-/** How long the shard relies on the releases that it knows of the other nodes (ms). */
-const RELEASES_AGE = 1000;
 
 interface Place extends Pick<Query<'state'>, 'tree' | 'fork'> {
   readonly to: string;
@@ -29,7 +25,6 @@ interface Place extends Pick<Query<'state'>, 'tree' | 'fork'> {
 class Memory {
   readonly roots = new Map<string, Place>();
   readonly holders = new Map<string, string>();
-  releases: { readonly at: number; readonly check: Promise<void> } | undefined;
 }
 const memories = new WeakMap<ConnectionContext, Memory>();
 
@@ -65,7 +60,7 @@ export async function callState(
   if (writes && client.rights)
     context.limiter.charge(client.rights, 'messages', Math.max(writes.length - 1, 0));
   const memory = memories.getOrInsertComputed(context, () => new Memory());
-  if (context.cluster.exists) await checkReleases(context, memory);
+  context.cluster.checkFeature('shared state');
   const { to, owner, tenant, tree, fork } =
     call.to === undefined
       ? await placeOfTask(context, memory, client, call)
@@ -192,15 +187,4 @@ function remember<T>(map: Map<string, T>, key: string, value: T): T {
   if (map.size >= MAX_REMEMBERED) map.clear();
   map.set(key, value);
   return value;
-}
-
-/** A node of an earlier release would drop the entries when it takes over. */
-function checkReleases({ cluster }: ConnectionContext, memory: Memory): Promise<void> {
-  const check = async (): Promise<void> => {
-    const nodes = await cluster.nodes().catch(() => []);
-    refuseOldNodes(nodes.filter(isIntroduced), STATE_PROTOCOL, 'shared state');
-  };
-  if (memory.releases === undefined || performance.now() - memory.releases.at > RELEASES_AGE)
-    memory.releases = { at: performance.now(), check: check() };
-  return memory.releases.check;
 }

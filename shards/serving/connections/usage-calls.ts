@@ -35,6 +35,7 @@ export async function usagePage(
   const { by, since, until, tenant, all, cursor = '@' } = call;
   const refusal = all ? client.admin!.refusal('topics', 'read') : null;
   if (refusal !== null) throw new FlowbusError('FORBIDDEN', refusal);
+  context.cluster.checkFeature('sums of usage');
   const askers = all ? null : [client.name, client.owner ?? client.name];
   const start = startOf(cursor);
   const mailboxes = await mailboxesFrom(context, client, call, start.mailbox);

@@ -29,10 +29,10 @@ export class Past {
     ofHome.sizes.delete(write);
   }
 
-  /** The write that must leave next, if `home` has more than `maxBytes`, or the shard more than `maxCount`. */
-  surplus(home: Home, maxBytes: number, maxCount: number): Write | undefined {
-    const { sizes, bytes } = this.#byHome.get(home)!;
-    if (bytes > maxBytes) return sizes.keys().next().value;
-    return this.#all.size > maxCount ? this.#all.values().next().value : undefined;
+  /** The oldest writes, while `home` has more than `maxBytes` or the shard more than `maxCount`. The caller must delete each. */
+  *surplus(home: Home, maxBytes: number, maxCount: number): Generator<Write> {
+    const ofHome = this.#byHome.get(home)!;
+    while (ofHome.bytes > maxBytes) yield ofHome.sizes.keys().next().value!;
+    while (this.#all.size > maxCount) yield this.#all.values().next().value!;
   }
 }

@@ -150,7 +150,9 @@ export class States {
     if (ifVersion !== undefined || body === undefined) {
       const head = this.#headOf(home, query);
       const holds = this.#holds(home, head, query);
-      if (!holds || (body === undefined && !head?.hasValue(now))) {
+      // An asker's deletion also removes the values that tasks have replaced.
+      const hasPast = head?.state.by !== undefined && query.tree === undefined;
+      if (!holds || (body === undefined && !head?.hasValue(now) && !hasPast)) {
         // An updater begins again, so it does not rely on this answer.
         if (lock === undefined) await this.#confirm(home, head);
         return holds ? {} : { outcome: 'conflict' };

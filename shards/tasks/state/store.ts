@@ -1,5 +1,6 @@
 /** Declares the writes of shared states as a table of kept messages, and keeps each within the room of its tenant. */
 import { FlowbusError } from '../../../lib/errors.js';
+import type { Writable } from '../../../lib/wire/fields.js';
 import type { Body } from '../../../lib/wire/task.js';
 import { ignoreRefusal } from '../../live/control/task-query.js';
 import { BUS_NAME } from '../../live/routing/sender-ids.js';
@@ -11,6 +12,7 @@ import { isDone } from '../life/life.js';
 import { NO_BODY, payloadSizeOf } from '../life/messages.js';
 import { isListOfCopies } from './fork-names.js';
 import { Past } from './past.js';
+import { Receipts } from './receipts.js';
 import { type MapName, Slot, StateMap } from './state-map.js';
 import { PAST_AGE, Write, type WriteState } from './write.js';
 
@@ -42,6 +44,7 @@ interface Group {
 class Shelf {
   readonly byTenant = new Map<string, Group>();
   readonly byHolder = new Map<string, Group>();
+  readonly receipts = new Receipts();
   bytes = 0;
   version = 0;
   /** The version of the latest deletion by a task that has left for lack of room. No trace of its key remains. */
@@ -57,7 +60,7 @@ class Shelf {
 }
 
 type Name = Pick<WriteState, 'holder' | 'token'>;
-type Draft = Omit<WriteState, 'version'> & { version: number };
+type Draft = Writable<WriteState>;
 
 export class StateStore extends KeptTable<Name, WriteState, Write> {
   readonly #shelves = new WeakMap<Home, Shelf>();
@@ -84,6 +87,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     const write = new Write(home, key, slot, state);
     slot.writes.add(write);
     slot.count++;
+    this.#shelfOf(home).receipts.add(write);
     return write;
   }
 
@@ -107,6 +111,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
       slot.map.lose(write);
     }
     slot.writes.delete(write);
+    this.#shelfOf(home).receipts.delete(write);
     if (slot.writes.size === 0) {
       slot.map.slots.delete(slot.key);
       this.#releaseMap(home, slot.map);
@@ -136,8 +141,9 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     this.#asked.delete(address);
     if (task === undefined || (task !== null && !isDone(task))) return;
     for (const one of writes) {
-      one.isForgotten = true;
-      if (one.isListed && one.stored !== null) this.#review(one);
+      if (!one.isListed || one.stored === null) continue;
+      this.#markForgotten(one);
+      this.#review(one);
     }
   }
 
@@ -209,6 +215,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     const shelf = this.#shelfOf(home);
     state.version = shelf.version = Math.max(shelf.version + 1, now * 1000);
     if (state.by !== undefined && shelf.horizon > 0) state.by.horizon = shelf.horizon;
+    if (state.task !== undefined) state.receipts = shelf.receipts.versionsOf(state.task);
     const write = this.open(home, state);
     try {
       const size = sizeOf(state, body.data.length);
@@ -230,7 +237,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
   forgetReceipt(home: Home, receipt: string, from: string): void {
     const write = this.byHome.get(home)?.get(receipt);
     if (write?.from !== from || write.stored === null) return;
-    write.isForgotten = true;
+    this.#markForgotten(write);
     this.#review(write);
   }
 
@@ -256,6 +263,11 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     this.#resize(write, sizeOf(state, payloadSizeOf(write.stored!.entry)));
     shelf.version = Math.max(shelf.version, state.version);
     shelf.horizon = Math.max(shelf.horizon, state.by?.horizon ?? 0);
+    for (const other of shelf.receipts.forgottenBefore(write)) {
+      this.#markForgotten(other);
+      // It leaves with the next check, because the mailbox may still be loading.
+      if (other.stored !== null) this.set(other, other.stored);
+    }
     if (former !== null && former.state.version > state.version) {
       this.#review(former);
       return;
@@ -308,6 +320,11 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     else this.set(write, write.stored);
   }
 
+  #markForgotten(write: Write): void {
+    write.isForgotten = true;
+    this.#shelfOf(write.home).receipts.delete(write);
+  }
+
   #leave(write: Write): void {
     const { current } = write.slot;
     const isNeeded = current === write ? write.state.holder !== ERASURE : current?.state.by !== undefined;
@@ -327,7 +344,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     this.#uncount(slot);
     const maxBytes = capacityOf(home) * PAST_FRACTION;
     const maxCount = (exchange.settings.keptMessages ?? Number.POSITIVE_INFINITY) * PAST_FRACTION;
-    for (let old: Write | undefined; (old = this.#past.surplus(home, maxBytes, maxCount));) this.#evict(old);
+    for (const old of this.#past.surplus(home, maxBytes, maxCount)) this.#evict(old);
   }
 
   #evict(write: Write): void {

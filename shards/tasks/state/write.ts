@@ -49,6 +49,8 @@ export interface WriteState extends MapName {
   readonly isDurable?: true | undefined;
   /** The address of the task whose replay may repeat it. */
   readonly task?: string | undefined;
+  /** The versions of that task's earlier writes that were not forgotten, see receipts.ts. */
+  readonly receipts?: readonly number[] | undefined;
   /** Absent unless a task has written. */
   readonly by?: Writer | undefined;
 }

@@ -301,6 +301,8 @@ describe('Shared state', function () {
     const [found] = (await agent.tasks({ to })).tasks;
     const fork = await found.fork({ before: writes[95].n });
     assert.equal((await agent.state<string>(fork, 'board').get('draft'))!.trim(), '94');
+    await agent.state(to, 'board').delete('draft');
+    await until('the earlier values to go', async () => (await storedBytes()) < 200_000);
   });
 
   it('frees the room of deleted entries after a restart, if the task that has set them is done', async () => {
@@ -321,6 +323,34 @@ describe('Shared state', function () {
       assert.equal(await outcomeOf(state.set('next', value)), 'STATE_FULL');
       for (const key of (await state.entries()).keys()) await state.delete(key);
       await until('room', async () => (await outcomeOf(state.set('next', value))) === 'ok');
+    } finally {
+      await closeAgents();
+      await own.stop();
+    }
+  });
+
+  it('takes no room after a restart for the values that an open task has replaced', async () => {
+    const settings = { shards: 1, dataDir: tempDir('state'), mailboxSize: 4 * 1024 * 1024 };
+    const value = 'x'.repeat(40_000);
+    let own = await startSecured(settings);
+    try {
+      const asker = await joinWith(own, 'drafter');
+      const draft: TaskHandler = async (task) => {
+        for (let n = 0; n < 6; n++) await task.state('board').set('draft', value);
+        // The worker has then forgotten those writes.
+        await task.sleep('pause', 100);
+        await task.state('board').set('draft', '');
+        await task.ask('go on?');
+      };
+      await asker.work(to.capability, draft, { durable: true });
+      const task = await asker.task(to, '');
+      await until('the question', async () => (await task.refresh()).question !== null);
+      await closeAgents();
+      await own.stop();
+      own = await startSecured(settings);
+      const state = (await joinWith(own, 'drafter')).state(to, 'filler');
+      for (let n = 0; n < 12; n++)
+        await until('room', async () => (await outcomeOf(state.set(`${n}`, value))) === 'ok');
     } finally {
       await closeAgents();
       await own.stop();
