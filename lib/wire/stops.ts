@@ -9,7 +9,8 @@ export const STOP_PREFIX = 'REPLAY_DIVERGED: ';
 export const HOST_GONE_PREFIX = 'HOST_GONE: ';
 /** In the stops that Python has stored under 0.3.0, the class of the error comes first. */
 const STOP = /^(flowbus\.[\w.]+: )?(REPLAY_DIVERGED|HOST_GONE): /;
-const WITH_SUBTASK = `${STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show `;
+/** Stands between the code of the subtask's stop and its address. */
+const WITH_SUBTASK = ': A subtask has stopped. For the reason, run: flowbus task show ';
 
 export function isStop(failure: TaskFailure | null): boolean {
   return failure?.cause === 'error' && STOP.test(failure.message);
@@ -19,11 +20,15 @@ export function isStopped({ error }: Pick<TaskRecord, 'error'>): boolean {
   return isStop(error);
 }
 
+export function codeOfStop({ message }: TaskFailure): (typeof STOP_CODES)[number] {
+  return message.startsWith(HOST_GONE_PREFIX) ? 'HOST_GONE' : 'REPLAY_DIVERGED';
+}
+
 /** The message for the parent of a stopped task. All tasks above name the one that has stopped first. */
 export function stopAbove({ address, error }: TaskRecord): string {
-  return isStopAbove(error!.message) ? error!.message : WITH_SUBTASK + address;
+  return isStopAbove(error!.message) ? error!.message : codeOfStop(error!) + WITH_SUBTASK + address;
 }
 
 export function isStopAbove(message: string): boolean {
-  return message.startsWith(WITH_SUBTASK);
+  return STOP_CODES.some((code) => message.startsWith(code + WITH_SUBTASK));
 }

@@ -9,7 +9,7 @@ from ._line import Event
 STOP_PREFIX = "REPLAY_DIVERGED: "
 # In the stops that release 0.3.0 has stored, the class of the error comes first.
 _STOP = re.compile(r"(flowbus\.[\w.]+: )?(REPLAY_DIVERGED|HOST_GONE): ")
-_WITH_SUBTASK = f"{STOP_PREFIX}A subtask has stopped. For the reason, run: flowbus task show "
+_WITH_SUBTASK = ": A subtask has stopped. For the reason, run: flowbus task show "
 
 
 def is_stopped(record: Event) -> bool:
@@ -23,4 +23,5 @@ def is_stop(error: Event | None) -> bool:
 def stop_above(child: Event) -> str:
     """The message for the parent of a stopped task. All tasks above name the one that has stopped first."""
     message: str = child["error"]["message"]
-    return message if message.startswith(_WITH_SUBTASK) else f"{_WITH_SUBTASK}{child['address']}"
+    start = ("HOST_GONE" if message.startswith("HOST_GONE: ") else "REPLAY_DIVERGED") + _WITH_SUBTASK
+    return message if message.startswith(start) else f"{start}{child['address']}"

@@ -137,9 +137,9 @@ async def test_a_check_of_a_replay_reads_what_the_task_has_read_and_writes_nothi
 
         await until(is_suspended)
         await bus.state(to, "board").set("count", 7)
-        for resets in (False, True):
+        for resets, verdicts in ((False, []), (True, ["unknown"])):
             report = await check_replay(bus, name, version(resets=resets))
-            assert (report.checked, report.problems) == (1, [])
+            assert (report.checked, [one.verdict for one in report.problems]) == (1, verdicts)
         assert seen == [[None, 1]] * 3
         assert await bus.state(to, "board").get("count") == 7
 

@@ -26,6 +26,20 @@ async def test_a_conversation_stops_without_its_host_and_moves_when_asked(url, n
             assert turn.record.sticky["host"] == "box-7"
 
 
+async def test_a_parent_stops_with_the_code_of_a_subtask_whose_host_is_gone(url, name):
+    shell = flowbus.capability(f"{name}-shell")
+    async with flowbus.connect(url, host="a") as here, flowbus.connect(url, host="b") as there:
+        there.work(shell.name, sticky=True)(lambda task: None)
+        await (await there.task(shell, "")).result()
+
+        @here.work(name, sticky=True, durable=True, host_wait=0.1)
+        async def work(task):
+            await (await task.subtask(shell, "")).result()
+
+        with pytest.raises(FlowbusError, match="HOST_GONE: A subtask has stopped"):
+            await (await here.task(flowbus.capability(name), "")).result()
+
+
 async def test_bad_options_are_refused(url, name):
     with pytest.raises(FlowbusError, match="host must be"):
         flowbus.connect(url, host="agent:ann")

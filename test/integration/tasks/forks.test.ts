@@ -207,7 +207,7 @@ describe('A fork', function () {
       await call(node, root, `POST /v1/tasks/${await textOf(first)}/fork?before=1&id=alone`);
       const errorOf = async () =>
         ((await call(node, root, 'GET /v1/tasks/alone')).body.task as TaskRecord).error;
-      await until('the failure', errorOf);
+      await until('the failure', async () => (await errorOf()) !== null);
       assert.match((await errorOf())!.message, /fork of a subtask.*Fork the root task/);
     });
   });

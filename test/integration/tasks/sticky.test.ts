@@ -167,7 +167,7 @@ describe('Sticky workers', () => {
     for (const host of ['c', 'b']) await worker(host, asks, {}, shell);
     const first = await worker('a', delegates, { hostWait: 100, suspendAfter: 60_000 });
     const task = await submit();
-    await assert.rejects(task.result(), /A subtask has stopped/);
+    await assert.rejects(task.result(), /HOST_GONE: A subtask has stopped/);
     await first.close();
     await worker('b', delegates);
     await task.retry({ elsewhere: true });

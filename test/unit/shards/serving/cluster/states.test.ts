@@ -11,10 +11,9 @@ import {
   checkAfter,
   cluster,
   eachWithCluster,
-  held,
   open,
-  runUntil,
   settingsOf,
+  skipUntil,
 } from './mailbox-cluster.js';
 import { call as callTask, MAILBOX, submit, work } from './task-calls.js';
 
@@ -50,8 +49,12 @@ describe('a shared state', () => {
     }
     for (const node of nodes) await write(node, 'delete', node.name);
     cluster.link('a', 'b');
-    await runUntil(() => nodes.some((node) => held(node) === 0));
-    const { entries } = await call(nodes.find((node) => held(node) > 0)!, { action: 'read' });
+    await cluster.run();
+    const homeFor = (node: Node) => node.shards[0].table.named(MAILBOX)!;
+    await skipUntil(() => nodes.every((node) => homeFor(node).rival === null));
+    const { entries } = await call(nodes.find((node) => homeFor(node).notice.node === node.name)!, {
+      action: 'read',
+    });
     assert.deepEqual(entries!.map(({ key }) => key).sort(), ['kept by a', 'kept by b']);
   });
 
