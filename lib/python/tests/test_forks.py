@@ -32,7 +32,7 @@ async def test_a_fork_keeps_encrypted_steps_and_subtasks_before_its_cut(url, nam
         [before] = [event.n async for event in first if (event.checkpoint or {}).get("name") == "b"]
         fork = await first.fork(before=before, id="second")
         assert (await fork.result()).data == ["a1", "leaf2", "b4"]
-        assert fork.record.fork_of == {"address": first.address, "before": before}
+        assert fork.record.fork_of == {"address": first.address, "before": before, "states": "own"}
         assert {event.origin async for event in fork if event.n < before} == {first.address[:20]}
         assert (await first.fork(before=before, id="second")).state == "done"
         for code, options in ("TASK_ID_TAKEN", {"before": 1, "id": "second"}), ("BAD_OPTION", {"before": 0}):
