@@ -14,7 +14,6 @@ const PAGE = 500;
 export const DEFAULT_LIMIT = 100;
 
 export interface ListOptions extends ClientOptions {
-  /** Infinity makes the list an export, which fails unless it is complete. */
   readonly limit?: number;
 }
 
@@ -37,6 +36,7 @@ interface Listing<P extends Page, Item> {
   readonly notes?: (items: readonly Item[]) => Iterable<string>;
 }
 
+/** A list that may lack items fails, or a script would take it for the whole. */
 export async function list<P extends Page, Item>(
   { what, hint, path, query, itemsOf, head, row, notes }: Listing<P, Item>,
   options: ListOptions,
@@ -68,7 +68,7 @@ export async function list<P extends Page, Item>(
     if (cursor !== null) output.notice(`flowbus: there are more: --limit ${limit * 10}, or a filter`);
   }
   noteMissing(what, missing, json, output);
-  return missing.size > 0 && limit === Infinity ? Exit.failed : Exit.ok;
+  return missing.size > 0 ? Exit.failed : Exit.ok;
 }
 
 export function noteMissing(what: string, missing: ReadonlySet<string>, json: boolean, output: Output): void {

@@ -12,7 +12,6 @@ import { type AdminScope, insideOf } from '../../../lib/security/admin-rights.js
 import type { Release } from '../../../lib/telemetry/activity.js';
 import type { JobPage, JobRemoval, JobState } from '../../../lib/telemetry/jobs.js';
 import type { Steps } from '../../base/queues/chores.js';
-import { partition } from '../../base/queues/partition.js';
 import { C } from '../../base/telemetry/counters.js';
 import { isOfBus } from '../../live/control/mailbox-notice.js';
 import type { Answer, Query, QueryTo } from '../../live/control/query.js';
@@ -176,13 +175,11 @@ export class MailboxAnswers {
     const isInside = insideOf(scope);
     // Collect the first names in order. One extra name shows that more follow.
     const names: string[] = [];
-    for (const { notice } of this.#table.inSlot(this.#exchange.settings.slot)) {
+    for (const { notice } of this.#table.own.after(cursor)) {
       const { name } = notice;
       const isOfKind = kind === null ? notice.kind !== 'copy' : kind === notice.kind;
-      if (isOfKind && !isOfBus(name) && (cursor === null || name > cursor) && isInside(notice.pattern)) {
-        insertSorted(names, name);
-        if (names.length > limit + 1) names.pop();
-      }
+      const isListed = isOfKind && !isOfBus(name) && name !== names.at(-1) && isInside(notice.pattern);
+      if (isListed && names.push(name) > limit) break;
       yield;
     }
     const page = new PageWriter<MailboxSummary>(limit);
@@ -278,11 +275,6 @@ export class MailboxAnswers {
       );
     return { op: 'removed', removal: { name, purged } };
   }
-}
-
-function insertSorted(names: string[], name: string): void {
-  const at = partition(names.length, (i) => names[i] < name);
-  if (names[at] !== name) names.splice(at, 0, name);
 }
 
 function noMailbox(name: string): FlowbusError {

@@ -13,7 +13,6 @@ import { STAND_IN_BODY, standInOfBody } from '../../../lib/wire/stand-in.js';
 import {
   type Body,
   isCleanUp,
-  type ListCall,
   MAX_TASK_PAGE,
   mailboxOfTask,
   type PiecesCall,
@@ -24,9 +23,11 @@ import {
   topicOfTarget,
 } from '../../../lib/wire/task.js';
 import { isGeneratedId } from '../../../lib/wire/task-ids.js';
+import type { Query } from '../../live/control/query.js';
 import { type Caller, type Reply, refuse } from '../../live/control/task-query.js';
 import type { Session } from '../../live/routing/session.js';
 import { isInvolved } from '../../tasks/attempts/access.js';
+import { pageOfCluster } from '../../tasks/reading/paging.js';
 import { expectAnswer } from '../admin/answers.js';
 import { quoted } from './commands.js';
 import type { ConnectionContext } from './context.js';
@@ -161,27 +162,47 @@ export function writePieces(context: ConnectionContext, { name }: TaskClient, ca
   context.taskRouter.sendPieces({ mailbox: call.to, caller: { name }, call });
 }
 
+/** The part of a query that says which tasks it lists, and from where. */
+export type Listed = Pick<Query<'task-list'>, 'filter' | 'cursor' | 'limit' | 'isUncounted'>;
+type Viewer = Pick<Query<'task-list'>, 'owner' | 'ownerOfNames' | 'scope' | 'reader'>;
+
 /** An admin gets the tasks of the topics for which it has the right to `action`. */
 export async function listTasks(
   context: ConnectionContext,
   client: TaskClient,
-  { filter, cursor, limit }: ListCall,
+  listed: Listed,
   action: AdminAction = 'read',
 ): Promise<TaskPage> {
-  const { admin, name, owner, rights } = client;
-  const isAdmin = admin?.refusal('topics', 'read') === null;
+  const viewer = viewerOf(client, listed, action);
+  const page = await pageOfTasks(context, listed, viewer);
+  const tasks = page.tasks.filter(({ to }) => viewer.owner === null || !isOfNamesake(context, client, to));
+  return { ...page, tasks: tasks.map((task) => shownTo(client, task)) };
+}
+
+export function viewerOf(
+  { admin, name, owner, rights }: TaskClient,
+  { filter }: Pick<Listed, 'filter'>,
+  action: AdminAction = 'read',
+): Viewer {
+  if (admin?.refusal('topics', 'read') !== null) return { owner: name, ownerOfNames: owner };
   const reader =
     rights && filter.error
       ? { agentId: name, sources: rights.sources.map(({ grants }) => grants) }
       : undefined;
-  const viewer = isAdmin
-    ? { owner: null, scope: admin.scope(action), reader }
-    : { owner: name, ownerOfNames: owner };
-  const room = context.maxPayload - 2 * TASK_MARGIN;
-  const answer = await context.queries.all({ op: 'task-list', filter, cursor, limit, room, ...viewer });
-  const { page } = expectAnswer(answer, 'task-list');
-  const tasks = page.tasks.filter(({ to }) => isAdmin || !isOfNamesake(context, client, to));
-  return { ...page, tasks: tasks.map((task) => shownTo(client, task)) };
+  return { owner: null, scope: admin.scope(action), reader };
+}
+
+/** The records hide nothing, so they are not fit for a client. */
+export function pageOfTasks(
+  { queries, maxPayload }: ConnectionContext,
+  { filter, cursor, limit, isUncounted }: Listed,
+  viewer: Viewer,
+): Promise<TaskPage> {
+  const room = maxPayload - 2 * TASK_MARGIN;
+  return pageOfCluster(async (query) => expectAnswer(await queries.all(query), 'task-list').page, {
+    ...{ op: 'task-list', filter, cursor, limit, isUncounted, room },
+    ...viewer,
+  });
 }
 
 /** Recent tasks go before older ones, and the client's own before those that it can see as an admin. */
@@ -195,7 +216,6 @@ async function addressOfId(
     let silent: string | undefined;
     for (const viewer of viewers) {
       const page = await listTasks(context, viewer, {
-        call: 'list',
         filter: { id, history },
         cursor: null,
         limit: MAX_TASK_PAGE,

@@ -6,7 +6,6 @@ import type { AdminRights } from '../../../lib/security/admin-rights.js';
 import {
   callsForCleanUps,
   MAX_TASK_PAGE,
-  TASK_MARGIN,
   type TaskDeletion,
   type TaskRecord,
   topicOfTarget,
@@ -16,6 +15,7 @@ import { recordOf } from '../../tasks/forward.js';
 import { hasEnded, lastNeedOfSubtasks } from '../../tasks/life/life.js';
 import { expectAnswer } from '../admin/answers.js';
 import type { ConnectionContext } from './context.js';
+import { pageOfTasks } from './task-calls.js';
 
 /** The events of a task that has only begun and ended. */
 const EVENTS_WITHOUT_CHILD = 2;
@@ -105,17 +105,17 @@ export class TreeDeletion {
 
   /** It looks beyond the admin's rights, so that a subtask there keeps its parent. */
   async *#childrenOf(tasks: readonly TaskRecord[], isExact: boolean): AsyncGenerator<TaskRecord[]> {
-    const { queries, maxPayload, taskAge } = this.#context;
+    const { taskAge } = this.#context;
     const parents = Map.groupBy(tasks.filter(mayHaveChildren), ({ address }) => address);
     if (parents.size === 0) return;
     // Up to 0.5.0, another task could get the same address after `taskAge`.
     const isChild = ({ parent, createdAt }: TaskRecord): boolean | undefined =>
       parents.get(parent!)?.some((one) => !isExact || createdAt <= one.endedAt! + taskAge);
     const filter = { parents: [...parents.keys()], history: true };
-    const list = { filter, owner: null, limit: MAX_TASK_PAGE, room: maxPayload - 2 * TASK_MARGIN };
+    const list = { filter, limit: MAX_TASK_PAGE, isUncounted: true };
     let cursor: string | null = null;
     do {
-      const { page } = expectAnswer(await queries.all({ op: 'task-list', ...list, cursor }), 'task-list');
+      const page = await pageOfTasks(this.#context, { ...list, cursor }, { owner: null });
       for (const name of page.missing) this.missing.add(name);
       const children = page.tasks.filter(isChild);
       if (children.length > 0) yield children;

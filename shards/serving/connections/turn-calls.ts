@@ -212,7 +212,7 @@ async function wholeMilliseconds(
   const records: TaskRecord[] = [];
   const limit = Math.min(count, MAX_TASK_PAGE);
   for (let cursor: string | null = null; ;) {
-    const page: TaskPage = await listTasks(context, client, { call: 'list', filter, cursor, limit });
+    const page: TaskPage = await listTasks(context, client, { filter, cursor, limit, isUncounted: true });
     const { missing } = page;
     records.push(...page.tasks);
     cursor = page.cursor;

@@ -33,6 +33,8 @@ export interface Search {
   readonly endedAfter: number;
   /** The end of the previous page. */
   readonly last: Place | null;
+  /** The page has no task that was created earlier. */
+  readonly floor: number;
   readonly limit: number;
   readonly isCounted: boolean;
 }
@@ -96,7 +98,7 @@ function addMatches(
   mailbox: SearchedMailbox,
   { records, counts }: Matches,
 ): void {
-  const { filter, last, limit } = wanted;
+  const { filter, last, floor, limit } = wanted;
   const { id, removedAt = 0 } = mailboxNamed(db, mailbox.name) ?? {};
   if (id === undefined) return;
   const endedAfter = Math.max(wanted.endedAfter, removedAt);
@@ -113,7 +115,7 @@ function addMatches(
     );
   }
   if (states.length === 0) return;
-  records.push(...selection.page(states, last, records[limit - 1]?.createdAt ?? 0, most));
+  records.push(...selection.page(states, last, records[limit - 1]?.createdAt ?? floor, most));
   records.sort(compare).splice(limit);
 }
 

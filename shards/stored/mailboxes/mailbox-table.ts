@@ -8,6 +8,7 @@
 import { LargeMap } from '../../../lib/large-map.js';
 import { mailboxName } from '../../../lib/mailbox.js';
 import type { Steps } from '../../base/queues/chores.js';
+import { byText, SortedList } from '../../base/queues/sorted-list.js';
 import { type MailboxNotice, slotOfHandle } from '../../live/control/mailbox-notice.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Home } from './home.js';
@@ -32,6 +33,8 @@ interface Slot {
 
 export class MailboxTable {
   onRemoved: (notice: MailboxNotice) => void = () => {};
+  /** The homes and copies of this worker, in the order of their names. */
+  readonly own = new SortedList(byText<MailboxRef>(({ notice }) => notice.name));
   readonly #exchange: Exchange;
   /** The highest-ranking home of each name. The others follow through `MailboxRef.rival`. */
   readonly #byName = new LargeMap<string, MailboxRef>();
@@ -196,11 +199,17 @@ export class MailboxTable {
       below = below.rival;
     }
     ref.rival = below;
+    if (this.#isOwn(ref)) this.own.add(ref);
     if (above === null) this.#byName.set(name, ref);
     else above.rival = ref;
   }
 
+  #isOwn({ slot }: MailboxRef): boolean {
+    return slot === this.#exchange.settings.slot;
+  }
+
   #unlink(ref: MailboxRef): void {
+    if (this.#isOwn(ref)) this.own.delete(ref);
     const { name } = ref.notice;
     const first = this.#byName.get(name);
     if (first === ref) {

@@ -21,7 +21,7 @@ import type { TaskPart } from '../kept/parts.js';
 import { NO_BODY } from '../life/messages.js';
 import type { Tasks } from '../tasks.js';
 import { Counter, type State, type Stored } from './counter.js';
-import { pageOfBudgets } from './list.js';
+import { BudgetList } from './list.js';
 import { judge, refusalOfTask, type Share, type Totals, usedOf, withLimit } from './rules.js';
 
 /** For each owner and tenant, so that one tenant cannot take the room of the others. */
@@ -41,6 +41,7 @@ export class Budgets implements TaskPart {
   readonly #byHome = new Map<Home, Map<string, Counter>>();
   /** The stored budgets, by their tenant and then their owner. */
   readonly #byTenant = new Map<string | undefined, Map<string, Set<Counter>>>();
+  readonly #list = new BudgetList();
   readonly #expiries = new DeadlineHeap<Stored>();
 
   constructor(tasks: Tasks) {
@@ -60,8 +61,8 @@ export class Budgets implements TaskPart {
   }
 
   async list(query: Query<'budgets'>): Promise<Answer<'budgets'>> {
-    const counters = this.#byHome.get(this.#tasks.servedIndex(BUDGETS_MAILBOX).home)?.values() ?? [];
-    const steps = pageOfBudgets(counters, query, (counter) => shown(counter, this.#now));
+    const { home } = this.#tasks.servedIndex(BUDGETS_MAILBOX);
+    const steps = this.#list.page(home, query, (counter) => shown(counter, this.#now));
     return { op: query.op, page: await this.#tasks.exchange.chores.run('listing budgets', steps) };
   }
 
@@ -147,6 +148,7 @@ export class Budgets implements TaskPart {
       counter.add(state, entry);
       const { tenant, owner } = counter.totals!;
       this.#byTenant.getOrInsert(tenant, new Map()).getOrInsert(owner, new Set()).add(counter);
+      this.#list.update(counter);
     }
     return true;
   }
@@ -154,6 +156,7 @@ export class Budgets implements TaskPart {
   close(home: Home): void {
     for (const counter of this.#byHome.get(home)?.values() ?? []) {
       this.#unlist(counter);
+      this.#list.delete(counter);
       for (const one of counter.messages) this.#expiries.delete(one);
     }
     this.#byHome.delete(home);
@@ -191,6 +194,7 @@ export class Budgets implements TaskPart {
 
   #drop(counter: Counter): void {
     this.#unlist(counter);
+    this.#list.delete(counter);
     for (const one of counter.messages) counter.remove(one);
   }
 

@@ -3,9 +3,10 @@
  * there are. A list sees only the safe record of a task.
  */
 
+import { LargeMap } from '../../../lib/large-map.js';
 import { CountedMap } from '../../../lib/queues/counted-map.js';
 import type { TaskRecord, TaskState } from '../../../lib/wire/task.js';
-import { partition } from '../../base/queues/partition.js';
+import { type Order, SortedList } from '../../base/queues/sorted-list.js';
 import { compare, type Place } from '../../stored/archive/search.js';
 import { hasEnded, isInSameState } from '../life/life.js';
 
@@ -15,8 +16,6 @@ export interface Listed {
   unlistedKey?: number;
 }
 
-/** A task that comes or goes moves at most this many others in memory. */
-const MAX_BLOCK = 256;
 /** This many of the newest tasks enter their lists only when somebody looks. In a busy mailbox most leave before. */
 const MAX_UNLISTED = 2048;
 
@@ -24,68 +23,40 @@ export function noCounts(): Record<TaskState, number> {
   return { waiting: 0, working: 0, asking: 0, done: 0, failed: 0, cancelled: 0 };
 }
 
-/** The place of a task must not change while it is in the list. */
-export class TaskList {
+const NEWEST_FIRST: Order<Listed, Place> = { keyOf: ({ safe }) => safe!, compare };
+
+export class TaskList extends SortedList<Listed, Place> {
   readonly counts: Record<TaskState, number> = noCounts();
-  /** Oldest first, because most tasks come as the newest. No block is empty. */
-  #blocks: Listed[][] = [];
 
-  get isEmpty(): boolean {
-    return this.#blocks.length === 0;
+  constructor() {
+    super(NEWEST_FIRST);
   }
 
-  add(task: Listed): void {
+  override add(task: Listed): void {
     this.counts[task.safe!.state]++;
-    if (this.isEmpty) {
-      // A `push` would reserve room for 16 more, and a shard may have 100,000 lists of one task.
-      this.#blocks = [[task]];
-      return;
-    }
-    const at = this.#blockOf(task.safe!);
-    const block = this.#blocks[at];
-    block.splice(countOlder(block, task.safe!), 0, task);
-    if (block.length > MAX_BLOCK) this.#blocks.splice(at + 1, 0, block.splice(MAX_BLOCK / 2));
+    super.add(task);
   }
 
-  /** `task` must be in the list. */
-  delete(task: Listed): void {
+  override delete(task: Listed): void {
     this.counts[task.safe!.state]--;
-    const at = this.#blockOf(task.safe!);
-    const block = this.#blocks[at];
-    block.splice(countOlder(block, task.safe!), 1);
-    if (block.length === 0) this.#blocks.splice(at, 1);
+    super.delete(task);
   }
 
-  /** The next records behind `place`, newest first. Null starts at the newest. The last call returns none. */
+  /** The next records behind `place`. Null starts at the newest. The last call returns none. */
   behind(place: Place | null, most: number): TaskRecord[] {
-    const records: TaskRecord[] = [];
-    let at = place === null ? this.#blocks.length - 1 : this.#blockOf(place);
-    for (; at >= 0 && records.length < most; at--) {
-      const block = this.#blocks[at];
-      let older = place === null ? block.length : countOlder(block, place);
-      while (older > 0 && records.length < most) records.push(block[--older].safe!);
-    }
-    return records;
-  }
-
-  /** The first block that reaches `place`, or else the last. It is -1 in an empty list. */
-  #blockOf(place: Place): number {
-    const blocks = this.#blocks;
-    if (this.isEmpty) return -1;
-    return partition(blocks.length - 1, (i) => compare(blocks[i].at(-1)!.safe!, place) > 0);
+    return Array.from(this.after(place).take(most), ({ safe }) => safe!);
   }
 }
 
-function countOlder(block: readonly Listed[], place: Place): number {
-  return partition(block.length, (i) => compare(block[i].safe!, place) > 0);
-}
+/** The fields whose values have lists of their own. See `keysOf`. */
+export type ListedField = 'conversation' | 'tenant' | 'parent';
 
 /** The lists of one mailbox. Admins list all its tasks, and an asker lists its own without subtasks. */
 export class TaskLists {
   readonly #ended = new Set<Listed>();
   readonly #all = new TaskList();
   /** See `keysOf`. No list here is empty, so the tasks of the mailbox bound the map. */
-  readonly #byOwner = new Map<string, TaskList>();
+  readonly #byKey = new LargeMap<string, TaskList>();
   readonly #unlisted = new CountedMap<number, Listed>();
   /** The keys of `#unlisted` are above `#listedUpTo`, and at most `#lastKey`. */
   #listedUpTo = 0;
@@ -97,10 +68,10 @@ export class TaskLists {
     return this.#ended;
   }
 
-  /** `owner` is null for an admin. With a `conversation`, an owner gets only the tasks of that. */
-  of(owner: string | null, conversation?: string): TaskList | undefined {
+  /** `owner` is null for an admin. With a `field`, the list has only the tasks with this `value` in it. */
+  of(owner: string | null, field?: ListedField, value?: string): TaskList | undefined {
     this.#listUpTo(this.#lastKey);
-    return owner === null ? this.#all : this.#byOwner.get(keyOf(owner, conversation));
+    return owner === null && field === undefined ? this.#all : this.#byKey.get(keyOf(owner, field, value));
   }
 
   /** Gives the task a new safe record, or its first. */
@@ -119,7 +90,7 @@ export class TaskLists {
     if (task.unlistedKey || isInSameState(before, record)) return;
     if (hasEnded(record)) this.#ended.add(task);
     else if (hasEnded(before)) this.#ended.delete(task);
-    for (const list of [this.#all, ...keysOf(record).map((key) => this.#byOwner.get(key)!)]) {
+    for (const list of [this.#all, ...keysOf(record).map((key) => this.#byKey.get(key)!)]) {
       list.counts[before.state]--;
       list.counts[record.state]++;
     }
@@ -130,9 +101,9 @@ export class TaskLists {
     this.#all.delete(task);
     this.#ended.delete(task);
     for (const key of keysOf(task.safe)) {
-      const own = this.#byOwner.get(key)!;
+      const own = this.#byKey.get(key)!;
       own.delete(task);
-      if (own.isEmpty) this.#byOwner.delete(key);
+      if (own.size === 0) this.#byKey.delete(key);
     }
   }
 
@@ -155,17 +126,19 @@ export class TaskLists {
     if (hasEnded(task.safe!)) this.#ended.add(task);
     this.#all.add(task);
     for (const key of keysOf(task.safe!))
-      this.#byOwner.getOrInsertComputed(key, () => new TaskList()).add(task);
+      this.#byKey.getOrInsertComputed(key, () => new TaskList()).add(task);
   }
 }
 
-/** A conversation has a list of its own, so that a look at its turns passes no other open task. */
-function keysOf({ asker, owner, parent, conversation }: TaskRecord): string[] {
-  if (parent !== null) return [];
-  const keys = owner === undefined ? [asker] : [asker, owner];
-  return conversation ? [...keys, keyOf(owner ?? asker, conversation)] : keys;
+/** The owner of a conversation lists its turns, an admin lists subtasks, and everybody lists the tasks of a tenant. */
+function keysOf({ asker, owner, parent, conversation, tenant }: TaskRecord): string[] {
+  const owners = parent !== null ? [] : owner === undefined ? [asker] : [asker, owner];
+  const keys = tenant ? [...owners, ...[null, ...owners].map((one) => keyOf(one, 'tenant', tenant))] : owners;
+  if (parent !== null) keys.push(keyOf(null, 'parent', parent));
+  else if (conversation) keys.push(keyOf(owner ?? asker, 'conversation', conversation));
+  return keys;
 }
 
-function keyOf(owner: string, conversation?: string): string {
-  return conversation === undefined ? owner : `${owner}\n${conversation}`;
+function keyOf(owner: string | null, field?: ListedField, value?: string): string {
+  return field === undefined ? owner! : [owner, field, value].join('\n');
 }

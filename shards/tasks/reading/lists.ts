@@ -19,7 +19,7 @@ import type { Version } from '../../stored/archive/rows.js';
 import { compare, type Matches, type Place, type Search, wordsOf } from '../../stored/archive/search.js';
 import { isInvolved } from '../attempts/access.js';
 import type { TaskIndex } from '../index/task-index.js';
-import { noCounts } from '../index/task-lists.js';
+import { type Listed, type ListedField, noCounts, type TaskList } from '../index/task-lists.js';
 
 const TASKS_PER_STEP = 64;
 const EXACT = ['id', 'worker', 'conversation', 'tenant', 'parent'] as const;
@@ -31,15 +31,13 @@ export type ListedIndex = Pick<TaskIndex, 'lists'> & {
 };
 
 export function* pageOfShard(indexes: Iterable<ListedIndex>, query: Query<'task-list'>): Steps<TaskPage> {
-  const { filter, cursor, limit, scope } = query;
+  const { filter, cursor, limit } = query;
+  const { states = TASK_STATES, id } = filter;
   const owners = ownersOf(query);
-  const { states = TASK_STATES, to, history, ...searched } = filter;
-  const { id } = filter;
   const involvedIn = involvementOf(query);
-  const isInside = insideOf(scope);
   const last = cursor === null ? null : placeOf(cursor);
-  // No `TaskList` has the counts for these filters, so each page looks at all tasks.
-  const isSearch = Object.values(searched).some((value) => value !== undefined);
+  const isListed = homesOf(query);
+  const countsEach = isCounted(query) && !hasListFor(query);
   const counts = noCounts();
   const records: TaskRecord[] = [];
   const isTooOld = (record: TaskRecord): boolean =>
@@ -48,36 +46,92 @@ export function* pageOfShard(indexes: Iterable<ListedIndex>, query: Query<'task-
     if (!matches(record, filter)) return;
     const involved = involvedIn(record.to);
     if (involved !== undefined && !isInvolved({ name: involved }, record)) return;
-    if (isSearch) counts[record.state]++;
+    if (countsEach) counts[record.state]++;
     if (!states.includes(record.state) || isTooOld(record) || (last !== null && compare(record, last) <= 0))
       return;
     addToPage(records, record, limit, compare);
   };
   for (const { home, lists, byAddress } of indexes) {
-    const { name, pattern } = home.notice;
     yield;
-    if ((to ?? name) !== name || !isInside(pattern)) continue;
+    if (!isListed(home)) continue;
     for (const owner of owners) {
-      const list = lists.of(owner, filter.conversation);
-      if (list === undefined) continue;
       if (owner !== null && id !== undefined) {
-        const record = byAddress.get(addressOf(name, owner, id))?.safe;
+        const record = byAddress.get(addressOf(home.notice.name, owner, id))?.safe;
         if (record?.parent === null && ownerOf(record) === owner) look(record);
         continue;
       }
-      if (!isSearch) for (const state of TASK_STATES) counts[state] += list.counts[state];
-      if (states.every((state) => list.counts[state] === 0) && !isSearch) continue;
-      for (let place = isSearch ? null : last; ; yield) {
-        const some = list.behind(place, TASKS_PER_STEP);
-        // The list of an asker also has the tasks that it has submitted for its owner.
-        for (const record of some) if (owners.length === 1 || ownerOf(record) === owner) look(record);
-        if (some.length < TASKS_PER_STEP || (!isSearch && isTooOld(some.at(-1)!))) break;
-        place = some.at(-1)!;
+      for (const list of listsFor(lists, owner, filter)) {
+        if (!countsEach) for (const state of TASK_STATES) counts[state] += list.counts[state];
+        if (!countsEach && states.every((state) => list.counts[state] === 0)) continue;
+        yield* walk(list, countsEach ? null : last, query, ({ safe }) => {
+          // The list of an asker also has the tasks that it has submitted for its owner.
+          if (owners.length === 1 || ownerOf(safe!) === owner) look(safe!);
+          return countsEach || !isTooOld(safe!);
+        });
       }
     }
   }
   const [tasks, next] = cutPage(records, query, false, cursorOf);
-  return { tasks, cursor: next, counts, missing: [] };
+  return { tasks, cursor: next, counts: isCounted(query) ? counts : noCounts(), missing: [] };
+}
+
+/** The records in memory that an uncounted page can reach, in any state, if `isWanted` takes their tasks. */
+export function* reachedInMemory(
+  indexes: Iterable<ListedIndex>,
+  query: Query<'task-list'>,
+  isWanted: (task: Listed) => boolean,
+): Steps<TaskRecord[]> {
+  const last = query.cursor === null ? null : placeOf(query.cursor);
+  const isListed = homesOf(query);
+  const records: TaskRecord[] = [];
+  for (const { home, lists } of indexes) {
+    yield;
+    if (!isListed(home)) continue;
+    for (const list of ownersOf(query).flatMap((owner) => listsFor(lists, owner, query.filter)))
+      yield* walk(list, last, query, (task) => !isWanted(task) || records.push(task.safe!) > 0);
+  }
+  return records;
+}
+
+function homesOf({ filter, scope }: Query<'task-list'>): (home: ListedIndex['home']) => boolean {
+  const isInside = insideOf(scope);
+  return ({ notice }) => (filter.to ?? notice.name) === notice.name && isInside(notice.pattern);
+}
+
+/** Visits the tasks behind `last` that were created within the query's times, until `visit` returns false. */
+function* walk(
+  list: TaskList,
+  last: Place | null,
+  { filter: { since = 0, until }, floor = 0 }: Query<'task-list'>,
+  visit: (task: Listed) => boolean,
+): Steps {
+  const start = last ?? (until === undefined ? null : { createdAt: until - 1, address: '' });
+  let seen = 0;
+  for (const task of list.after(start)) {
+    if (task.safe!.createdAt < Math.max(since, floor) || !visit(task)) return;
+    if (++seen % TASKS_PER_STEP === 0) yield;
+  }
+}
+
+/** The lists that together have all matches of this owner. */
+function listsFor(lists: ListedIndex['lists'], owner: string | null, filter: TaskFilter): TaskList[] {
+  if (filter.parents) return filter.parents.flatMap((parent) => lists.of(null, 'parent', parent) ?? []);
+  const field = listedFieldOf(owner, filter);
+  const list = lists.of(owner, field, field && filter[field]);
+  return list === undefined ? [] : [list];
+}
+
+function listedFieldOf(owner: string | null, filter: TaskFilter): ListedField | undefined {
+  const fields = [owner === null ? 'parent' : 'conversation', 'tenant'] as const;
+  return fields.find((field) => filter[field] !== undefined);
+}
+
+/** Whether one list has nothing but the matches, so that its counts are theirs. */
+function hasListFor(query: Query<'task-list'>): boolean {
+  const { states, to, history, ...others } = query.filter;
+  const field = listedFieldOf(query.owner, query.filter);
+  const isOther = ([name, value]: [string, unknown]): boolean => name !== field && value !== undefined;
+  return ownersOf(query).length === 1 && !Object.entries(others).some(isOther);
 }
 
 /** An asker finds the tasks of its owner's other askers only by a name. Null stands for an admin. */
@@ -86,7 +140,8 @@ function ownersOf({ owner, ownerOfNames, filter }: Query<'task-list'>): (string 
   return isByName && ownerOfNames !== undefined ? [owner, ownerOfNames] : [owner];
 }
 
-function matches(record: TaskRecord, filter: TaskFilter): boolean {
+/** It ignores the states and the target. */
+export function matches(record: TaskRecord, filter: TaskFilter): boolean {
   const {
     since = 0,
     until = Number.POSITIVE_INFINITY,
@@ -122,9 +177,9 @@ function involvementOf({ reader }: Query<'task-list'>): (mailbox: string) => str
     reader && !mayReceive(reader.agentId, sources, topicOfTarget(mailbox)) ? reader.agentId : undefined;
 }
 
-/** An export of a million tasks must not count them for each page. */
-function isCounted({ filter, cursor }: Query<'task-list'>): boolean {
-  return cursor === null || !filter.history;
+/** A door of 0.5.0 wants counts on every page, unless it lists the history. See paging.ts for later ones. */
+export function isCounted({ filter, cursor, isUncounted }: Query<'task-list'>): boolean {
+  return !isUncounted && (cursor === null || !filter.history);
 }
 
 export function reachesHistory({ history, since, until, parent }: TaskFilter): boolean {
@@ -135,7 +190,7 @@ export function reachesHistory({ history, since, until, parent }: TaskFilter): b
 export function searchOf(
   query: Query<'task-list'>,
   homes: readonly ListedIndex['home'][],
-  inMemory: Iterable<{ readonly record: TaskRecord }>,
+  inMemory: Iterable<TaskRecord>,
   recent: number,
 ): Search {
   const { filter, owner, ownerOfNames, cursor, limit, scope } = query;
@@ -145,7 +200,7 @@ export function searchOf(
   const involvedIn = involvementOf(query);
   const listed = new Map<string, Version[]>();
   for (const { notice } of homes) if (isInside(notice.pattern)) listed.set(notice.name, []);
-  for (const { record } of inMemory) {
+  for (const record of inMemory) {
     const { to, address, createdAt, steps } = record;
     if (id === undefined || id === record.id) listed.get(to)?.push({ address, createdAt, steps });
   }
@@ -161,6 +216,7 @@ export function searchOf(
     asker: ownerOfNames !== undefined && ownersOf(query).length === 1 ? owner! : undefined,
     endedAfter: reachesHistory(filter) ? 0 : recent,
     last: cursor === null ? null : placeOf(cursor),
+    floor: query.floor ?? 0,
     limit: limit + 1,
     isCounted: isCounted(query),
   };
@@ -173,12 +229,11 @@ export function withArchived(
 ): TaskPage {
   // Another node may have sent the row of a task that is still in memory here.
   const tasks = records.filter((record) => page.tasks.every((known) => compare(known, record) !== 0));
-  const merged = mergeTaskPages(
+  return mergeTaskPages(
     query,
     [page, { tasks, cursor: null, counts: { ...noCounts(), ...counts }, missing: [] }],
     [],
   );
-  return isCounted(query) ? merged : { ...merged, counts: noCounts() };
 }
 
 export function mergeTaskPages(

@@ -2,11 +2,9 @@
 import { insideOf } from '../../../lib/security/admin-rights.js';
 import type { SchedulePage, ScheduleRecord } from '../../../lib/wire/schedule.js';
 import type { Steps } from '../../base/queues/chores.js';
-import { addToPage, cutPage } from '../../base/queues/pages.js';
-import type { Template } from '../../live/control/queries/schedules.js';
+import { cutPage } from '../../base/queues/pages.js';
 import type { Query } from '../../live/control/query.js';
 import { Role } from '../../stored/mailboxes/role.js';
-import { jsonOf } from '../life/messages.js';
 import type { Tasks } from '../tasks.js';
 import { keyOf, type Schedule } from './schedule.js';
 import type { ScheduleStore } from './store.js';
@@ -26,7 +24,7 @@ export function recordOf(tasks: Tasks, schedule: Schedule): ScheduleRecord | nul
     name,
     to: home.notice.name,
     owner,
-    tenant: tenantOf(schedule),
+    tenant: schedule.tenant,
     ...timing,
     paused,
     nextAt: paused ? null : nextAt,
@@ -35,29 +33,16 @@ export function recordOf(tasks: Tasks, schedule: Schedule): ScheduleRecord | nul
   };
 }
 
-function tenantOf({ stored }: Schedule): string | undefined {
-  return jsonOf<Template>(stored!.entry).ask.tenant;
-}
-
 export function* pageOfShard(
   tasks: Tasks,
-  { byHome }: ScheduleStore,
+  { listing }: ScheduleStore,
   query: Query<'schedules'>,
 ): Steps<SchedulePage> {
   const { name, to, owner, tenant, cursor, limit, scope } = query;
   const isInside = insideOf(scope);
-  const first: Schedule[] = [];
-  for (const [{ notice, role }, schedules] of byHome) {
-    if (role === Role.restoring || (to ?? notice.name) !== notice.name || !isInside(notice.pattern)) continue;
-    for (const schedule of schedules.values()) {
-      yield;
-      const { state, key } = schedule;
-      if (state === null || key <= (cursor ?? '')) continue;
-      if ((name ?? state.name) !== state.name || (owner ?? state.owner) !== state.owner) continue;
-      if (tenant !== undefined && tenant !== tenantOf(schedule)) continue;
-      addToPage(first, schedule, limit, (a, b) => (a.key < b.key ? -1 : 1));
-    }
-  }
+  const isListed = ({ home: { role, notice }, state }: Schedule): boolean =>
+    role !== Role.restoring && isInside(notice.pattern) && (name ?? state!.name) === state!.name;
+  const first = yield* listing.first(limit + 1, cursor, { to, owner, tenant }, isListed);
   const records: ScheduleRecord[] = [];
   for (const schedule of first) {
     const record = recordOf(tasks, schedule);

@@ -3,8 +3,10 @@
  * mailbox. The message's mark has its state, and its payload is the template. Each change replaces the message.
  */
 import type { ScheduleRun, Timing } from '../../../lib/wire/schedule.js';
+import type { Template } from '../../live/control/queries/schedules.js';
 import { addressOf } from '../../live/control/task-address.js';
 import { Row } from '../kept/kept-table.js';
+import { jsonOf } from '../life/messages.js';
 
 export type StoredRun = Omit<ScheduleRun, 'task'> & { readonly id?: string };
 
@@ -38,6 +40,11 @@ export class Schedule extends Row<State> {
   /** Null if the schedule is not stored yet, or was removed. */
   get state(): State | null {
     return this.stored === null || this.stored.state.status === 'removed' ? null : this.stored.state;
+  }
+
+  /** The schedule must exist. */
+  get tenant(): string | undefined {
+    return jsonOf<Template>(this.stored!.entry).ask.tenant;
   }
 
   addressOf(id: string): string {

@@ -1,5 +1,6 @@
 import type { Body } from '../../../lib/wire/task.js';
 import { DeadlineHeap } from '../../base/queues/deadline-heap.js';
+import { Listing } from '../../base/queues/listing.js';
 import type { Home } from '../../stored/mailboxes/home.js';
 import { KeptTable } from '../kept/kept-table.js';
 import { bodyOf, NO_BODY } from '../life/messages.js';
@@ -16,6 +17,8 @@ type Name = Pick<State, 'name' | 'owner'>;
 export class ScheduleStore extends KeptTable<Name, State, Schedule> {
   /** The active schedules, by the time of their next try. */
   readonly due = new DeadlineHeap<Schedule>();
+  /** The schedules that exist. */
+  readonly listing = new Listing<Schedule, Partial<Record<'to' | 'owner' | 'tenant', string | undefined>>>();
   /** By subject and mailbox. Includes those whose first write is under way. */
   readonly #counts = new Map<string, Map<string, number>>();
 
@@ -36,8 +39,16 @@ export class ScheduleStore extends KeptTable<Name, State, Schedule> {
       this.#count(schedule.home, before.state.subject, -1);
     this.due.delete(schedule);
     schedule.lateReason = null;
-    if (schedule.state === null) return (schedule.stored?.state.version ?? 0) + TOMBSTONE_AGE;
-    const { status, subject, nextAt, version } = schedule.state;
+    if (schedule.state === null) {
+      this.listing.delete(schedule);
+      return (schedule.stored?.state.version ?? 0) + TOMBSTONE_AGE;
+    }
+    const { status, owner, subject, nextAt, version } = schedule.state;
+    this.listing.set(schedule, schedule.key, {
+      to: schedule.home.notice.name,
+      owner,
+      tenant: schedule.tenant,
+    });
     this.#count(schedule.home, subject, 1);
     // A state from the future may be from a clock that has been corrected since, so the runner looks at it now.
     if (status === 'active') this.due.push(schedule, version > Date.now() + CLOCK_SKEW ? 0 : nextAt);

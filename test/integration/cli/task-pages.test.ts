@@ -43,8 +43,9 @@ describe('the pages of flowbus task', () => {
   });
   after(() => server.close());
 
-  it('fails an export and a deletion if a node was missing, but no plain list', async () => {
-    await run('ls --json', 0);
+  it('fails a list and a deletion if a node was missing', async () => {
+    await run('ls --json', 0, pages.slice(1));
+    await run('ls --json', 1);
     assert.equal(requests[0], '/v1/tasks?limit=100');
     const { lines, err } = await run('ls --all --json', 1);
     const names = lines.map((line) => JSON.parse(line)).map(({ address, exact }) => `${address} ${exact}`);

@@ -152,6 +152,9 @@ export const page = object({
   }),
   cursor: orNull(text),
   limit: count,
+  isUncounted: orNothing(flag),
+  /** An uncounted page may leave out the tasks that were created before this time. See tasks/reading/paging.ts. */
+  floor: orNothing(count),
   /** The asker's own name. Leaves out subtasks, and the tasks of others. Null for an admin. */
   owner: orNull(text),
   /** That asker's `Caller.owner`. A list by id or by conversation has the tasks of both. */

@@ -6,6 +6,7 @@ import {
   type DeletionPage,
   type DeletionPreview,
   type ListCall,
+  type TaskPage,
   type TaskRecord,
   topicOfTarget,
 } from '../../../../lib/wire/task.js';
@@ -24,6 +25,7 @@ import { deletionCallOf, readCallOf } from './task-query.js';
 
 /** After this time (ms) a request begins no further page, and answers with a cursor. */
 const WORK_TIME = 1000;
+const PAGES_PER_BATCH = 5;
 /** The answer names at most this many of the schedules that an erased tenant still has. */
 const NAMED_SCHEDULES = 10;
 /** The parameters of a deletion that covers all tasks of a tenant, and of one that covers all in one mailbox. */
@@ -75,12 +77,11 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
   let { cursor } = list;
   let kept = 0;
   do {
-    const page = await caller.listToChange({ ...whole, cursor });
+    const page = await batchOf(caller, { ...whole, cursor });
     for (const name of page.missing) missing.add(name);
     const tasks = page.tasks.filter(({ endedAt }) => endedAt! <= endedBy);
     kept += await deletion.delete(tasks);
-    // Only the first page has counts.
-    const open = page.counts.waiting + page.counts.working + page.counts.asking;
+    const open = cursor === null ? page.counts.waiting + page.counts.working + page.counts.asking : 0;
     if (!call.query.has('state')) kept += open + page.tasks.length - tasks.length;
     // A page that was cut short begins again at its first task.
     cursor = deletion.isCutShort ? cursorOf({ ...tasks[0], createdAt: tasks[0].createdAt + 1 }) : page.cursor;
@@ -93,6 +94,20 @@ export async function deleteTasks(call: RouteCall, { context }: HttpApi): Served
   const schedules =
     values && (await caller.repeat(listSchedules, schedulesOf(list))).schedules.map(({ name }) => name);
   return { ...total, budgets, values: values?.count, schedules, missing: [...missing] };
+}
+
+/** Joins some pages, because each deletion waits for the disks of a home and its copy. */
+async function batchOf(caller: TaskCaller, list: ListCall): Promise<TaskPage> {
+  let batch = await caller.listToChange(list);
+  for (
+    let pages = 1;
+    pages < PAGES_PER_BATCH && batch.cursor !== null && batch.missing.length === 0;
+    pages++
+  ) {
+    const page = await caller.listToChange({ ...list, cursor: batch.cursor });
+    batch = { ...page, tasks: [...batch.tasks, ...page.tasks] };
+  }
+  return batch;
 }
 
 function schedulesOf({ filter: { tenant, to } }: ListCall): SchedulesCall {

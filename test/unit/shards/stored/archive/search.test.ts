@@ -10,9 +10,11 @@ import { TaskLists } from '../../../../../shards/tasks/index/task-lists.js';
 import {
   type ListedIndex,
   pageOfShard,
+  reachedInMemory,
   searchOf,
   withArchived,
 } from '../../../../../shards/tasks/reading/lists.js';
+import { pageOfCluster } from '../../../../../shards/tasks/reading/paging.js';
 import { Disk, recordOf, rowOf } from './disk.js';
 
 const MAILBOXES = ['capability:a', 'capability:b'];
@@ -112,18 +114,20 @@ describe('a list of archived tasks', () => {
         ({ endedAt }) => history || since || until || parent || endedAt! > recent,
       );
       const model = indexesOf([...reached, ...inBoth, ...onlyInMemory]);
-      const merged = async (cursor: string | null): Promise<TaskPage> => {
+      const ask = async (asked: Query<'task-list'>): Promise<TaskPage> => {
         const search = searchOf(
-          at(cursor),
+          asked,
           indexes.map(({ home }) => home),
-          inBoth.map((record) => ({ record })),
+          asked.isUncounted
+            ? atOnce(reachedInMemory(indexes, asked, ({ safe }) => inBoth.includes(safe!)))
+            : inBoth,
           recent,
         );
         const matches = await disk.archive.run('search', search, Number.POSITIVE_INFINITY);
-        return withArchived(at(cursor), atOnce(pageOfShard(indexes, at(cursor))), matches!);
+        return withArchived(asked, atOnce(pageOfShard(indexes, asked)), matches!);
       };
       assert.deepEqual(
-        await listed(merged),
+        await listed((cursor) => pageOfCluster(ask, at(cursor))),
         await listed((cursor) => atOnce(pageOfShard(model, at(cursor)))),
       );
     });

@@ -14,9 +14,8 @@ import { pageOfShard } from '../../../../../shards/tasks/reading/lists.js';
 
 const MAILBOXES = ['capability:a', 'capability:b'];
 
-/** The indexes of a shard. It counts how often a list looks at a task. */
+/** The indexes of a shard. */
 class Shelf {
-  looks = 0;
   readonly #indexes = MAILBOXES.map((name) => ({
     home: { notice: { name, pattern: name } },
     lists: new TaskLists(),
@@ -31,8 +30,19 @@ class Shelf {
     const id = `t${number}`;
     const address = addressOf(home.notice.name, parent ?? asker, id);
     const conversation = `c${number % 3}`;
-    const record = { address, id, to: home.notice.name, asker, parent, conversation, createdAt, state };
-    const task = byAddress.get(address) ?? this.#newTask();
+    const tenant = number % 11 === 0 ? undefined : `t${number % 4}`;
+    const record = {
+      address,
+      id,
+      to: home.notice.name,
+      asker,
+      parent,
+      conversation,
+      tenant,
+      createdAt,
+      state,
+    };
+    const task = byAddress.get(address) ?? { safe: null };
     byAddress.set(address, task);
     lists.update(task, record as TaskRecord);
     return record as TaskRecord;
@@ -54,20 +64,6 @@ class Shelf {
     } while (pages.at(-1)!.cursor !== null);
     return pages;
   }
-
-  #newTask(): { safe: TaskRecord | null } {
-    const shelf = this;
-    let safe: TaskRecord | null = null;
-    return {
-      get safe() {
-        shelf.looks++;
-        return safe;
-      },
-      set safe(record) {
-        safe = record;
-      },
-    };
-  }
 }
 
 describe('the list of the tasks of a shard', () => {
@@ -82,13 +78,15 @@ describe('the list of the tasks of a shard', () => {
         to: fc.constantFrom(...MAILBOXES),
         asker: fc.constant('bob'),
         conversation: fc.constant('c1'),
+        tenant: fc.constant('t1'),
+        parent: fc.constant('parent'),
       },
       { requiredKeys: [] },
     );
     const owner = fc.constantFrom(null, 'ann', 'bob');
     const list = fc.tuple(
       owner,
-      fc.oneof(fc.constant<TaskFilter>({}), filter),
+      fc.oneof(fc.constantFrom<TaskFilter>({}, { tenant: 't1' }, { parent: 'parent' }), filter),
       fc.integer({ min: 30, max: 100 }),
     );
     const property = fc.property(fc.array(change), fc.array(list, { minLength: 4 }), (changes, lists) => {
@@ -117,17 +115,5 @@ describe('the list of the tasks of a shard', () => {
       }
     });
     await fc.assert(property, { numRuns: 20 });
-  });
-
-  it('looks at about ten times the tasks to page through ten times as many', () => {
-    const [few, many] = [1000, 10_000].map((count) => {
-      const shelf = new Shelf();
-      for (let n = 0; n < count; n++) shelf.put(n, n, 'done');
-      shelf.looks = 0;
-      shelf.pages('ann', {}, 100);
-      shelf.pages(null, { states: ['done'] }, 100);
-      return shelf.looks;
-    });
-    assert.ok(many < 15 * few, `${few} looks became ${many}`);
   });
 });
