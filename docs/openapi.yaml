@@ -149,10 +149,7 @@ paths:
             Gives only the turns of `conversation` that no edit has replaced. It needs a target, and takes only the filters
             `tenant`, `asker` and `state`. The default is your own turns without a tenant. `counts` covers only the page.
           schema: { type: boolean, default: false }
-        - name: mine
-          in: query
-          description: Gives an admin only the tasks that it submitted itself.
-          schema: { type: boolean, default: false }
+        - $ref: '#/components/parameters/mine'
         - $ref: '#/components/parameters/cursor'
         - $ref: '#/components/parameters/limit'
       responses:
@@ -409,14 +406,8 @@ paths:
           in: query
           description: Makes a durable handler ignore the checkpoints and answers of earlier attempts.
           schema: { type: boolean, default: false }
-        - name: failedSteps
-          in: query
-          description: Makes a durable handler run all failed steps again, even if it has caught their errors and acted.
-          schema: { type: boolean, default: false }
-        - name: elsewhere
-          in: query
-          description: Lets any host take a sticky task whose own host has no worker.
-          schema: { type: boolean, default: false }
+        - $ref: '#/components/parameters/failedSteps'
+        - $ref: '#/components/parameters/elsewhere'
         - $ref: '#/components/parameters/budgetName'
         - $ref: '#/components/parameters/budgetTokens'
         - $ref: '#/components/parameters/budgetTasks'
@@ -1476,6 +1467,97 @@ paths:
         '400': { $ref: '#/components/responses/BadRequest' }
         default: { $ref: '#/components/responses/OtherError' }
 
+  /v1/bulk/cancel:
+    get:
+      operationId: selectTasksToCancel
+      tags: [tasks]
+      summary: Select the tasks for a bulk cancel
+      description: >-
+        Gives the open and stopped tasks that match the filters, and that the client may change. It changes nothing.
+        An empty filter is refused, and the state `failed` stands for the stopped tasks.
+      parameters:
+        - $ref: '#/components/parameters/filterState'
+        - $ref: '#/components/parameters/filterCapability'
+        - $ref: '#/components/parameters/filterAgent'
+        - $ref: '#/components/parameters/filterId'
+        - $ref: '#/components/parameters/filterIdPrefix'
+        - $ref: '#/components/parameters/filterAsker'
+        - $ref: '#/components/parameters/filterWorker'
+        - $ref: '#/components/parameters/filterConversation'
+        - $ref: '#/components/parameters/filterTenant'
+        - $ref: '#/components/parameters/filterLabel'
+        - $ref: '#/components/parameters/filterSince'
+        - $ref: '#/components/parameters/filterUntil'
+        - $ref: '#/components/parameters/filterParent'
+        - $ref: '#/components/parameters/filterError'
+        - $ref: '#/components/parameters/filterSubtasks'
+        - $ref: '#/components/parameters/filterHistory'
+        - $ref: '#/components/parameters/mine'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200': { $ref: '#/components/responses/Selected' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+    post:
+      operationId: cancelTasks
+      tags: [tasks]
+      summary: Cancel up to 500 selected tasks
+      description: >-
+        Each task needs the rights of a single cancel, and counts as one towards the client's rate. Send the tasks of a
+        lower `depth` first, and within one depth the newest first. The request is safe to repeat.
+      requestBody: { $ref: '#/components/requestBodies/SelectedTasks' }
+      responses:
+        '200': { $ref: '#/components/responses/BulkChanged' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+
+  /v1/bulk/retry:
+    get:
+      operationId: selectTasksToRetry
+      tags: [tasks]
+      summary: Select the tasks for a bulk retry
+      description: >-
+        Gives the failed tasks that match the filters, and that the client may change. It changes nothing. Cancelled tasks
+        match only if `state` names them. A subtask is replaced by the topmost failed task above it.
+      parameters:
+        - $ref: '#/components/parameters/filterState'
+        - $ref: '#/components/parameters/filterCapability'
+        - $ref: '#/components/parameters/filterAgent'
+        - $ref: '#/components/parameters/filterId'
+        - $ref: '#/components/parameters/filterIdPrefix'
+        - $ref: '#/components/parameters/filterAsker'
+        - $ref: '#/components/parameters/filterWorker'
+        - $ref: '#/components/parameters/filterConversation'
+        - $ref: '#/components/parameters/filterTenant'
+        - $ref: '#/components/parameters/filterLabel'
+        - $ref: '#/components/parameters/filterSince'
+        - $ref: '#/components/parameters/filterUntil'
+        - $ref: '#/components/parameters/filterParent'
+        - $ref: '#/components/parameters/filterError'
+        - $ref: '#/components/parameters/filterSubtasks'
+        - $ref: '#/components/parameters/filterHistory'
+        - $ref: '#/components/parameters/mine'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200': { $ref: '#/components/responses/Selected' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+    post:
+      operationId: retryTasks
+      tags: [tasks]
+      summary: Retry up to 500 selected tasks
+      description: >-
+        Each task needs the rights of a single retry, and counts as one towards the client's rate. Send the tasks of a
+        lower `depth` first, and within one depth the oldest first. The request is safe to repeat.
+      parameters:
+        - $ref: '#/components/parameters/failedSteps'
+        - $ref: '#/components/parameters/elsewhere'
+      requestBody: { $ref: '#/components/requestBodies/SelectedTasks' }
+      responses:
+        '200': { $ref: '#/components/responses/BulkChanged' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+
   /v1/usage:
     get:
       operationId: getUsage
@@ -2254,6 +2336,21 @@ components:
       in: query
       description: With `false`, subtasks are left out.
       schema: { type: boolean, default: true }
+    mine:
+      name: mine
+      in: query
+      description: Gives an admin only the tasks that it submitted itself.
+      schema: { type: boolean, default: false }
+    failedSteps:
+      name: failedSteps
+      in: query
+      description: Makes a durable handler run all failed steps again, even if it has caught their errors and acted.
+      schema: { type: boolean, default: false }
+    elsewhere:
+      name: elsewhere
+      in: query
+      description: Lets any host take a sticky task whose own host has no worker.
+      schema: { type: boolean, default: false }
     filterHistory:
       name: history
       in: query
@@ -2299,6 +2396,16 @@ components:
       schema: { type: string }
 
   requestBodies:
+    SelectedTasks:
+      required: true
+      description: Tasks as a selection has given them. A whole page of a selection is a valid body.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [tasks]
+            properties:
+              tasks: { type: array, maxItems: 500, items: { $ref: '#/components/schemas/SelectedTask' } }
     Payload:
       description: >-
         The content type decides whether the receiver gets JSON, text or bytes. The body may have up to the broker's
@@ -2317,6 +2424,42 @@ components:
       content:
         application/json:
           schema: { $ref: '#/components/schemas/ChangedTask' }
+    Selected:
+      description: One page of the selection. Add up the numbers of all pages.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [tasks, matched, throughParents, abandoned, cursor, missing]
+            properties:
+              tasks:
+                type: array
+                description: The tasks to change. Several pages may name the same parent.
+                items: { $ref: '#/components/schemas/SelectedTask' }
+              matched: { type: integer, description: The tasks that match the filters. }
+              throughParents: { type: integer, description: Matching subtasks that the retry of a parent will run again. }
+              abandoned: { type: integer, description: Matching subtasks that stay because their run was cancelled. }
+              cursor: { $ref: '#/components/schemas/Cursor' }
+              missing: { $ref: '#/components/schemas/Missing' }
+    BulkChanged:
+      description: Each task counts in one of the three fields.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [changed, skipped, errors]
+            properties:
+              changed: { type: integer }
+              skipped: { type: integer, description: 'Tasks that have changed since the selection, are gone, or belong to others.' }
+              errors:
+                type: array
+                items:
+                  type: object
+                  required: [address, code, message]
+                  properties:
+                    address: { type: string }
+                    code: { type: string }
+                    message: { type: string }
     Deleted:
       description: What was deleted, or with `dryRun` how many tasks match.
       content:
@@ -2876,11 +3019,21 @@ components:
           type: array
           description: With `turns`, why some turns that belong on this page are gone. Absent if none are.
           items: { type: string, enum: [deleted, evicted, expired] }
+    SelectedTask:
+      type: object
+      description: A task as it was selected. It is changed only if it still is that task.
+      required: [address, createdAt, steps]
+      properties:
+        address: { type: string }
+        createdAt: { type: integer, format: int64 }
+        steps: { type: integer }
+        depth: { type: integer, description: The number of tasks above it. }
+        isAdded: { type: boolean, description: It does not match but has failed above a subtask that does. }
     TaskCounts:
       type: object
       description: >-
-        Tasks by state. A list counts the matching tasks of all pages, ignoring the filter `state`. With `history`, only
-        the first page has valid counts.
+        Tasks by state. A list counts the matching tasks of all pages, ignoring the filter `state`. Later pages repeat
+        the counts of the first.
       required: [waiting, working, asking, done, failed, cancelled]
       properties:
         waiting: { type: integer }

@@ -1,13 +1,8 @@
 /** `flowbus task retry` and `flowbus task cancel` for all tasks that match. */
-import {
-  type BulkAction,
-  planBulk,
-  runBulk,
-  showPlan,
-  showResult,
-  statesFor,
-} from '../../lib/telemetry/bulk.js';
+import { type BulkApi, planBulk, runBulk, showPlan, showResult } from '../../lib/telemetry/bulk.js';
 import { counted } from '../../lib/telemetry/format.js';
+import { type BulkAction, statesFor } from '../../lib/wire/bulk.js';
+import { Encoding } from '../../lib/wire/frame.js';
 import { TASK_STATES } from '../../lib/wire/task.js';
 import { noteMissing } from './cluster-query.js';
 import { confirm } from './confirm.js';
@@ -17,7 +12,7 @@ import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { BUDGET_OPTIONS } from './submission.js';
 import { filterQueryOf } from './task-filters.js';
-import { queryOf, taskApiOf } from './task-steps.js';
+import { queryOf } from './task-steps.js';
 import { escapeControl } from './text.js';
 
 export interface BulkOptions extends ClientOptions {
@@ -45,14 +40,22 @@ export function checkChoice(action: BulkAction, name: string | undefined, option
     throw usageError('--dry-run needs filters', 'select one task with --id');
   if (name === undefined && queryOf(options, ['fresh', ...BUDGET_OPTIONS]).size > 0)
     throw usageError('--fresh and budgets apply to a single task', 'name the task');
-  const states: string[] = statesFor(action, TASK_STATES.join(), filters.get('error') ?? '');
+  const states: string[] = statesFor(action, TASK_STATES);
   if (options.state?.split(',').some((state) => !states.includes(state)))
     throw usageError(`${action} does not apply to that --state`, `choose among ${states.join(', ')}`);
 }
 
+function bulkApiOf(client: HttpClient): BulkApi {
+  return (action, parameters, body) => {
+    const payload = body === undefined ? body : { encoding: Encoding.json, bytes: Buffer.from(body) };
+    const query = queryOf(parameters, Object.keys(parameters));
+    return client.ask(payload ? 'POST' : 'GET', `/v1/bulk/${action}`, query, payload);
+  };
+}
+
 export async function changeAll(action: BulkAction, options: BulkOptions, output: Output): Promise<Exit> {
   const { json = false, dryRun, yes } = options;
-  const api = taskApiOf(new HttpClient(options));
+  const api = bulkApiOf(new HttpClient(options));
   const query = filterQueryOf(options, ['mine', 'history']);
   const plan = await planBulk(api, action, { ...Object.fromEntries(query), label: query.getAll('label') });
   const targets = plan.targets.map(({ address }) => address);

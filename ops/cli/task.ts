@@ -224,11 +224,7 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
   addTaskOptions(runCommand);
   withFilters(add<ListOptions>('ls', 'list tasks, newest first', (_words, options) => ls(options, output)))
     .option('--history', 'also tasks that ended more than taskAge ago, as with --since, --until and --parent')
-    .addOption(
-      new Option('--all', 'all that match in the whole history; fails if a node is missing').conflicts(
-        'limit',
-      ),
-    )
+    .addOption(new Option('--all', 'all that match in the whole history').conflicts('limit'))
     .option('--mine', 'only your own tasks, although you are an admin')
     .option('--turns', 'only the turns of --conversation that no edit has replaced; needs its target')
     .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount);
@@ -262,13 +258,13 @@ export function addTask(program: Command, output: Output, done: (exit: Exit) => 
     if (isBulk)
       withFilters(command)
         .option('--mine', 'only your own tasks, although you are an admin')
-        .option('--all', `all ${deed === 'retry' ? 'failed' : 'open'} tasks`)
+        .option('--history', 'also tasks that ended more than taskAge ago')
+        .option('--all', `all ${deed === 'retry' ? 'failed' : 'open and stopped'} tasks`)
         .option('--dry-run', 'only count the tasks that match')
         .option('--yes', 'do not ask to confirm the count');
     else withPayload(command);
     if (deed === 'retry')
       command
-        .option('--history', 'also tasks that ended more than taskAge ago')
         .option('--fresh', 'ignore the checkpoints and answers of a durable task')
         .option(
           '--failed-steps',

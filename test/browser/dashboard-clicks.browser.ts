@@ -216,10 +216,10 @@ describe('a click in the dashboard', function () {
     await tab.sees('Timeline');
     await tab.page.goBack();
     await tab.button('Retry all failed').click();
-    const [slow] = (await agent.tasks({ id: 'acme-2' })).tasks;
-    const resume = await tab.hold(new RegExp(`${encodeURIComponent(slow.address)}/retry`));
+    await tab.button('Retry 2 tasks').waitFor();
+    const resume = await tab.hold(/bulk\/retry/);
     await tab.button('Retry 2 tasks').click();
-    await tab.sees('1 of 2', tab.dialog);
+    await tab.sees('0 of 2', tab.dialog);
     await tab.picture('bulk-progress');
     resume();
     await tab.sees('Retried 2 tasks.');

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Agent } from '../../lib/client/index.js';
-import { planBulk, runBulk } from '../../lib/telemetry/bulk.js';
+import { type BulkApi, planBulk, runBulk } from '../../lib/telemetry/bulk.js';
 import { RunReader } from '../../lib/telemetry/run-reader.js';
 import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import type { TaskPage } from '../../lib/wire/task.js';
@@ -26,6 +26,10 @@ describe('runs of many tasks', function () {
       method,
     });
     return response.ok ? response.json() : Promise.reject(await response.json());
+  };
+  const bulk: BulkApi = async (action, parameters, body) => {
+    const url = `http://127.0.0.1:${node.address.port}/v1/bulk/${action}?${queryOf(parameters, Object.keys(parameters))}`;
+    return (await fetch(url, { method: body ? 'POST' : 'GET', body })).json();
   };
   async function cli(exit: number, ...args: string[]): Promise<string> {
     const command = new Command(['task', ...args], node.url);
@@ -106,14 +110,14 @@ describe('runs of many tasks', function () {
       const task = await agent.task({ capability: root }, '', { id: 'r' });
       await assert.rejects(task.result());
       isDown = false;
-      const stale = await planBulk(api, 'retry', {});
+      const stale = await planBulk(bulk, 'retry', {});
       assert.deepEqual([stale.matched, stale.targets.length], [5, 1]);
       assert.match(
         await cli(0, 'retry', '--capability', leaf, '--yes'),
         /^2 tasks match.* 1 failed parent .*\nRetried 1 task\./,
       );
       await (await agent.task({ capability: root }, '', { id: 'r' })).result();
-      assert.deepEqual(await runBulk(api, stale), { changed: 0, skipped: 1, errors: [] });
+      assert.deepEqual(await runBulk(bulk, stale), { changed: 0, skipped: 1, errors: [] });
       assert.deepEqual(reruns.sort(), ['r-0-1', 'r-1-1']);
       const tree = await cli(0, 'show', task.address);
       assert.match(tree, /\n {6}r-1-1 +done .*\n {8}attempt 1 .*model down\n {8}attempt 2 /);
@@ -134,10 +138,10 @@ describe('runs of many tasks', function () {
     const task = await agent.task({ capability: 'unwanted' }, '');
     await until(
       'the subtask',
-      async () => (await planBulk(api, 'cancel', { capability: 'stall' })).matched === 1,
+      async () => (await planBulk(bulk, 'cancel', { capability: 'stall' })).matched === 1,
     );
     await task.cancel();
-    const plan = () => planBulk(api, 'retry', { capability: 'stall', state: 'cancelled' });
+    const plan = () => planBulk(bulk, 'retry', { capability: 'stall', state: 'cancelled' });
     await until('its cancel', async () => (await plan()).matched === 1);
     assert.deepEqual((await plan()).targets, []);
   });

@@ -177,6 +177,11 @@ describe('docs/openapi.yaml', function () {
     assert.equal((await call('cancelTask', 200, { task })).duplicate, true);
     await call('retryTask', 200, { task, fresh: true, budgetTokens: 10 });
     await call('listTaskSteps', 200, { task });
+    const open = await call('selectTasksToCancel', 200, { id: task });
+    assert.equal((await call('cancelTasks', 200, {}, { tasks: open.tasks })).changed, 1);
+    const ended = await call('selectTasksToRetry', 200, { id: task, state: ['cancelled'] });
+    assert.equal((await call('retryTasks', 200, { failedSteps: true }, { tasks: ended.tasks })).changed, 1);
+    await call('retryTasks', 400, {}, { tasks: [{ address: task, createdAt: 1, steps: 1 }] });
 
     await call('submitTask', 202, { capability: 'echo', id: 'delayed', delay: 60_000 }, {});
     assert.ok((await call('getTask', 200, { task: 'delayed' })).task.waiting.until);

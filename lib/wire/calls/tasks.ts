@@ -294,6 +294,10 @@ const STEP = {
   ...FORK_OPTIONS,
   /** The home of a fork asks for a copy of this subtask, if it has finished by this time. */
   endedBy: internal(count()),
+  /** A bulk change means only the task that it has counted. A home of 0.5.0 ignores this. */
+  counted: internal(
+    record<{ createdAt: number; steps?: number }>({ createdAt: required(count()), steps: count() }),
+  ),
   /** The number of the question. An answer needs it for any but the task's first. */
   question: on(['answer', 'unanswered'], count(1)),
 };

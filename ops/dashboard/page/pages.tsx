@@ -16,7 +16,7 @@ const KEPT_CURSORS = 20;
 export function usePages<Page extends { readonly cursor: string | null }>(
   path: string,
   filter: Parameters,
-): { polled: Polled<Page>; buttons: ComponentChildren } {
+): { polled: Polled<Page>; buttons: ComponentChildren; isFirst: boolean } {
   const { changes } = usePageState();
   const query = queryOf(filter);
   /** The cursors that led to this page. */
@@ -40,5 +40,5 @@ export function usePages<Page extends { readonly cursor: string | null }>(
       <PageButton label="Next" isEnabled={next !== null} onClick={() => go([...cursors, next!])} />
     </>
   );
-  return { polled, buttons };
+  return { polled, buttons, isFirst: cursor === null };
 }

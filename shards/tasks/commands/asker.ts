@@ -205,6 +205,8 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
     budget,
   };
   checkTaken(task, event);
+  if ((query.call.counted?.steps ?? record.steps) !== record.steps)
+    throw new FlowbusError('TASK_OUTDATED', `The task ${record.id} has changed since it was counted.`);
   checkNotOutdated(index, task);
   checkRunningAgain(index, task, fresh, parts);
   if (!fresh) checkStepCount(task);
@@ -234,6 +236,8 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
 /** Throws UNKNOWN_TASK unless the caller may change the task. Returns null after it has answered a repeated call. */
 export function taskToChange(index: TaskIndex, { caller, call }: Query<StepCall>, reply: Reply): Task | null {
   const task = find(index, caller, call.task, 'change');
+  if (call.counted !== undefined && call.counted.createdAt !== task.record.createdAt)
+    throw new FlowbusError('UNKNOWN_TASK');
   const known = call.token === undefined ? undefined : task.numberOfToken(call.token);
   if (known !== undefined) {
     checkSameStep(task, call);

@@ -1,7 +1,7 @@
 /** Retries or cancels all tasks that match the list's filters, after a confirmed count. */
 import { useState } from 'preact/hooks';
 import {
-  type BulkAction,
+  type BulkApi,
   type BulkPlan,
   planBulk,
   runBulk,
@@ -10,25 +10,67 @@ import {
 } from '../../../../lib/telemetry/bulk.js';
 import { counted, exactly } from '../../../../lib/telemetry/format.js';
 import type { TaskParameters } from '../../../../lib/telemetry/task-api.js';
+import { type BulkAction, statesFor } from '../../../../lib/wire/bulk.js';
+import type { TaskPage } from '../../../../lib/wire/task.js';
+import { ask } from '../api.js';
 import { useOnce } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { ChangeButton, Dialog, Facts, Loaded } from '../parts.js';
-import { taskApi } from '../tasks.js';
+import { type Filters, parametersOf } from './task-filters.js';
 
-export const VERBS: Readonly<Record<BulkAction, string>> = { retry: 'Retry', cancel: 'Cancel' };
+const VERBS: Readonly<Record<BulkAction, string>> = { retry: 'Retry', cancel: 'Cancel' };
 
-export interface BulkChoice {
+interface BulkChoice {
   readonly action: BulkAction;
   readonly filter: TaskParameters;
 }
 
-export function BulkDialog({ action, filter, onClose }: BulkChoice & { onClose(): void }) {
+function bulkApi(signal?: AbortSignal): BulkApi {
+  return (action, parameters, body) =>
+    ask(`bulk/${action}`, parameters, { method: body ? 'POST' : 'GET', body, signal });
+}
+
+/** `filters` count as typed, although the list and its `counts` may not have followed yet. */
+export function BulkButtons({
+  filters,
+  counts,
+}: {
+  filters: Filters;
+  counts: TaskPage['counts'] | undefined;
+}) {
+  const [choice, setChoice] = useState<BulkChoice | null>(null);
+  // The list may hide subtasks by itself. The command line takes them, and the counts have them.
+  const filter = { ...parametersOf(filters), subtasks: filters.subtasks === 'false' ? 'false' : '' };
+  const button = (action: BulkAction) => {
+    const states = statesFor(action, filters.state ? filters.state.split(',') : undefined);
+    const only = action === 'cancel' && states[0] === 'failed' ? 'stopped' : states[0];
+    return (
+      states.some((state) => counts?.[state]) && (
+        <ChangeButton
+          onClick={() => setChoice({ action, filter: { ...filter, state: filters.state && states.join() } })}
+        >
+          {VERBS[action]} all {states.length === 1 ? only : 'that match'}
+        </ChangeButton>
+      )
+    );
+  };
+  return (
+    <>
+      {button('retry')}
+      {button('cancel')}
+      {choice && <BulkDialog {...choice} onClose={() => setChoice(null)} />}
+    </>
+  );
+}
+
+function BulkDialog({ action, filter, onClose }: BulkChoice & { onClose(): void }) {
   const { change } = usePageState();
-  const polled = useOnce((signal) => planBulk(taskApi(signal), action, filter));
+  const [found, setFound] = useState(0);
+  const polled = useOnce((signal) => planBulk(bulkApi(signal), action, filter, setFound));
   const [progress, setProgress] = useState<number | null>(null);
   const run = async (plan: BulkPlan): Promise<string> => {
     setProgress(0);
-    const result = await runBulk(taskApi(), plan, {}, setProgress);
+    const result = await runBulk(bulkApi(), plan, {}, setProgress);
     if (result.errors.length > 0) throw new Error(showResult(action, result));
     return showResult(action, result);
   };
@@ -42,6 +84,7 @@ export function BulkDialog({ action, filter, onClose }: BulkChoice & { onClose()
     <Dialog title={`${VERBS[action]} all tasks that match?`} onClose={onClose}>
       <Facts facts={Object.fromEntries(facts)} />
       <Loaded polled={polled}>{(plan) => <p>{showPlan(plan)}</p>}</Loaded>
+      {!polled.data && !polled.error && found > 0 && <p>{exactly(found)} found so far.</p>}
       {polled.data && polled.data.targets.length > 0 && (
         <div class="tools">
           {progress !== null && (

@@ -2,7 +2,6 @@
 
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
-import { statesFor } from '../../../../lib/telemetry/bulk.js';
 import { counted, exactly, showTotal } from '../../../../lib/telemetry/format.js';
 import { showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
@@ -11,12 +10,12 @@ import { ApiError, ask, brokerTime } from '../api.js';
 import { storeFilter, usePoll, useSettled } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { usePages } from '../pages.js';
-import { ChangeButton, Lines, Loaded, Note, Panel } from '../parts.js';
+import { Lines, Loaded, Note, Panel } from '../parts.js';
 import { type Column, Table } from '../table.js';
 import { StateBadge, TaskLink } from '../task-links.js';
 import { showAge } from '../text.js';
 import { Task } from './task.js';
-import { type BulkChoice, BulkDialog, VERBS } from './task-bulk.js';
+import { BulkButtons } from './task-bulk.js';
 import { FilterFields, type Filters, filtersOf, parametersOf } from './task-filters.js';
 import { WorkTime } from './work-time.js';
 
@@ -110,7 +109,6 @@ export function Tasks({ query }: { query: URLSearchParams }) {
 
 function AllTasks({ query }: { query: URLSearchParams }) {
   const [filters, setFilters] = useState(() => filtersOf(query));
-  const [bulk, setBulk] = useState<BulkChoice | null>(null);
   const set = (name: string, value: string): void => {
     setFilters((last) => ({ ...last, [name]: value }));
     storeFilter(name, value);
@@ -118,15 +116,17 @@ function AllTasks({ query }: { query: URLSearchParams }) {
   const { state } = filters;
   const settled: Filters = { ...JSON.parse(useSettled(JSON.stringify(filters))), state };
   const filter = parametersOf(settled);
-  const { polled, buttons } = usePages<TaskPage>('tasks', filter);
+  const { polled, buttons, isFirst } = usePages<TaskPage>('tasks', filter);
   // The buttons count subtasks, as the view Work does, unless the reader has switched those off.
   const countsMore = filter.subtasks === 'false' && settled.subtasks === '';
   const { changes } = usePageState();
+  // A later page only repeats the counts that the first one had.
+  const asksAgain = countsMore || !isFirst;
+  const counting = { ...filter, ...(countsMore && { subtasks: '' }), limit: 1 };
   const { data: whole } = usePoll(
-    async (signal) =>
-      countsMore ? ask<TaskPage>('tasks', { ...filter, subtasks: '', limit: 1 }, { signal }) : null,
+    async (signal) => (asksAgain ? ask<TaskPage>('tasks', counting, { signal }) : null),
     INTERVAL,
-    [JSON.stringify(filter), countsMore, changes],
+    [JSON.stringify(filter), asksAgain, changes],
   );
   const code = polled.error instanceof ApiError ? polled.error.code : null;
   if (code === 'NO_JOURNAL')
@@ -135,34 +135,17 @@ function AllTasks({ query }: { query: URLSearchParams }) {
         Tasks need a data directory, and this broker has none. Start it with <code>--data-dir</code>.
       </p>
     );
-  const tools = (
-    <>
-      {(['retry', 'cancel'] as const).map((action) => {
-        const states = statesFor(action, state, filters.error);
-        // The fields count as typed, although the list may not have followed yet.
-        const choose = (): void =>
-          setBulk({ action, filter: { ...parametersOf(filters), state: states.join() } });
-        return (
-          states.some((one) => polled.data?.counts[one]) && (
-            <ChangeButton key={action} onClick={choose}>
-              {VERBS[action]} all {states.length === 1 ? states[0] : 'that match'}
-            </ChangeButton>
-          )
-        );
-      })}
-    </>
-  );
+  const tools = <BulkButtons filters={filters} counts={((asksAgain && whole) || polled.data)?.counts} />;
   const none = Object.values({ ...filter, subtasks: '' }).some(String)
     ? 'No task matches'
     : 'There are no tasks';
   return (
     <Panel title="Tasks" class="tasks" tools={tools}>
       <FilterFields filters={filters} set={set} />
-      {bulk && <BulkDialog {...bulk} onClose={() => setBulk(null)} />}
       <Loaded polled={polled}>
         {(page) => (
           <>
-            <States page={(countsMore && whole) || page} state={state} onChange={(to) => set('state', to)}>
+            <States page={(asksAgain && whole) || page} state={state} onChange={(to) => set('state', to)}>
               {buttons}
             </States>
             <Table
@@ -171,7 +154,7 @@ function AllTasks({ query }: { query: URLSearchParams }) {
               keyOf={({ address }) => address}
               empty={`${none}${page.missing.length > 0 ? ' on the shards that answered' : ''}.${filter.subtasks ? ' Subtasks are hidden.' : ''}`}
             />
-            {countsMore && whole && totalOf(whole) > totalOf(page) && (
+            {countsMore && isFirst && whole && totalOf(whole) > totalOf(page) && (
               <Note>
                 The counts include {counted(totalOf(whole) - totalOf(page), 'subtask')}. Choose a state or
                 “Subtasks” to list them.

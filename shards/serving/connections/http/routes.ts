@@ -53,6 +53,7 @@ import { deleteEntry, listStates, setEntry, showState } from './state.js';
 import * as figures from './stats.js';
 import { takeReport } from './supervisors.js';
 import { serveTap } from './tap.js';
+import { changeTasks, selectTasks } from './task-bulk.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
 import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
 import { showUsage } from './usage.js';
@@ -114,6 +115,20 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/tasks/:task/fork', needs: 'token', POST: addStep('fork'), cors: true },
   { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
   { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
+  {
+    path: '/v1/bulk/cancel',
+    needs: 'token',
+    GET: selectTasks('cancel'),
+    POST: changeTasks('cancel'),
+    cors: true,
+  },
+  {
+    path: '/v1/bulk/retry',
+    needs: 'token',
+    GET: selectTasks('retry'),
+    POST: changeTasks('retry'),
+    cors: true,
+  },
   { path: '/v1/usage', needs: 'token', GET: showUsage, cors: true },
   { path: '/v1/budgets', needs: 'token', GET: listBudgets, cors: true },
   { path: '/v1/budgets/:name', needs: 'token', GET: showBudget, cors: true },

@@ -91,7 +91,7 @@ export class TaskCaller {
     return this.#repeat(() => this.#callOnce(call, null), { until, makesRoom });
   }
 
-  /** Repeats a call about schedules or links by the same rules. It must be safe to repeat. */
+  /** Repeats any other call by the same rules. It must be safe to repeat. */
   repeat<Call, Answer>(
     send: (context: ConnectionContext, client: ScheduleClient, call: Call) => Promise<Answer>,
     call: Call,

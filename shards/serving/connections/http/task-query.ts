@@ -1,6 +1,7 @@
 /** Turns the parameters of `/v1/tasks` into calls. lib/wire/calls/ has the rules. Bad input throws BAD_OPTION. */
 import { randomUUID } from 'node:crypto';
 import { FlowbusError } from '../../../../lib/errors.js';
+import { type BulkAction, statesFor } from '../../../../lib/wire/bulk.js';
 import { parameterOf, parametersOf, type Row, type Rows } from '../../../../lib/wire/calls/kinds.js';
 import { askCallFrom, readCallFrom, stepCallFrom } from '../../../../lib/wire/calls/rules.js';
 import type { AskCall, ReadCall, StepCall } from '../../../../lib/wire/calls/tasks.js';
@@ -19,6 +20,7 @@ import {
   type ListCall,
   MAX_TASK_PAGE,
   TASK_STATES,
+  type TaskFilter,
 } from '../../../../lib/wire/task.js';
 import { generatedId } from '../../../../lib/wire/task-ids.js';
 import { listCallFrom, signatureFrom, taskFilterFrom } from '../../../../lib/wire/task-parser.js';
@@ -207,6 +209,14 @@ export function eventsCallOf(call: HttpCall): { read: ReadCall; textEnd: number 
 
 /** `names` are the parameters that the route has besides the filters and the cursor. */
 export function listCallOf({ query }: HttpCall, names: string[]): ListCall {
+  const filter = filterOf(query, names);
+  // All lists take the same limits, and any page may be short.
+  const page = { cursor: textOf(query, 'cursor'), limit: Math.min(limitOf(query), MAX_TASK_PAGE) };
+  const turns = flagOf(query, 'turns');
+  return { ...listCallFrom(new Parameters({ ...page, turns })), filter };
+}
+
+function filterOf(query: URLSearchParams, names: string[]): TaskFilter {
   checkNames(query, [...FILTERS, 'cursor', ...names], 'label');
   const filter = {
     ...Object.fromEntries(TEXT_FILTERS.map((name) => [name, textOf(query, name)])),
@@ -218,20 +228,28 @@ export function listCallOf({ query }: HttpCall, names: string[]): ListCall {
     subtasks: flagOf(query, 'subtasks'),
     history: flagOf(query, 'history'),
   };
-  // All lists take the same limits, and any page may be short.
-  const page = { cursor: textOf(query, 'cursor'), limit: Math.min(limitOf(query), MAX_TASK_PAGE) };
-  const turns = flagOf(query, 'turns');
-  return {
-    ...listCallFrom(new Parameters({ ...page, turns })),
-    filter: taskFilterFrom(new Parameters(filter)),
-  };
+  return taskFilterFrom(new Parameters(filter));
 }
 
-/** Lists the tasks to delete. A forgotten parameter or an unset variable must not widen the choice. */
+/** An unset variable must not widen the choice of tasks to change. */
+function checkNoneEmpty(query: URLSearchParams): void {
+  for (const name of FILTERS)
+    if (query.get(name)?.trim() === '') throw badParameter(name, 'must not be empty');
+}
+
+export function bulkFilterOf({ query }: HttpCall, action: BulkAction): TaskFilter {
+  const filter = filterOf(query, ['mine']);
+  checkNoneEmpty(query);
+  const possible = statesFor(action, TASK_STATES);
+  if (filter.states?.some((state) => !possible.includes(state)))
+    throw badParameter('state', `may name only ${possible.join(', ')}`);
+  return filter;
+}
+
+/** Lists the tasks to delete. A forgotten parameter must not widen the choice. */
 export function deletionCallOf(call: HttpCall): { list: ListCall; endedBy: number | undefined } {
   const list = listCallOf(call, ['all', 'dryRun', 'endedBy']);
-  for (const name of FILTERS)
-    if (call.query.get(name)?.trim() === '') throw badParameter(name, 'must not be empty');
+  checkNoneEmpty(call.query);
   const { history, ...filter } = list.filter;
   const isFiltered = Object.values(filter).some((value) => value !== undefined);
   if (isFiltered === isConfirmed(call.query, 'all'))

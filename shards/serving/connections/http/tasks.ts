@@ -37,7 +37,7 @@ const WAIT_MARGIN = 30_000;
 const UNAVAILABLE = 503;
 
 type Served = Promise<object | undefined>;
-type TaskHandler = (call: AuthorisedCall, api: HttpApi) => Served;
+export type TaskHandler = (call: AuthorisedCall, api: HttpApi) => Served;
 
 /** Where a task stands. `result` is its last step, and `question` the step that awaits an answer. */
 interface Outcome {
