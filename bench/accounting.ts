@@ -68,13 +68,15 @@ function rollupOf(pid: number, field: 'Pss' | 'Pss_Shmem'): number | null {
   return sizeIn(`/proc/${pid}/smaps_rollup`, field);
 }
 
-/** The memory behind the files in /dev/shm that these processes have open, deleted files included. */
+const IN_MEMORY = /^\/(memfd:|dev\/shm\/)/;
+
+/** The memory behind the files without a disk that these processes have open, deleted files included. */
 function sharedFilesOf(pids: readonly number[]): number {
   const bytesByInode = new Map<number, number>();
   for (const pid of pids) {
     for (const fd of orNull(() => readdirSync(`/proc/${pid}/fd`)) ?? []) {
       const path = `/proc/${pid}/fd/${fd}`;
-      const stats = orNull(() => (readlinkSync(path).startsWith('/dev/shm/') ? statSync(path) : null));
+      const stats = orNull(() => (IN_MEMORY.test(readlinkSync(path)) ? statSync(path) : null));
       if (stats !== null) bytesByInode.set(stats.ino, stats.blocks * BLOCK);
     }
   }

@@ -68,9 +68,6 @@ export function commonFlags(): Option[] {
     new Option('--min-shards <n>', "shards that always run (default: the broker's own)").argParser(
       integer(1, MAX_SHARDS),
     ),
-    new Option('--links <kind>', 'kind of links between shards')
-      .choices(['auto', 'shared-memory', 'unix-socket'])
-      .default('auto'),
   ];
 }
 

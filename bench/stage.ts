@@ -47,10 +47,10 @@ export interface Setup extends Omit<ServerOptions, 'cluster'> {
 /** `data` is the data directory. With null the bus stores nothing. */
 export function setupOf(
   bus: BusName,
-  { shards, minShards, links }: StartOptions,
+  { shards, minShards }: StartOptions,
   data: string | null = null,
 ): Setup {
-  return { bus, checkout: null, program: null, shards, minShards, links, data, nodes: 1 };
+  return { bus, checkout: null, program: null, shards, minShards, data, nodes: 1 };
 }
 
 /** CPU time so far (ms) by figure name, and the time of the reading. */

@@ -4,6 +4,11 @@ import type * as Koffi from 'koffi';
 
 type LibcFunction = ReturnType<Koffi.LibraryHandle['func']>;
 
+/** Throws if koffi has no binary for this system. npm installs that as an optional dependency. */
+export function loadKoffi(): typeof Koffi {
+  return createRequire(import.meta.url)('koffi') as typeof Koffi;
+}
+
 /** Like `posixCall`, but null outside Linux: for functions whose constants or behaviour differ between systems. */
 export function linuxCall(signature: string): LibcFunction | null {
   return process.platform === 'linux' ? posixCall(signature) : null;
@@ -15,8 +20,7 @@ export function linuxCall(signature: string): LibcFunction | null {
  */
 export function posixCall(signature: string): LibcFunction | null {
   try {
-    const koffi = createRequire(import.meta.url)('koffi') as typeof Koffi;
-    return koffi.load(null).func(signature);
+    return loadKoffi().load(null).func(signature);
   } catch {
     return null;
   }

@@ -25,8 +25,8 @@ jobs:
       image: node:26-bookworm
       # --privileged: the fault tests mount small disks and create network namespaces. Otherwise they are skipped.
       # --init: the tests kill processes, and something must reap the orphans.
-      # --shm-size: the shards of a broker share memory, and Docker's default is only 64 MiB.
-      options: --privileged --init --shm-size 4g
+      # --shm-size: a test of the memory limit keeps its data directory in /dev/shm.
+      options: --privileged --init --shm-size 1g
     env:
       DEBIAN_FRONTEND: noninteractive
     steps:

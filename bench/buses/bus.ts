@@ -88,8 +88,6 @@ export interface StartOptions {
   shards: number | null;
   /** Only for flowbus: the shards that always run. Null means the broker's default. */
   minShards: number | null;
-  /** Only for flowbus: the kind of links between shards. */
-  links: 'auto' | 'shared-memory' | 'unix-socket';
 }
 
 /** Whether a server flushes its files before each ack, or only now and then. */

@@ -37,8 +37,8 @@ export function flagsOf(values: Readonly<Record<string, string | number | boolea
 }
 
 /** The options that all scenarios share, as flags of `flowbus start`. */
-export function startFlags({ shards, minShards, links }: StartOptions): string[] {
-  return flagsOf({ shards, 'min-shards': minShards, links });
+export function startFlags({ shards, minShards }: StartOptions): string[] {
+  return flagsOf({ shards, 'min-shards': minShards });
 }
 
 /** The flags of one of `size` nodes, in plaintext and without secrets. */

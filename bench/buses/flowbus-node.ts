@@ -21,7 +21,6 @@ function version(): string {
 export async function start({
   shards,
   minShards,
-  links,
   data,
   fsync,
   secured,
@@ -31,7 +30,6 @@ export async function start({
     port: 0,
     logLevel: 'warn',
     drainTimeout: DRAIN_TIMEOUT,
-    links,
     ...(fsync && { fsync }),
     ...(shards === null ? {} : { shards }),
     ...(minShards === null ? {} : { minShards }),

@@ -77,7 +77,7 @@ export interface Program {
   /** `file` is the path of the configuration file. */
   args(file: string): readonly string[];
   isReady(pid: number): boolean | Promise<boolean>;
-  /** Its log is shown. It stops in order, because a killed node leaves its shared memory behind. */
+  /** Its log is shown. It stops in order, because a killed node of 0.5.0 leaves its shared memory behind. */
   isFlowbus?: true;
   url: string;
 }

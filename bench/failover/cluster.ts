@@ -5,7 +5,6 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { removeStaleSegments } from '../../shards/base/memory/segment.js';
 import { childrenOf, cpuOf } from '../accounting.js';
 import type { Place } from '../buses/bus.js';
 import { freePort, serverEnvironment } from '../buses/program.js';
@@ -152,7 +151,6 @@ export class Cluster {
     await Promise.all([...this.#running.keys()].map((node) => this.#end(node, 'SIGKILL')));
     this.#wires.close();
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
-    removeStaleSegments();
   }
 
   #spawn(node: number): void {

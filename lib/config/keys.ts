@@ -242,11 +242,6 @@ const SETTINGS = {
     'retainedSize',
     'shared memory for last values (published with retain), in one pool for all shards; seven tenths of it hold values; they are lost when the node stops, unless another node has them',
   ),
-  links: setting(
-    kind.choice(['auto', 'shared-memory', 'unix-socket']),
-    'auto',
-    'how the workers of the node reach each other; auto uses shared memory where it works',
-  ),
   pinShards: setting(kind.boolean(), false, 'pin each shard to its own core, if the system supports it'),
   join: setting<readonly string[]>(
     kind.addresses(),

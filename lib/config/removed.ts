@@ -2,6 +2,7 @@
 const REMOVED: ReadonlyMap<string, string> = new Map([
   ['adminneedsclaim', 'a token needs the right admin for admin actions; "flowbus token --admin" makes one'],
   ['enforceexpiry', 'a connection ends when its token expires, unless the agent renews the token'],
+  ['links', 'the processes of a node always use shared memory, which needs no room in /dev/shm'],
 ]);
 
 /** The advice for a removed setting, or else undefined. `name` may be spelled as in a file, a flag or a variable. */

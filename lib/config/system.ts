@@ -1,7 +1,18 @@
-/** The operating systems on which a broker can run. Clients run on all. */
+/** The systems on which a broker can run. Clients run on all. */
 import { FlowbusError } from '../errors.js';
+import { loadKoffi } from '../libc.js';
 
-/** Throws UNSUPPORTED_SYSTEM on Windows, where Node.js lacks the Unix sockets that join a node's processes. */
+/** Throws UNSUPPORTED_SYSTEM unless the processes of a node can share memory here. */
 export function checkSystem(): void {
   if (process.platform === 'win32') throw new FlowbusError('UNSUPPORTED_SYSTEM');
+  try {
+    loadKoffi();
+  } catch (cause) {
+    throw new FlowbusError(
+      'UNSUPPORTED_SYSTEM',
+      `The broker cannot load koffi's binary for ${process.platform}-${process.arch}. ` +
+        'Install flowbus again on this machine, without --omit=optional.',
+      { cause },
+    );
+  }
 }

@@ -147,7 +147,6 @@ export function banner(
     output.bold(`flowbus ${version()} listens on ${node.url}`),
     `  node    ${config.node}`,
     `  shards  ${shardsLine(node)}`,
-    `  links   ${node.linkKind}`,
     ...(config.dataDir === undefined
       ? []
       : [`  journal ${formatCount(node.recovered)} messages recovered from ${config.dataDir}`]),
@@ -232,7 +231,7 @@ async function start(options: StartOptions, output: Output): Promise<number> {
   watcher.follow();
   if (options.json) {
     const { host, port } = node.address;
-    const { url, shards, liveShards: live, linkKind: links, recovered } = node;
+    const { url, shards, liveShards: live, recovered } = node;
     const ready = {
       event: 'ready',
       url,
@@ -241,7 +240,6 @@ async function start(options: StartOptions, output: Output): Promise<number> {
       node: config.node,
       shards,
       live,
-      links,
       recovered,
       ...(isInMesh(config) && { mesh: node.meshAddresses }),
       pid: process.pid,

@@ -195,12 +195,12 @@ class Scene {
 async function play(scene: Scene, options: DemoOptions, output: Output): Promise<DemoReport> {
   const began = performance.now();
   const { corpus, pieces } = load(resolve(options.corpus));
-  const { url, shards, linkKind: links } = await scene.startNode();
+  const { url, shards } = await scene.startNode();
   const processes = Math.min(options.processes, options.workers);
   const report: DemoReport = {
     ok: false,
     difference: null,
-    node: { url, shards, links },
+    node: { url, shards },
     corpus: {
       folder: resolve(options.corpus),
       files: corpus.files.length,

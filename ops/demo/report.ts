@@ -10,7 +10,7 @@ export interface DemoReport {
   ok: boolean;
   /** Describes the first difference, if there is one. */
   difference: string | null;
-  node: { url: string; shards: number; links: string };
+  node: { url: string; shards: number };
   corpus: { folder: string; files: number; bytes: number; leftOut: number; tasks: number };
   workers: number;
   processes: number;
@@ -35,7 +35,7 @@ export function startLines({ node, corpus, workers, processes }: DemoReport, out
   const size = (corpus.bytes / (1024 * 1024)).toFixed(1);
   return [
     output.bold('flowbus demo: agents count the words of a corpus'),
-    `  broker   ${node.url}, ${node.shards} shards, links: ${node.links}`,
+    `  broker   ${node.url}, ${node.shards} shards`,
     `  corpus   ${grouped(corpus.files)} files, ${size} MiB, ${grouped(corpus.tasks)} pieces, from ${corpus.folder}`,
     `  agents   ${workers} workers in ${processes} ${processes === 1 ? 'process' : 'processes'}, a coordinator, a monitor`,
     '',

@@ -19,9 +19,6 @@ x-node: &node
   restart: unless-stopped
   # Covers stopDelay (5 s) and drainTimeout (10 s).
   stop_grace_period: 30s
-  # Shared memory holds links, history and last values. Docker's default of 64 MB leaves less room for last
-  # values.
-  shm_size: 512mb
   ulimits:
     nofile: 65536
   secrets: [auth, mesh]

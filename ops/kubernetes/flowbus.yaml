@@ -173,15 +173,11 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secrets, mountPath: /etc/flowbus/secrets, readOnly: true }
-            - { name: shared-memory, mountPath: /dev/shm }
             - { name: tmp, mountPath: /tmp }
             - { name: tls, mountPath: /etc/flowbus/tls, readOnly: true }
       volumes:
         - name: secrets
           secret: { secretName: flowbus, defaultMode: 0440 }
-        # Holds links, history and last values. It counts towards the container's memory.
-        - name: shared-memory
-          emptyDir: { medium: Memory, sizeLimit: 512Mi }
         - name: tmp
           emptyDir: {}
         - name: tls

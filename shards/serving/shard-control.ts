@@ -75,7 +75,7 @@ export class ShardControl implements ControlHandler {
 
   arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     const { retained, exchange } = this.#parts;
-    return retained.order?.arrives(exchange, topic, from, src, start) ?? 'due';
+    return retained.order.arrives(exchange, topic, from, src, start);
   }
 
   /** A shard delivers a retained message like any other. */
@@ -141,7 +141,7 @@ export class ShardControl implements ControlHandler {
         this.#sessions.meshGaps.lost();
         break;
       case 'again':
-        for (const topic of message.topics) this.#parts.retained.order?.again.add(topic);
+        for (const topic of message.topics) this.#parts.retained.order.again.add(topic);
         break;
       case 'cluster-applied':
         this.#barrier.applied(message.n);

@@ -20,9 +20,9 @@ import { Sessions } from '../live/agents/sessions.js';
 import type { Leaving } from '../live/control/leaving.js';
 import type { MailboxNotice } from '../live/control/mailbox-notice.js';
 import { encodeControlMessage, type PressureNotice } from '../live/control/messages.js';
-import { type History, NO_HISTORY } from '../live/history/history.js';
+import type { History } from '../live/history/history.js';
 import { Replays } from '../live/history/replays.js';
-import { Retained } from '../live/history/retained.js';
+import type { Retained } from '../live/history/retained.js';
 import { Cuts } from '../live/routing/cuts.js';
 import { Exchange, type ExchangeHost } from '../live/routing/exchange.js';
 import type { Publisher } from '../live/routing/holds.js';
@@ -159,9 +159,9 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     links: Links,
     block: TelemetryBlock,
     onUp: (peer: Peer) => void,
-    onBreaker: (agentId: string, change: BreakerChange) => void = () => {},
-    history: History = NO_HISTORY,
-    retained: Retained = new Retained(0, null),
+    onBreaker: (agentId: string, change: BreakerChange) => void,
+    history: History,
+    retained: Retained,
   ) {
     const { config, slot, workers, incarnation, clockOffset, node } = boot;
     this.#node = node;
@@ -473,7 +473,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.#isFinishing = true;
     while (this.sessions.isStillReading) yield LONG_STEP;
     for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STEP;
-    while (this.retained.order?.hasWaiting) yield LONG_STEP;
+    while (this.retained.order.hasWaiting) yield LONG_STEP;
     this.#isFinishing = false;
     const finished = encodeControlMessage({ t: 'finished' });
     for (const peer of this.exchange.peers) peer?.tellBothPaths(finished);

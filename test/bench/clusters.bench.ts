@@ -18,7 +18,7 @@ import { Release } from '../../ops/deploy/release.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
-const SETUP = setupOf('flowbus', { shards: 1, minShards: null, links: 'auto' });
+const SETUP = setupOf('flowbus', { shards: 1, minShards: null });
 
 const FRESH: Facts = {
   nodeProgram: '/usr/bin/node',

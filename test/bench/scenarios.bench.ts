@@ -473,7 +473,7 @@ describe('the bench', function () {
   it('queues: gives Restate no network but loopback, and turns its telemetry off', async function () {
     if (!HAS_RESTATE) this.skip();
     const server = await restate.start({
-      ...setupOf('restate', { shards: null, minShards: null, links: 'auto' }),
+      ...setupOf('restate', { shards: null, minShards: null }),
       cluster: null,
     });
     try {
@@ -596,7 +596,7 @@ describe('the bench', function () {
         pids.filter((pid) => stateOf(pid) !== 'Z'),
         [],
       );
-      // A broker removes its folder and its shared memory only when it stops in order.
+      // A broker removes its folder only when it stops in order.
       assert.deepEqual(readdirSync(TMPDIR), []);
     });
   }
@@ -873,14 +873,17 @@ describe('the bench', function () {
     child.stderr!.resume();
     assert.equal(first, 'agents 1 KiB of bytes: flowbus, run 1 of 3');
     const limit = Date.now() + DEADLINE;
-    while (!readdirSync(own).some((name) => name.startsWith('flowbus-run-'))) {
+    // Of all roles, only the broker has children.
+    const shards = (): number[] => childrenOf(child.pid!)!.flatMap((role) => childrenOf(role) ?? []);
+    while (shards().length === 0) {
       assert.ok(Date.now() < limit && child.exitCode === null, 'the broker has not started');
       await new Promise((resolve) => setTimeout(resolve, 10));
     }
+    const pids = shards();
     child.kill('SIGINT');
     assert.equal((await ended)[0], 130);
     assert.deepEqual(
-      readdirSync(own).filter((name) => name.startsWith('flowbus-run-')),
+      pids.filter((pid) => stateOf(pid) !== 'Z'),
       [],
     );
   });

@@ -9,7 +9,7 @@ import { until } from '../support/until.js';
 const MIB = 1024 * 1024;
 const PAYLOAD = 'x'.repeat(60_000);
 
-describe('the journal of a node whose links are Unix sockets', function () {
+describe('the journal of a node with several shards', function () {
   this.timeout(120_000);
   let dataDir: string;
   let node: RunningNode;
@@ -22,7 +22,7 @@ describe('the journal of a node whose links are Unix sockets', function () {
   });
 
   it('is one pool after a move from one shard to four, and after a shard is killed', async () => {
-    const settings = { dataDir, links: 'unix-socket' as const, journalSize: 16 * MIB };
+    const settings = { dataDir, journalSize: 16 * MIB };
     const [first, second] = [1, 2].map((slot) => nameOn(slot, 'worker', 4));
     node = await startBroker({ ...settings, shards: 1 });
     for (const agentId of [first, second]) await (await join(node.url, { agentId, mailbox: true })).close();

@@ -288,25 +288,23 @@ describe('shards by need (alone)', () => {
     agent.destroy();
   });
 
-  for (const links of ['shared-memory', 'unix-socket'] as const)
-    it(`starts a second shard only for many mailboxes, and at a restart only shards with mailboxes (${links})`, async () => {
-      const dataDir = tempDir('by-need');
-      await start({ dataDir, links });
-      for (let i = 0; i < MAILBOXES_PER_SHARD; i++)
-        await joinFor(i % SHARDS, `early-${i}`, { mailbox: true });
-      assert.deepEqual(running(), [0]);
-      const owner = await joinFor(1, 'owner', { mailbox: true });
-      assert.deepEqual([running(), await shardsOf([owner.agentId])], [[0, 1], [0]]);
-      await owner.close();
-      await (await joinFor(1, 'sender')).send(owner.agentId, 'kept', { assured: true });
-      const { missing } = JSON.parse((await fetchPage(node, '/v1/mailboxes')).body);
-      assert.deepEqual(missing, []);
-      await closeAgents();
-      await node.stop();
+  it('starts a second shard only for many mailboxes, and at a restart only shards with mailboxes', async () => {
+    const dataDir = tempDir('by-need');
+    await start({ dataDir });
+    for (let i = 0; i < MAILBOXES_PER_SHARD; i++) await joinFor(i % SHARDS, `early-${i}`, { mailbox: true });
+    assert.deepEqual(running(), [0]);
+    const owner = await joinFor(1, 'owner', { mailbox: true });
+    assert.deepEqual([running(), await shardsOf([owner.agentId])], [[0, 1], [0]]);
+    await owner.close();
+    await (await joinFor(1, 'sender')).send(owner.agentId, 'kept', { assured: true });
+    const { missing } = JSON.parse((await fetchPage(node, '/v1/mailboxes')).body);
+    assert.deepEqual(missing, []);
+    await closeAgents();
+    await node.stop();
 
-      await start({ dataDir, links });
-      assert.deepEqual([running(), node.recovered], [[0, 1], 1]);
-    });
+    await start({ dataDir });
+    assert.deepEqual([running(), node.recovered], [[0, 1], 1]);
+  });
 
   it('spreads many mailboxes of a quiet node over all shards, each with one home', async () => {
     await start({ dataDir: tempDir('by-need'), minShards: 2 });

@@ -101,12 +101,11 @@ describe('flowbus, the command', function () {
       assert.ok(ready.port > 0);
       assert.equal(ready.node, 'node-a');
       assert.deepEqual([ready.shards, ready.live], [2, 2]);
-      assert.ok(['shared-memory', 'unix-socket'].includes(ready.links));
       assert.equal(ready.pid, broker.child.pid);
     });
 
     it('prints the next steps, and exits with 0 at SIGTERM', async () => {
-      const run = flowbus(['start', '--port=0', '--shards=1', '--links', 'unix-socket'], {
+      const run = flowbus(['start', '--port=0', '--shards=1'], {
         FLOWBUS_URL: undefined,
       });
       await run.until('banner', () => run.out.includes('flowbus agents'));
@@ -114,7 +113,6 @@ describe('flowbus, the command', function () {
         run.out,
         /^flowbus \S+ listens on ws:\/\/127\.0\.0\.1:\d+\n {2}node {4}node-\w{6}\n {2}shards {2}1\n/,
       );
-      assert.match(run.out, /links {3}unix-socket/);
       assert.match(run.out, /flowbus sub 'demo\.\*\*' --url ws:/);
       assert.match(run.out, /flowbus pub demo\.hello '\{"hi":1\}'/);
       run.child.kill('SIGTERM');
@@ -123,7 +121,7 @@ describe('flowbus, the command', function () {
 
     it('takes settings from flags, variables and a file, in this order', async () => {
       const file = join(dir, 'flowbus.yaml');
-      writeFileSync(file, 'shards: 2\nnode: from-file\nport: 1\nlinks: unix-socket\n');
+      writeFileSync(file, 'shards: 2\nnode: from-file\nport: 1\ndataDir: from-file\n');
       const [run, line] = await startBroker(['--config', file, '--port', '0'], {
         FLOWBUS_NODE: 'from-env',
         FLOWBUS_PORT: '2',
@@ -131,7 +129,7 @@ describe('flowbus, the command', function () {
       });
       assert.equal(line.node, 'from-env');
       assert.equal(line.shards, 1);
-      assert.equal(line.links, 'unix-socket');
+      assert.ok(existsSync(join(dir, 'from-file')));
       run.child.kill('SIGINT');
       assert.equal(await run.exit(), 0, run.err);
     });

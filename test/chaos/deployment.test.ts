@@ -6,7 +6,7 @@ import { chmodSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join as joinPath } from 'node:path';
 import { closeAgents, fetchPage, isAlive, join, metric } from '../integration/broker/node.js';
-import { endAll, MAIN, type Ready, Run, SCRIPT, TerminalRun } from '../integration/cli/run.js';
+import { endAll, type Ready, Run, SCRIPT, TerminalRun } from '../integration/cli/run.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -80,26 +80,6 @@ describe('a deployed broker', () => {
     await run.until('warning', () => run.err.includes("Write 'orders.**' instead"));
     assert.equal(await new Run(['token', 'ann', '--admin'], { ...env, FLOWBUS_MESH_PORT: '9081' }).exit(), 0);
     assert.equal(await new Run([...START, '--mesh-port', '0'], env).exit(), 2);
-  });
-
-  it('starts with a read-only /tmp, and says what to set when no place can be written', async function () {
-    if (spawnSync('unshare', ['-m', 'true']).status !== 0) this.skip();
-    const readOnly = (...places: string[]) => {
-      const mounts = places.map(
-        (place) => `mount --bind ${place} ${place} && mount -o remount,bind,ro ${place}`,
-      );
-      const script = `${mounts.join(' && ')} && exec "$@"`;
-      return new Run(
-        ['-m', 'sh', '-c', script, 'sh', process.execPath, MAIN, ...START],
-        { TMPDIR: '' },
-        '/',
-        'unshare',
-      );
-    };
-    await join((await started(readOnly('/tmp'))).url, { reconnect: false });
-    const refused = readOnly('/tmp', '/dev/shm');
-    await once(refused.child, 'close');
-    assert.match(refused.err, /BAD_CONFIG.*set TMPDIR/);
   });
 
   it('names the file that a start with sudo has left, and the command that cures it', function () {

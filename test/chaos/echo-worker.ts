@@ -20,9 +20,9 @@ const server = createServer((request, response) => {
   if (pathname === '/crash') process.exit(3);
   if (pathname === '/spin') for (;;);
   if (pathname === '/who') {
-    const { slot, incarnation, epochs, segmentPath, socketsDir } = boot;
+    const { slot, incarnation, epochs } = boot;
     const { pid } = process;
-    response.end(JSON.stringify({ slot, incarnation, pid, epochs, peers, segmentPath, socketsDir, batch }));
+    response.end(JSON.stringify({ slot, incarnation, pid, epochs, peers, batch }));
     return;
   }
   response.setHeader('content-length', request.headers['content-length'] ?? 0);

@@ -1,15 +1,15 @@
-/** The writer of history-race.test.ts: `argv[2]` is the segment, `argv[3]` the number of records, `argv[4]` its slot. */
+/** The writer of history-race.test.ts: descriptor 3 is the segment, `argv[2]` the number of records, `argv[3]` its slot. */
 import { historyLayout, historyOffset } from '../../shards/base/memory/layout.js';
 import { attachSegment } from '../../shards/base/memory/segment.js';
 import { HistoryPool } from '../../shards/base/queues/history-pool.js';
 import { HistoryWriter } from '../../shards/base/queues/history-ring.js';
 import { fillRecord, sizeOf } from './ring-race-record.js';
 
-const segment = await attachSegment(process.argv[2]);
-const count = Number(process.argv[3]);
+const segment = attachSegment(3);
+const count = Number(process.argv[2]);
 const { sizes, buffer } = segment;
 const pool = new HistoryPool(buffer, historyOffset(sizes), historyLayout(sizes));
-const slot = Number(process.argv[4]);
+const slot = Number(process.argv[3]);
 let writer = new HistoryWriter(pool, slot);
 const src = new Uint8Array(1024);
 const sender = Buffer.from('ann');

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { closeSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { historyLayout, historyOffset } from '../../shards/base/memory/layout.js';
-import { attachSegment, createSegment, removeSegment } from '../../shards/base/memory/segment.js';
+import { attachSegment, createSegment } from '../../shards/base/memory/segment.js';
 import { HistoryPool } from '../../shards/base/queues/history-pool.js';
 import { HistoryReader } from '../../shards/base/queues/history-ring.js';
 import { isRecord } from './ring-race-record.js';
@@ -40,15 +41,15 @@ describe('history between processes', () => {
       historyBytes: BYTES,
       retainedBytes: 0,
     };
-    const path = createSegment({ instance: `history-race-${process.pid}`, sizes });
+    const fd = createSegment(sizes);
     try {
-      const { buffer } = await attachSegment(path);
+      const { buffer } = attachSegment(fd);
       const pool = new HistoryPool(buffer, historyOffset(sizes), historyLayout(sizes));
       const make = () => new HistoryReader(pool, 0);
       const forward = make();
       // The second writer takes blocks from the first.
       const writers = ['0', '1'].map((slot) =>
-        spawn(process.execPath, [WRITER, path, String(COUNT), slot], { stdio: 'inherit' }),
+        spawn(process.execPath, [WRITER, String(COUNT), slot], { stdio: [0, 1, 2, fd] }),
       );
       const exit = Promise.all(writers.map((writer) => once(writer, 'exit')));
       const seen = { forward: 0, back: 0, overtaken: 0, wrong: 0, unnoticed: 0 };
@@ -82,7 +83,7 @@ describe('history between processes', () => {
       assert.deepEqual([seen.wrong, seen.unnoticed, next], [0, 0, COUNT + 1]);
       assert.ok(seen.forward > 1000 && seen.back > 1000 && seen.overtaken > 10, JSON.stringify(seen));
     } finally {
-      removeSegment(path);
+      closeSync(fd);
     }
   });
 });

@@ -252,7 +252,5 @@ describe('busy agents on three nodes with TLS', function () {
     assert.notEqual(worker.node, home.name);
     // A failover may count an attempt that no worker has begun.
     for (const attempts of await load.end()) assert.match(attempts, /^\d+$/);
-    // A start removes the shared memory of the killed processes.
-    await home.start();
   });
 });

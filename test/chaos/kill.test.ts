@@ -76,100 +76,96 @@ describe('kill -9 of a shard', function () {
     assertGone(leftovers);
   });
 
-  for (const links of ['auto', 'unix-socket'] as const) {
-    it(`leaves the other shard’s agents alone, and brings its own back (links: ${links})`, async () => {
-      node = await startBroker({ links }, { timing });
-      const victim = 1;
-      const near = await join(node.url, nameOn(0, 'near'));
-      const nearSubscriber = await join(node.url, nameOn(0, 'near-subscriber'));
-      const far = await join(node.url, { agentId: nameOn(1, 'far'), reconnect: { minDelay: 20 } });
-      const farSubscriber = await join(node.url, {
-        agentId: nameOn(1, 'far-subscriber'),
-        reconnect: { minDelay: 20 },
-      });
-      const broken: string[] = [];
-      for (const agent of [near, nearSubscriber]) {
-        agent.on('disconnect', ({ code }) => broken.push(code));
-        agent.on('gap', ({ reason }) => broken.push(reason));
-      }
-      const gaps: Gap[] = [];
-      farSubscriber.on('gap', (gap) => gaps.push(gap));
-      const back: string[] = [];
-      for (const agent of [far, farSubscriber]) agent.on('reconnect', () => back.push(agent.agentId));
-      const fromNear: number[] = [];
-      const fromFar: number[] = [];
-      await farSubscriber.subscribe('to.far', (message) => fromNear.push(message.json<number>()));
-      await nearSubscriber.subscribe('to.near', (message) => fromFar.push(message.json<number>()));
-      const presence: string[] = [];
-      await nearSubscriber.subscribe('system.agent.*.*', ({ topic }) => presence.push(topic));
+  it('leaves the other shard’s agents alone, and brings its own back', async () => {
+    node = await startBroker({}, { timing });
+    const victim = 1;
+    const near = await join(node.url, nameOn(0, 'near'));
+    const nearSubscriber = await join(node.url, nameOn(0, 'near-subscriber'));
+    const far = await join(node.url, { agentId: nameOn(1, 'far'), reconnect: { minDelay: 20 } });
+    const farSubscriber = await join(node.url, {
+      agentId: nameOn(1, 'far-subscriber'),
+      reconnect: { minDelay: 20 },
+    });
+    const broken: string[] = [];
+    for (const agent of [near, nearSubscriber]) {
+      agent.on('disconnect', ({ code }) => broken.push(code));
+      agent.on('gap', ({ reason }) => broken.push(reason));
+    }
+    const gaps: Gap[] = [];
+    farSubscriber.on('gap', (gap) => gaps.push(gap));
+    const back: string[] = [];
+    for (const agent of [far, farSubscriber]) agent.on('reconnect', () => back.push(agent.agentId));
+    const fromNear: number[] = [];
+    const fromFar: number[] = [];
+    await farSubscriber.subscribe('to.far', (message) => fromNear.push(message.json<number>()));
+    await nearSubscriber.subscribe('to.near', (message) => fromFar.push(message.json<number>()));
+    const presence: string[] = [];
+    await nearSubscriber.subscribe('system.agent.*.*', ({ topic }) => presence.push(topic));
 
-      const own = new Traffic(near, 'own.x');
-      traffic = own;
-      await own.listen(nearSubscriber, 'own.x');
-      await until('traffic', () => own.received > 200);
-      near.publish('to.far', 1);
-      far.publish('to.near', 1);
-      await until('both ways', () => fromNear.length === 1 && fromFar.length === 1);
-      const published = () => metric(node, 'flowbus_publishes_total', 'worker="1"');
-      await until('its counter', async () => (await published()) === 1);
+    const own = new Traffic(near, 'own.x');
+    traffic = own;
+    await own.listen(nearSubscriber, 'own.x');
+    await until('traffic', () => own.received > 200);
+    near.publish('to.far', 1);
+    far.publish('to.near', 1);
+    await until('both ways', () => fromNear.length === 1 && fromFar.length === 1);
+    const published = () => metric(node, 'flowbus_publishes_total', 'worker="1"');
+    await until('its counter', async () => (await published()) === 1);
 
+    process.kill(pidOf(node, victim), 'SIGKILL');
+    await until('the agents to be back', () => back.length === 2);
+    await until('the shard to be back', () => isLive(node, victim) && incarnation(node, victim) === 2);
+    const after = own.received;
+    await until('traffic to go on', () => own.received > after + 200);
+    await own.stop();
+    assert.deepEqual(own.wrong, []);
+    assert.deepEqual(broken, []);
+
+    // Subscriptions are restored. Messages lost meanwhile are reported as a gap of unknown size.
+    assert.deepEqual(gaps, [{ missed: undefined, reason: 'session-lost' }]);
+    near.publish('to.far', 2);
+    far.publish('to.near', 2);
+    await until('both ways', () => fromNear.length === 2 && fromFar.length === 2);
+    assert.deepEqual(fromNear, [1, 2]);
+    assert.deepEqual(fromFar, [1, 2]);
+    // Its counters have survived.
+    assert.ok((await published()) >= 1);
+    // Each agent came online once. It went offline first, unless it reached the other shard before the news
+    // of its own shard's death.
+    for (const agent of [far, farSubscriber]) {
+      const comings = presence.filter((topic) => topic.includes(`.${agent.agentId}.`));
+      assert.match(comings.map((topic) => topic.split('.')[3]).join(), /^(offline,)?online$/);
+    }
+  });
+
+  it('works in all lanes with each new incarnation, whichever shard dies', async () => {
+    node = await startBroker({}, { timing });
+    const rounds = 4;
+    for (let round = 1; round <= rounds; round++) {
+      const victim = round % 2;
+      const before = incarnation(node, victim);
       process.kill(pidOf(node, victim), 'SIGKILL');
-      await until('the agents to be back', () => back.length === 2);
-      await until('the shard to be back', () => isLive(node, victim) && incarnation(node, victim) === 2);
-      const after = own.received;
-      await until('traffic to go on', () => own.received > after + 200);
-      await own.stop();
-      assert.deepEqual(own.wrong, []);
-      assert.deepEqual(broken, []);
-
-      // Subscriptions are restored. Messages lost meanwhile are reported as a gap of unknown size.
-      assert.deepEqual(gaps, [{ missed: undefined, reason: 'session-lost' }]);
-      near.publish('to.far', 2);
-      far.publish('to.near', 2);
-      await until('both ways', () => fromNear.length === 2 && fromFar.length === 2);
-      assert.deepEqual(fromNear, [1, 2]);
-      assert.deepEqual(fromFar, [1, 2]);
-      // Its counters have survived.
-      assert.ok((await published()) >= 1);
-      // Each agent came online once. It went offline first, unless it reached the other shard before the news
-      // of its own shard's death.
-      for (const agent of [far, farSubscriber]) {
-        const comings = presence.filter((topic) => topic.includes(`.${agent.agentId}.`));
-        assert.match(comings.map((topic) => topic.split('.')[3]).join(), /^(offline,)?online$/);
+      await until('the shard', () => isLive(node, victim) && incarnation(node, victim) === before + 1);
+      const agents = await Promise.all([0, 1].map((slot) => join(node.url, nameOn(slot, `round-${round}`))));
+      const got: string[][] = [[], []];
+      for (const [slot, agent] of agents.entries()) {
+        await agent.subscribe(`round.${slot}`, ({ priority }) => got[slot].push(priority));
+        const [{ shard }] = await agents[0].agents({ id: agent.agentId });
+        assert.equal(shard, slot);
       }
-    });
-
-    it(`works in all lanes with each new incarnation, whichever shard dies (links: ${links})`, async () => {
-      node = await startBroker({ links }, { timing });
-      const rounds = 4;
-      for (let round = 1; round <= rounds; round++) {
-        const victim = round % 2;
-        const before = incarnation(node, victim);
-        process.kill(pidOf(node, victim), 'SIGKILL');
-        await until('the shard', () => isLive(node, victim) && incarnation(node, victim) === before + 1);
-        const agents = await Promise.all(
-          [0, 1].map((slot) => join(node.url, nameOn(slot, `round-${round}`))),
-        );
-        const got: string[][] = [[], []];
-        for (const [slot, agent] of agents.entries()) {
-          await agent.subscribe(`round.${slot}`, ({ priority }) => got[slot].push(priority));
-          const [{ shard }] = await agents[0].agents({ id: agent.agentId });
-          assert.equal(shard, slot);
-        }
-        for (const [slot, agent] of agents.entries()) {
-          for (const priority of LANES) agent.publish(`round.${1 - slot}`, '', { priority });
-        }
-        await until(
-          () => `all lanes, round ${round}: ${JSON.stringify(got)}`,
-          () => got.every((priorities) => priorities.length === LANES.length),
-        );
-        await closeAgents();
+      for (const [slot, agent] of agents.entries()) {
+        for (const priority of LANES) agent.publish(`round.${1 - slot}`, '', { priority });
       }
-    });
-  }
+      await until(
+        () => `all lanes, round ${round}: ${JSON.stringify(got)}`,
+        () => got.every((priorities) => priorities.length === LANES.length),
+      );
+      await closeAgents();
+    }
+  });
 
   it('keeps the order of a publisher whose messages fill the rings, and serves the successor', async () => {
-    node = await startBroker({ shards: 4, links: 'shared-memory' }, { timing });
+    node = await startBroker({ shards: 4 }, { timing });
     const reconnect = { minDelay: 20 };
     const subscriber = await join(node.url, nameOn(0, 'subscriber', 4));
     const witness = await join(node.url, nameOn(2, 'witness', 4));

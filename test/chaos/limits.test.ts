@@ -34,137 +34,133 @@ async function handedIn(agent: Agent): Promise<void> {
   await agent.agents({ id: agent.agentId });
 }
 
-for (const links of ['shared-memory', 'unix-socket'] as const)
-  describe(`limits under faults, with links: ${links}`, () => {
-    let node: RunningNode;
+describe('limits under faults', () => {
+  let node: RunningNode;
 
-    const start = async (config: Partial<BrokerConfig> = {}, options?: StartOptions): Promise<void> => {
-      node = await startSecured(
-        { links, rightsFile: new ChangingFile({ limits: LIMITS }).path, ...config },
-        options,
-      );
-    };
-    const watch = async (name = 'watcher'): Promise<Arrivals> =>
-      Arrivals.of(await joinWith(node, nameOn(3, name, 4)), 'news');
+  const start = async (config: Partial<BrokerConfig> = {}, options?: StartOptions): Promise<void> => {
+    node = await startSecured({ rightsFile: new ChangingFile({ limits: LIMITS }).path, ...config }, options);
+  };
+  const watch = async (name = 'watcher'): Promise<Arrivals> =>
+    Arrivals.of(await joinWith(node, nameOn(3, name, 4)), 'news');
 
-    afterEach(async () => {
-      await closeAgents();
-      await node.stop();
-    });
-
-    it('frees the places of a killed shard, and keeps its buckets empty', async () => {
-      await start();
-      const join = async (slot: number, type: string, name = type): Promise<Agent> => {
-        const agent = await joinWith(node, nameOn(slot, name, 4), { ...ALL, type }, { reconnect: false });
-        agent.on('disconnect', () => {});
-        return agent;
-      };
-      const arrivals = await watch();
-      await join(0, 'pair');
-      await join(1, 'pair');
-      assert.equal(await outcomeOf(join(2, 'pair')), 'LIMIT_REACHED');
-      (await join(1, 'crawler')).publish('news', { n: 0, padding: 'x'.repeat(60_000) });
-      await arrivals.reach(1);
-
-      const killed = pidOf(node, 1);
-      process.kill(killed, 'SIGKILL');
-      await until('the new shard', () => isLive(node, 1) && pidOf(node, 1) !== killed);
-      await join(1, 'pair', 'another');
-      assert.equal(await outcomeOf(join(2, 'pair')), 'LIMIT_REACHED');
-      (await join(1, 'crawler')).publish('news', { n: 1 });
-      await until('the wait', async () => (await counted(node, 'publishes_delayed_total')) === 1);
-      assert.deepEqual(arrivals.numbers, [0]);
-    });
-
-    it('keeps the rate, the order and the counts of agents that are handed over', async () => {
-      await start({ minShards: 1 }, { cores: 4 });
-      const arrivals = await watch();
-      const pair = (slot: number): Promise<Agent> =>
-        joinWith(node, nameOn(slot, 'rate', 4), { ...ALL, type: 'pair' });
-      const [agent] = [await pair(1), await pair(2)];
-      for (const n of range(600)) agent.publish('news', { n });
-      await wakeAll(node);
-      await until('the handover', async () =>
-        (await agent.agents()).some(({ agentId, shard }) => agentId === agent.agentId && shard === 1),
-      );
-      assert.equal(await outcomeOf(pair(3)), 'LIMIT_REACHED');
-      await arrivals.reach(600);
-      const afterwards = await watch('second');
-      for (let n = 600; n < 1000; n++) agent.publish('news', { n });
-      await agent.drain();
-      await agent.close();
-      await afterwards.keepRate(400, 200);
-      await arrivals.reach(1000);
-      assert.deepEqual(arrivals.numbers, range(1000));
-      await until('a free place', async () => (await outcomeOf(pair(3))) === 'ok');
-    });
-
-    it('delivers waiting messages once across a resume, and reports none as lost', async () => {
-      await start();
-      const proxy = await TcpProxy.open(node.address.port);
-      const arrivals = await watch();
-      const agent = await joinWith(proxy, 'rate-resumed');
-      const events: unknown[] = [];
-      agent.on('error', ({ code }) => events.push(code));
-      agent.on('reconnect', ({ resumed }) => events.push(resumed));
-      for (const n of range(5)) agent.publish('news', { n });
-      await arrivals.reach(5);
-      for (let n = 5; n < 600; n++) agent.publish('news', { n });
-      await arrivals.reach(220);
-      proxy.cut();
-      proxy.release();
-      await until('the resume', () => events.length > 0);
-      for (let n = 600; n < 650; n++) agent.publish('news', { n });
-      await arrivals.keepRate(650, 200);
-      assert.deepEqual(arrivals.numbers, range(650));
-      assert.deepEqual(events, [true]);
-      await agent.close();
-      await proxy.close();
-    });
-
-    it('delivers all waiting messages when the node stops', async () => {
-      await start();
-      const arrivals = await watch();
-      const agent = await joinWith(node, nameOn(0, 'slow', 4));
-      const client = await jsonWith(node, nameOn(1, 'slow', 4));
-      for (const n of range(500)) {
-        agent.publish('news', { n });
-        client.send({ op: 'publish', topic: 'news', data: { n: 500 + n } });
-      }
-      await handedIn(agent);
-      await client.settle();
-      assert.ok(arrivals.numbers.length < 500);
-      await node.stop();
-      await arrivals.reach(1000);
-      assert.deepEqual(
-        arrivals.numbers.toSorted((a, b) => a - b),
-        range(1000),
-      );
-    });
-
-    it('keeps the connection and the jobs of agents that publish far beyond their rate (alone)', async () => {
-      await start({ dataDir: tempDir('limits'), heartbeatInterval: 250 });
-      const arrivals = await watch();
-      const client = await jsonWith(node, 'slow-json');
-      await client.ask({ op: 'subscribe', group: 'workers', pattern: 'task', lease: 1000 }, 'consuming');
-      await (await joinWith(node, 'boss')).publish('task', 'work', { assured: true });
-      await client.next('message');
-      const agent = await joinWith(node, 'slow-sdk');
-      const events: string[] = [];
-      agent.on('disconnect', ({ code }) => events.push(code));
-      agent.on('error', () => {});
-      for (const n of range(20_000)) {
-        agent.publish('news', { n });
-        client.send({ op: 'publish', topic: 'news', data: { n } });
-      }
-      // That takes three leases, and four times the silence that ends a connection.
-      await arrivals.keepRate(82, 20);
-      assert.deepEqual([events, client.closed, client.messages.length], [[], null, 1]);
-      assert.equal(await counted(node, 'mailbox_redeliveries_total'), 0);
-      assert.ok((await counted(node, 'publishes_delayed_total')) < 10_000);
-      client.end();
-    });
+  afterEach(async () => {
+    await closeAgents();
+    await node.stop();
   });
+
+  it('frees the places of a killed shard, and keeps its buckets empty', async () => {
+    await start();
+    const join = async (slot: number, type: string, name = type): Promise<Agent> => {
+      const agent = await joinWith(node, nameOn(slot, name, 4), { ...ALL, type }, { reconnect: false });
+      agent.on('disconnect', () => {});
+      return agent;
+    };
+    const arrivals = await watch();
+    await join(0, 'pair');
+    await join(1, 'pair');
+    assert.equal(await outcomeOf(join(2, 'pair')), 'LIMIT_REACHED');
+    (await join(1, 'crawler')).publish('news', { n: 0, padding: 'x'.repeat(60_000) });
+    await arrivals.reach(1);
+
+    const killed = pidOf(node, 1);
+    process.kill(killed, 'SIGKILL');
+    await until('the new shard', () => isLive(node, 1) && pidOf(node, 1) !== killed);
+    await join(1, 'pair', 'another');
+    assert.equal(await outcomeOf(join(2, 'pair')), 'LIMIT_REACHED');
+    (await join(1, 'crawler')).publish('news', { n: 1 });
+    await until('the wait', async () => (await counted(node, 'publishes_delayed_total')) === 1);
+    assert.deepEqual(arrivals.numbers, [0]);
+  });
+
+  it('keeps the rate, the order and the counts of agents that are handed over', async () => {
+    await start({ minShards: 1 }, { cores: 4 });
+    const arrivals = await watch();
+    const pair = (slot: number): Promise<Agent> =>
+      joinWith(node, nameOn(slot, 'rate', 4), { ...ALL, type: 'pair' });
+    const [agent] = [await pair(1), await pair(2)];
+    for (const n of range(600)) agent.publish('news', { n });
+    await wakeAll(node);
+    await until('the handover', async () =>
+      (await agent.agents()).some(({ agentId, shard }) => agentId === agent.agentId && shard === 1),
+    );
+    assert.equal(await outcomeOf(pair(3)), 'LIMIT_REACHED');
+    await arrivals.reach(600);
+    const afterwards = await watch('second');
+    for (let n = 600; n < 1000; n++) agent.publish('news', { n });
+    await agent.drain();
+    await agent.close();
+    await afterwards.keepRate(400, 200);
+    await arrivals.reach(1000);
+    assert.deepEqual(arrivals.numbers, range(1000));
+    await until('a free place', async () => (await outcomeOf(pair(3))) === 'ok');
+  });
+
+  it('delivers waiting messages once across a resume, and reports none as lost', async () => {
+    await start();
+    const proxy = await TcpProxy.open(node.address.port);
+    const arrivals = await watch();
+    const agent = await joinWith(proxy, 'rate-resumed');
+    const events: unknown[] = [];
+    agent.on('error', ({ code }) => events.push(code));
+    agent.on('reconnect', ({ resumed }) => events.push(resumed));
+    for (const n of range(5)) agent.publish('news', { n });
+    await arrivals.reach(5);
+    for (let n = 5; n < 600; n++) agent.publish('news', { n });
+    await arrivals.reach(220);
+    proxy.cut();
+    proxy.release();
+    await until('the resume', () => events.length > 0);
+    for (let n = 600; n < 650; n++) agent.publish('news', { n });
+    await arrivals.keepRate(650, 200);
+    assert.deepEqual(arrivals.numbers, range(650));
+    assert.deepEqual(events, [true]);
+    await agent.close();
+    await proxy.close();
+  });
+
+  it('delivers all waiting messages when the node stops', async () => {
+    await start();
+    const arrivals = await watch();
+    const agent = await joinWith(node, nameOn(0, 'slow', 4));
+    const client = await jsonWith(node, nameOn(1, 'slow', 4));
+    for (const n of range(500)) {
+      agent.publish('news', { n });
+      client.send({ op: 'publish', topic: 'news', data: { n: 500 + n } });
+    }
+    await handedIn(agent);
+    await client.settle();
+    assert.ok(arrivals.numbers.length < 500);
+    await node.stop();
+    await arrivals.reach(1000);
+    assert.deepEqual(
+      arrivals.numbers.toSorted((a, b) => a - b),
+      range(1000),
+    );
+  });
+
+  it('keeps the connection and the jobs of agents that publish far beyond their rate (alone)', async () => {
+    await start({ dataDir: tempDir('limits'), heartbeatInterval: 250 });
+    const arrivals = await watch();
+    const client = await jsonWith(node, 'slow-json');
+    await client.ask({ op: 'subscribe', group: 'workers', pattern: 'task', lease: 1000 }, 'consuming');
+    await (await joinWith(node, 'boss')).publish('task', 'work', { assured: true });
+    await client.next('message');
+    const agent = await joinWith(node, 'slow-sdk');
+    const events: string[] = [];
+    agent.on('disconnect', ({ code }) => events.push(code));
+    agent.on('error', () => {});
+    for (const n of range(20_000)) {
+      agent.publish('news', { n });
+      client.send({ op: 'publish', topic: 'news', data: { n } });
+    }
+    // That takes three leases, and four times the silence that ends a connection.
+    await arrivals.keepRate(82, 20);
+    assert.deepEqual([events, client.closed, client.messages.length], [[], null, 1]);
+    assert.equal(await counted(node, 'mailbox_redeliveries_total'), 0);
+    assert.ok((await counted(node, 'publishes_delayed_total')) < 10_000);
+    client.end();
+  });
+});
 
 describe('messages that wait for a rate', () => {
   const SLOW = { ...ALL, rate: 2 };

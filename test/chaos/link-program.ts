@@ -1,17 +1,8 @@
-/** A LinkPeer in its own process. `argv[2]` holds its options. Commands and answers go over IPC. */
+/** A LinkPeer in its own process. `argv[2]` is its slot. The segment and the doorbells follow the channel. */
 import { performance } from 'node:perf_hooks';
-import type { Links } from '../../shards/base/links/links.js';
-import { openLinks } from '../../shards/base/links/open-links.js';
+import { RingLinks } from '../../shards/base/links/ring-links.js';
 import { attachSegment } from '../../shards/base/memory/segment.js';
 import { LinkPeer, type PathStats } from './link-peer.js';
-
-export interface ProgramOptions {
-  kind: Links['kind'];
-  slot: number;
-  workers: number;
-  socketsDir: string;
-  segmentPath: string | null;
-}
 
 export type Command =
   | { op: 'flood'; to: number; urgent: boolean; generation: number; count: number }
@@ -30,11 +21,12 @@ export interface Answer {
   flooding?: boolean;
 }
 
-const { segmentPath, ...options } = JSON.parse(process.argv[2]) as ProgramOptions;
 const poison: string[] = [];
-const links = await openLinks({
-  ...options,
-  segment: segmentPath === null ? undefined : await attachSegment(segmentPath),
+const segment = attachSegment(4);
+const links = new RingLinks({
+  slot: Number(process.argv[2]),
+  segment,
+  doorbells: Array.from({ length: segment.sizes.workers }, (_, slot) => [5 + 2 * slot, 6 + 2 * slot]),
   onPoison: (_from, _urgent, _kind, _stamp, src, start, end) => {
     poison.push(Buffer.from(src.subarray(start, end)).toString());
   },

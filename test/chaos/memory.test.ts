@@ -1,11 +1,12 @@
 /** A node whose settings allow far more than its memory. Each test goes on from the state that the last one left. */
 import assert from 'node:assert/strict';
-import { readFileSync, statSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { Agent, Gap, Task } from '../../lib/client/index.js';
 import type { FlowbusError } from '../../lib/errors.js';
 import type { RecoveryPage } from '../../lib/telemetry/recovery.js';
 import { closeAgents, fetchPage, join, metric } from '../integration/broker/node.js';
+import { sharedBytesOf } from '../support/segments.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 import { Broker } from './broker.js';
@@ -25,9 +26,7 @@ function statusOf(pid: number, field: string): number {
 
 /** Returns a function that measures the node from outside: its shards, their primary, and the shared memory. */
 function meterOf(shards: number[]): () => number {
-  const [segment] =
-    /\/dev\/shm\/flowbus-[0-9a-f]+/.exec(readFileSync(`/proc/${shards[0]}/maps`, 'utf8')) ?? [];
-  const shared = segment === undefined ? 0 : 512 * statSync(segment).blocks;
+  const shared = sharedBytesOf(shards[0]);
   const pids = [...shards, statusOf(shards[0], 'PPid')];
   return () => pids.reduce((sum, pid) => sum + 1024 * statusOf(pid, 'RssAnon'), shared);
 }

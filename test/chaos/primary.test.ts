@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import cluster from 'node:cluster';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { fileURLToPath } from 'node:url';
@@ -14,6 +13,7 @@ import { type RunningNode, type StartOptions, startNode } from '../../shards/pri
 import { MAX_SOCKETS, SOCKET_PIPE_FD } from '../../shards/primary/processes/socket-pipe.js';
 import { SECURED_BATCH, SECURED_PAUSE } from '../../shards/primary/processes/worker-process.js';
 import { echoBehindUpgrade, receive, request, sendPieces } from '../integration/raw-client.js';
+import { sharedFilesOf } from '../support/segments.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';
 
@@ -43,7 +43,6 @@ function launch(config: Partial<BrokerConfig> = {}, options: StartOptions = {}):
       port: 0,
       shards: 2,
       minShards: MAX_SHARDS,
-      links: 'unix-socket',
       drainTimeout: 20_000,
       ...config,
     }),
@@ -73,8 +72,9 @@ function cpuTicks(pid: number): number {
   return Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[11]);
 }
 
-function runDirectories(): string[] {
-  return readdirSync(tmpdir()).filter((name) => name.startsWith('flowbus-run-'));
+/** The number of files that this process shares with workers. */
+function sharedFiles(): number {
+  return sharedFilesOf(process.pid).length;
 }
 
 interface Who {
@@ -83,8 +83,6 @@ interface Who {
   pid: number;
   epochs: number[];
   peers: string[];
-  segmentPath: string | null;
-  socketsDir: string;
   batch: number;
 }
 
@@ -394,7 +392,7 @@ describe('the primary', function () {
         );
       let taken = 0;
       while (await isTaken()) taken++;
-      assert.equal(taken, 172);
+      assert.equal(taken, 180);
       assert.match(await request(port, 'GET / HTTP/1.1\r\n\r\n'), /^HTTP\/1\.1 503 [\s\S]*ulimit -n/);
       assert.match(await request(port, 'GET /healthz HTTP/1.0\r\n\r\n'), /^HTTP\/1\.1 200 /);
       assert.ok(pids.every(isAlive));
@@ -502,6 +500,7 @@ describe('the primary', function () {
     });
 
     it('rejects with the workers’ error when none can start, and leaves nothing behind', async () => {
+      const before = sharedFiles();
       process.env.ECHO_WORKER = 'says-why';
       await assert.rejects(start(), {
         code: 'DATA_DIR_UNWRITABLE',
@@ -509,7 +508,7 @@ describe('the primary', function () {
       });
       process.env.ECHO_WORKER = 'crashes-at-start';
       await assert.rejects(start(), /shard \d does not start: code 7/);
-      assert.deepEqual(runDirectories(), []);
+      await until('the end of the shared files', () => sharedFiles() <= before);
     });
 
     it('waits longer for shards that report progress on their journals', async () => {
@@ -555,7 +554,7 @@ describe('the primary', function () {
     });
 
     it('has the slot after the shards, and no process of its own', async () => {
-      const node = await start({ links: 'auto' }, { mesh: MESH });
+      const node = await start({}, { mesh: MESH });
       assert.deepEqual(node.meshAddresses, ['127.0.0.1:1']);
       assert.deepEqual([node.shards, node.liveShards, node.processes().length], [2, 2, 2]);
       const { epochs } = await who(node, await agentOn(node, 1));
@@ -605,11 +604,8 @@ describe('the primary', function () {
   });
 
   describe('shutdown', () => {
-    it('tells agents, ends the shards, leaves nothing behind, and exits with 0', async () => {
-      const node = await start({ links: 'auto' });
-      const { segmentPath, socketsDir } = await who(node, 'x');
-      assert.equal(segmentPath !== null, node.linkKind === 'shared-memory');
-      const left = [segmentPath, socketsDir].filter((path) => path !== null);
+    it('tells agents, ends the shards, and exits with 0', async () => {
+      const node = await start();
       const closes = Array.from({ length: 10 }, async (_, number) => {
         const webSocket = new WebSocket(`${node.url}/?agentId=a-${number}`);
         await new Promise((resolve, reject) => webSocket.once('open', resolve).once('error', reject));
@@ -621,32 +617,17 @@ describe('the primary', function () {
       assert.equal(await node.closed, 0);
       for (const { closed } of opened) assert.equal(await closed, 1001);
       assert.ok(!pids.some(isAlive));
-      assert.ok(!left.some(existsSync));
       await assert.rejects(request(node.address.port, 'GET / HTTP/1.1\r\n\r\n'), { code: 'ECONNREFUSED' });
     });
 
     it('aborts a start in progress, and leaves nothing behind', async () => {
-      const segments = new Set<string>();
-      const sharedMemory = {
-        async probe() {
-          process.emit('SIGTERM', 'SIGTERM');
-          await until('the end', () => lines.some(({ message }) => message.startsWith('SIGTERM: draining')));
-          return true;
-        },
-        removeStale: () => [],
-        create(instance: string) {
-          segments.add(instance);
-          return instance;
-        },
-        open: () => ({ fd: -1, reserve: () => Promise.resolve(), close() {} }),
-        remove: (path: string) => void segments.delete(path),
-      };
-      const before = runDirectories();
-      await assert.rejects(launch({ links: 'auto' }, { signals: true, sharedMemory }), {
-        code: 'SHUTTING_DOWN',
-      });
-      assert.equal(segments.size, 0);
-      assert.deepEqual(runDirectories(), before);
+      process.env.ECHO_WORKER = 'recovers-slowly';
+      const before = sharedFiles();
+      const starting = launch({}, { signals: true });
+      await until('the shared files', () => sharedFiles() > before);
+      process.emit('SIGTERM', 'SIGTERM');
+      await assert.rejects(starting, { code: 'SHUTTING_DOWN' });
+      await until('the end of the shared files', () => sharedFiles() <= before);
     });
 
     it('kills shards that do not drain in time, code 1', async () => {
@@ -727,20 +708,6 @@ describe('the primary', function () {
       await until('the spin', () => cpuTicks(pid) > before + 20);
       child.kill('SIGKILL');
       await until('the end of the shards', () => !pids.some(isAlive));
-    });
-
-    // Keep this test last. Its final start also removes the files that earlier tests left.
-    it('leaves no process after kill -9 of the primary, and the next start removes what was left', async () => {
-      const { child, url, pids } = await runProgram();
-      const { segmentPath, socketsDir } = await whoAt(Number(new URL(url).port), 'x');
-      const left = [segmentPath, socketsDir].filter((path) => path !== null);
-      assert.ok(left.every(existsSync));
-      child.kill('SIGKILL');
-      await until('the end of the shards', () => !pids.some(isAlive));
-      const node = await start();
-      assert.ok(!left.some(existsSync));
-      await node.stop();
-      assert.deepEqual(runDirectories(), []);
     });
   });
 });

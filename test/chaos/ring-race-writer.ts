@@ -1,11 +1,11 @@
-/** The writer of ring-race.test.ts: `argv[2]` is the segment, `argv[3]` the number of records. */
+/** The writer of ring-race.test.ts: descriptor 3 is the segment, `argv[2]` the number of records. */
 import { ringOffset } from '../../shards/base/memory/layout.js';
 import { attachSegment } from '../../shards/base/memory/segment.js';
 import { RingWriter } from '../../shards/base/queues/ring.js';
 import { fillRecord, sizeOf } from './ring-race-record.js';
 
-const segment = await attachSegment(process.argv[2]);
-const count = Number(process.argv[3]);
+const segment = attachSegment(3);
+const count = Number(process.argv[2]);
 const { sizes } = segment;
 const ring = new RingWriter(segment.buffer, ringOffset(sizes, 0, 1, false), sizes.bulkBytes);
 const src = new Uint8Array(1024);

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { closeSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { ringOffset } from '../../shards/base/memory/layout.js';
-import { attachSegment, createSegment, removeSegment } from '../../shards/base/memory/segment.js';
+import { attachSegment, createSegment } from '../../shards/base/memory/segment.js';
 import { RingReader, type RingSink } from '../../shards/base/queues/ring.js';
 import { isRecord } from './ring-race-record.js';
 
@@ -39,12 +40,12 @@ describe('ring between two processes', () => {
       historyBytes: 0,
       retainedBytes: 0,
     };
-    const path = createSegment({ instance: `race-${process.pid}`, sizes });
+    const fd = createSegment(sizes);
     try {
-      const segment = await attachSegment(path);
+      const segment = attachSegment(fd);
       const checker = new Checker();
       let reader = new RingReader(segment.buffer, ringOffset(sizes, 0, 1, false), RING_BYTES);
-      const writer = spawn(process.execPath, [WRITER, path, String(COUNT)], { stdio: 'inherit' });
+      const writer = spawn(process.execPath, [WRITER, String(COUNT)], { stdio: [0, 1, 2, fd] });
       const exit = once(writer, 'exit');
       let seen = 0;
       let end = performance.now() + STALLED;
@@ -63,7 +64,7 @@ describe('ring between two processes', () => {
       assert.equal(reader.corrupt, 0);
       assert.equal(reader.empty, true);
     } finally {
-      removeSegment(path);
+      closeSync(fd);
     }
   });
 });

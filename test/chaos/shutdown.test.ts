@@ -71,26 +71,19 @@ describe('a node that stops', () => {
     assert.equal(reader.messages.length, COUNT);
   });
 
-  it('delivers over sockets to a shard that stalls meanwhile', async () => {
+  it('delivers to a shard that stalls meanwhile', async () => {
     const COUNT = 100;
-    const node = await startBroker({ shards: 4, drainTimeout: 60_000, links: 'unix-socket' });
+    const node = await startBroker({ shards: 4, drainTimeout: 60_000 });
     const reader = await JsonClient.joinAs(node.url, nameOn(0, 'reader', 4));
     await reader.ask({ op: 'subscribe', pattern: 'report' });
     const writer = await JsonClient.joinAs(node.url, nameOn(1, 'writer', 4));
-    const [readers, writers] = [pidOf(node, 0), pidOf(node, 1)];
+    const readers = pidOf(node, 0);
     const publish = { op: 'publish', topic: 'report', data: 'x'.repeat(20_000) } as const;
     process.kill(readers, 'SIGSTOP');
     for (let i = 1; i < COUNT; i++) writer.send(publish);
     await writer.ask(publish);
-    // Most of the burst is still in the writer's shard when the reader's shard says that it has finished.
-    process.kill(writers, 'SIGSTOP');
     const stopped = stop(node);
-    process.kill(readers, 'SIGCONT');
     await delay(300);
-    process.kill(readers, 'SIGSTOP');
-    process.kill(writers, 'SIGCONT');
-    // The stall outlasts the second that a closing link waits.
-    await delay(1500);
     process.kill(readers, 'SIGCONT');
     await stopped;
     await reader.ended();

@@ -1,14 +1,6 @@
 /** Starts flowbus under the imitations of macOS and Windows. See support/other-system.cjs. */
 import assert from 'node:assert/strict';
-import {
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  statSync,
-  symlinkSync,
-  utimesSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { needsLinux } from '../support/linux.js';
@@ -20,14 +12,12 @@ const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 describe('flowbus on an imitated system', () => {
   const runs: Run[] = [];
   let tmp: string;
-  let memory: string;
 
   before(function () {
     needsLinux(this, 'the imitation');
   });
   beforeEach(() => {
     tmp = tempDir('like');
-    memory = join(tmp, `flowbus-memory-${process.getuid!()}`);
   });
   afterEach(() => endAll(runs.splice(0)));
 
@@ -62,60 +52,38 @@ describe('flowbus on an imitated system', () => {
     return JSON.parse(run.lines[0]);
   }
 
-  function oldFileIn(dir: string): string {
-    const path = join(dir, 'flowbus-0.3.0.tgz');
-    writeFileSync(path, '');
-    utimesSync(path, 0, 0);
-    return path;
-  }
-
-  it('keeps history and last values on macOS, in a private folder that it empties', async () => {
-    const usersFile = oldFileIn(tmp);
+  it('keeps history and last values on macOS, in a file that has no name', async () => {
     // This history would not fit into the memory that macOS calls free.
     const { url } = await start(
       like('darwin'),
-      '--in-checkout --shards 2 --history news.* --history-size 64MiB',
+      '--in-checkout --shards 2 --min-shards 2 --history news.* --history-size 64MiB',
     );
     const ask = (line: string) => outputOf(new Command(line.split(' '), url));
     await ask('pub news.1 earlier');
     await ask('pub room.1 warm --retain');
     assert.match(await ask('sub news.* --replay 1 --count 1'), /earlier/);
     assert.match(await ask('sub room.* --count 1'), /warm/);
-    assert.deepEqual([statSync(memory).mode & 0o777, readdirSync(memory).length], [0o700, 1]);
-    await endAll(runs);
-    assert.deepEqual([readdirSync(memory), existsSync(usersFile)], [[], true]);
-  });
-
-  it('follows no symbolic link in place of that folder', async () => {
-    mkdirSync(join(tmp, 'downloads'));
-    symlinkSync('downloads', memory);
-    const usersFile = oldFileIn(memory);
-    assert.equal((await start(like('darwin'))).links, 'unix-socket');
-    assert.ok(existsSync(usersFile));
-  });
-
-  it('uses sockets on macOS if doorbells fail, and names a remedy when it refuses a last value', async () => {
-    const noFifos = join(tmp, 'no-fifos.cjs');
-    writeFileSync(
-      noFifos,
-      `const fs = require('node:fs');
-      const { openSync } = fs;
-      fs.openSync = (path, ...rest) => openSync(/\\.bell$/.test(path) ? path + '.absent' : path, ...rest);
-      require('node:module').syncBuiltinESMExports();`,
+    assert.deepEqual(
+      readdirSync(tmp).filter((name) => name.startsWith('flowbus')),
+      [],
     );
-    const { url, links } = await start(like('darwin', noFifos));
-    assert.equal(links, 'unix-socket');
-    const answer = await fetch(`${url.replace('ws', 'http')}/v1/publish/room.1?retain=true`, {
-      method: 'POST',
-      body: '21',
-    });
-    assert.match(await answer.text(), /HISTORY_UNAVAILABLE.*--shm-size.*fewer shards/);
+  });
+
+  it("refuses to start a broker without koffi's binary, before it writes a file, and still runs clients", async () => {
+    const noBinary = join(tempDir('preload'), 'no-binary.cjs');
+    writeFileSync(noBinary, "process.dlopen = () => { throw new Error('no binary'); };");
+    const env = { NODE_OPTIONS: `--require ${JSON.stringify(noBinary)}` };
+    const run = flowbus('start --port 0 --data-dir data', env);
+    assert.equal(await run.exit(), 1);
+    assert.match(run.err, /^flowbus: .*koffi's binary.*--omit=optional \(UNSUPPORTED_SYSTEM\).*\n$/);
+    assert.deepEqual(readdirSync(tmp), []);
+    await outputOf(flowbus('pub room.1 warm', { ...env, FLOWBUS_URL: (await start({})).url }));
   });
 
   it('sees on macOS that a process uses the processor', async function () {
     if (!existsSync('/bin/ps')) this.skip();
     // Linux's ps counts whole seconds.
-    const code = `import { activityOf } from './dist/shards/processes/procfs.js';
+    const code = `import { activityOf } from './dist/shards/primary/processes/procfs.js';
       while (process.cpuUsage().user + process.cpuUsage().system < 1_100_000);
       console.log(activityOf(process.pid).cpuTime >= 1000 ? 'seen' : 'unseen');`;
     assert.equal(await evaluate(code, like('darwin')), 'seen\n');

@@ -274,13 +274,13 @@ describe('the figures of a node', () => {
   });
 });
 
-describe('the figures of a node with Unix sockets as links', () => {
+describe('the figures of a node with sleeping shards', () => {
   let node: RunningNode;
 
   before(async () => {
     const dataDir = tempDir('stats');
     writeFileSync(joinPath(dataDir, 'figures'), Buffer.alloc(2_000_001, 'damaged'));
-    node = await startBroker({ shards: 4, minShards: 2, links: 'unix-socket', dataDir }, { cores: 2 });
+    node = await startBroker({ shards: 4, minShards: 2, dataDir }, { cores: 2 });
   });
   after(async () => {
     await closeAgents();

@@ -66,7 +66,6 @@ export class NodeLinks {
   of(slot: number, process: Process): Links {
     const outs = this.#readings.map((_, to) => this.#out(slot, to, process));
     return {
-      kind: 'shared-memory',
       to: (peer) => outs[peer],
       start: async (reader) => {
         this.#readings[slot] = { reader, process };

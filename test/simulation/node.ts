@@ -439,8 +439,7 @@ export class SimulatedNode {
       historyBytes: this.#config.history.length === 0 ? 0 : STORE_BYTES,
       retainedBytes: this.retainedBytes,
     };
-    const owner = { pid: 1, start: 1, namespace: 1 };
-    return new AttachedSegment(this.name, sizes, owner, new ArrayBuffer(segmentBytes(sizes)));
+    return new AttachedSegment(sizes, new ArrayBuffer(segmentBytes(sizes)));
   }
 
   #kill(slot: number): void {

@@ -175,10 +175,6 @@ class Broker:
         return self
 
     def __exit__(self, *_: object) -> None:
-        # A killed broker leaves its shared memory behind, and the next start removes that.
-        if self.child.process.poll() == -signal.SIGKILL:
-            self.port = 0
-            self.start()
         self.stop()
 
 

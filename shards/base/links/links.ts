@@ -1,6 +1,6 @@
 /**
- * The links between the workers of one node. They are one-way, ordered and bounded. `shards/base/links/` has two
- * kinds that behave alike: rings in shared memory, and Unix sockets.
+ * The links between the workers of one node. They are one-way, ordered and bounded. ring-links.ts builds them
+ * in shared memory.
  *
  * A link has two paths, urgent and bulk. The records of one path arrive whole and in order, or not at all if
  * a process dies. There is no order between the two paths.
@@ -80,10 +80,29 @@ export interface LinkReader {
   onBatchEnd(): void;
 }
 
+/** How far earlier readers got with a record before they crashed. The next one starts there. 0 at first. */
+export interface CrashCount {
+  step: number;
+}
+
+/**
+ * Gets a poison record in place of `onRecord`, so that a worker does not crash in a loop. A record is poison
+ * if the last two readers died while handling it. For a record of assured messages, one is enough. The rules
+ * of `onRecord` apply.
+ */
+export type OnPoison = (
+  from: number,
+  urgent: boolean,
+  kind: RecordKind,
+  stamp: number,
+  src: Uint8Array,
+  start: number,
+  end: number,
+  crashCount: CrashCount,
+) => void;
+
 /** All links of one worker. */
 export interface Links {
-  /** Shown in the log. */
-  readonly kind: 'shared-memory' | 'unix-socket';
   /**
    * The link to worker `slot`. It stays the same object when that peer restarts. Records wait in it until the
    * peer begins to read. Throws RangeError for this worker's own slot.
@@ -101,6 +120,6 @@ export interface Links {
    * Returns false if the path is empty, or if its record is being handled.
    */
   readAhead(slot: number, urgent: boolean): boolean;
-  /** Flushes, stops reading and removes this worker's socket. Sockets get one second to send the rest. */
+  /** Flushes, and stops reading. */
   close(): Promise<void>;
 }

@@ -8,10 +8,10 @@
 
 import { ringOffset } from '../memory/layout.js';
 import type { AttachedSegment } from '../memory/segment.js';
+import type { Pipe } from '../memory/unnamed.js';
 import { RingReader, type RingSink, RingWriter } from '../queues/ring.js';
 import { ASLEEP, AWAKE, Doorbell, Ringer } from './doorbell.js';
-import { checkRecord, type GaugedLinks, type OnPoison } from './gauged-links.js';
-import { type LinkOut, type LinkReader, MAX_RECORD, RecordKind } from './links.js';
+import { type LinkOut, type LinkReader, type Links, MAX_RECORD, type OnPoison, RecordKind } from './links.js';
 
 /** The most bytes read from one ring in one turn. That is about a millisecond of small messages. */
 const BATCH_LIMIT = 256 * 1024;
@@ -51,7 +51,8 @@ class RingOut implements LinkOut {
     start: number,
     end: number,
   ): boolean {
-    checkRecord(start, end, MAX_RECORD);
+    if (end - start > MAX_RECORD || end < start)
+      throw new RangeError(`a record has 0 to ${MAX_RECORD} bytes, not ${end - start}`);
     const ring = urgent ? this.#urgent : this.#bulk;
     if (ring.write(kind, stamp, src, start, end)) return true;
     // The peer can only make room once it sees what fills the ring.
@@ -73,11 +74,6 @@ class RingOut implements LinkOut {
   roomMade(): boolean {
     const urgent = this.#urgent.roomMade();
     return this.#bulk.roomMade() || urgent;
-  }
-
-  occupancy(urgent: boolean): number {
-    const ring = urgent ? this.#urgent : this.#bulk;
-    return Math.min(Math.max(ring.used() / ring.capacity, 0), 1);
   }
 }
 
@@ -143,15 +139,15 @@ interface Drain {
 export interface RingLinksOptions {
   slot: number;
   segment: AttachedSegment;
-  socketsDir: string;
+  /** By slot. */
+  doorbells: readonly Pipe[];
   /** Another worker that runs in this process. */
   mate?: number;
+  /** By default a poison record is skipped. */
   onPoison?: OnPoison;
 }
 
-export class RingLinks implements GaugedLinks {
-  readonly kind = 'shared-memory';
-  readonly isSending = false;
+export class RingLinks implements Links {
   readonly #slot: number;
   readonly #segment: AttachedSegment;
   readonly #onPoison: OnPoison | undefined;
@@ -177,12 +173,12 @@ export class RingLinks implements GaugedLinks {
   #closed = false;
 
   constructor(options: RingLinksOptions) {
-    const { slot, segment, socketsDir } = options;
+    const { slot, segment, doorbells } = options;
     const { workers } = segment.sizes;
     this.#slot = slot;
     this.#segment = segment;
     this.#onPoison = options.onPoison;
-    this.#doorbell = new Doorbell(socketsDir, slot, () => this.#onRing());
+    this.#doorbell = new Doorbell(doorbells[slot][0], slot, () => this.#onRing());
     for (let peer = 0; peer < workers; peer++) {
       if (peer === slot) {
         this.#ringers.push(null);
@@ -192,7 +188,7 @@ export class RingLinks implements GaugedLinks {
       const ringer = new Ringer(
         segment.words,
         segment.asleepIndex(peer),
-        socketsDir,
+        doorbells[peer][1],
         peer,
         peer === options.mate,
       );
@@ -205,18 +201,10 @@ export class RingLinks implements GaugedLinks {
     this.#onTurn = () => this.#turn();
   }
 
-  get corrupt(): number {
-    let sum = 0;
-    for (const path of this.#allPaths) sum += path.ring.corrupt;
-    return sum;
-  }
-
   to(slot: number): LinkOut {
-    return this.#out(slot);
-  }
-
-  occupancy(slot: number, urgent: boolean): number {
-    return this.#out(slot).occupancy(urgent);
+    const out = this.#outs[slot];
+    if (out) return out;
+    throw new RangeError(`worker ${this.#slot} has no link to worker ${slot}`);
   }
 
   async start(reader: LinkReader): Promise<void> {
@@ -253,13 +241,6 @@ export class RingLinks implements GaugedLinks {
     if (this.#immediate !== null) clearImmediate(this.#immediate);
     this.#mark(AWAKE);
     this.#doorbell.close();
-    for (const ringer of this.#ringers) ringer?.close();
-  }
-
-  #out(slot: number): RingOut {
-    const out = this.#outs[slot];
-    if (out) return out;
-    throw new RangeError(`worker ${this.#slot} has no link to worker ${slot}`);
   }
 
   #writer(peer: number, urgent: boolean): RingWriter {

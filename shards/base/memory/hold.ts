@@ -3,9 +3,7 @@
  * also tell apart processes in different containers, which may have the same id.
  */
 import { closeSync, openSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import type * as Koffi from 'koffi';
-import { isDead, type Owner } from './owner.js';
+import { loadKoffi } from '../../../lib/libc.js';
 
 const LOCK_EXCLUSIVE = 2;
 const LOCK_AT_ONCE = 4;
@@ -18,7 +16,7 @@ let flock: ((fd: number) => boolean | null) | undefined;
 function load(): (fd: number) => boolean | null {
   if (process.platform === 'win32') return () => null;
   try {
-    const koffi = createRequire(import.meta.url)('koffi') as typeof Koffi;
+    const koffi = loadKoffi();
     const call = koffi.load(null).func('int flock(int fd, int operation)');
     return (fd) => {
       if (call(fd, LOCK_EXCLUSIVE | LOCK_AT_ONCE) === 0) return true;
@@ -29,20 +27,16 @@ function load(): (fd: number) => boolean | null {
   }
 }
 
-function lock(path: string, keep: boolean): boolean | null {
-  flock ??= load();
-  const fd = openSync(path, 'r+');
-  const isLocked = flock(fd);
-  if (isLocked && keep) held.set(path, fd);
-  else closeSync(fd);
-  return isLocked;
-}
-
 /**
  * Locks a file until `letGo` or the end of this process. False: another process has it. Null: not supported.
  */
 export function hold(path: string): boolean | null {
-  return lock(path, true);
+  flock ??= load();
+  const fd = openSync(path, 'r+');
+  const isLocked = flock(fd);
+  if (isLocked) held.set(path, fd);
+  else closeSync(fd);
+  return isLocked;
 }
 
 export function letGo(path: string): void {
@@ -50,12 +44,4 @@ export function letGo(path: string): void {
   if (fd === undefined) return;
   held.delete(path);
   closeSync(fd);
-}
-
-/**
- * Whether the owner named in the file at `path` has certainly ended. `isHeld`: it locks the file while it
- * lives.
- */
-export function hasEnded(owner: Owner, path: string, isHeld: boolean): boolean {
-  return (isHeld ? lock(path, false) : null) ?? isDead(owner);
 }

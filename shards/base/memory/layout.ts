@@ -1,9 +1,9 @@
 /**
  * The layout of a segment, as pure arithmetic. A segment is one file per node instance, which all its workers
- * map. Its `commonSpans` have pages from the start, and each worker adds its `workerSpans` when it starts.
+ * map. The first worker brings the pages of the `commonSpans`, and each worker those of its `workerSpans`.
  *
  *        0 ┌──────────────────────────────┐
- *          │ header                       │ one line: magic, version, sizes, owner
+ *          │ header                       │ one line: version, sizes, lock of the last values
  *      128 ├──────────────────────────────┤
  *          │ worker 0: asleep flag, peers │ one line, written by its peers
  *          │ worker 1: …                  │
@@ -21,26 +21,16 @@
  *          │ log of the last values       │ such a pool, of 2 MiB at most
  *          │ last values                  │ retainedBytes
  *          └──────────────────────────────┘
- *
- * Header, 32-bit words but where it says f64:
- *
- *   offset   0 magic · 4 version · 8 workers · 12 metricsBytes · 16 urgentBytes · 20 bulkBytes
- *           24 owner's pid · 28 ready (written last) · 32 owner's start (f64, clock ticks) · 40 total bytes (f64)
- *           48 namespace of the owner's pid (f64) · 56 historyBytes · 60 retainedBytes
- *           64 lock of the last values, see lock.ts · 68 1: its owner holds the file, see hold.ts
  */
-import { FlowbusError } from '../../../lib/errors.js';
 import { MAX_RECORD, PoolLayout } from '../queues/history-pool.js';
 import { ringSize } from '../queues/ring.js';
 
 /** Two cache lines. Processors fetch lines in pairs, so false sharing also happens within a pair. */
 export const LINE = 128;
 export const HEADER_BYTES = LINE;
+/** The offset of the lock of the last values in the header, see lock.ts. */
 export const VALUES_LOCK = 64;
-export const HELD = 68;
-/** "FBUS" read as a little-endian 32-bit integer. */
-export const SEGMENT_MAGIC = 0x53554246;
-export const SEGMENT_VERSION = 3;
+export const SEGMENT_VERSION = 4;
 
 /** Slots are six bits of a sender number. */
 export const MAX_WORKERS = 64;
@@ -68,7 +58,7 @@ export interface SegmentSizes {
   urgentBytes: number;
   /** Capacity of a bulk ring, a power of two. */
   bulkBytes: number;
-  /** Bytes for the history and for the last values of the node; 0 for none. */
+  /** Bytes for the history and for the last values of the node. A node without history has 0. */
   historyBytes: number;
   retainedBytes: number;
 }
@@ -78,7 +68,7 @@ export interface SegmentNeeds {
   metricsBytes: number;
   historyBytes: number;
   retainedBytes: number;
-  /** Free bytes on the machine, see `freeSharedMemory`. */
+  /** Free bytes on the machine, see `roomForUnnamedFiles`. */
   free: number;
   /** The rings shrink until the segment fits into this many bytes. Default: `LARGE_SEGMENT`. */
   largest?: number;
@@ -197,31 +187,20 @@ export function workerSpans(sizes: SegmentSizes, slot: number, started: Readonly
 
 /**
  * Chooses the largest rings that fit into half of the free memory and into `largest`. A bulk ring has 256 KiB to
- * 4 MiB. An urgent ring has a quarter of that, but at least 256 KiB. Throws SHARED_MEMORY_FULL, with the
- * bytes needed and free, when even the smallest rings take more than half.
+ * 4 MiB. An urgent ring has a quarter of that, but at least 256 KiB. If even the smallest rings do not fit, it
+ * chooses those: most shards of a large machine never start, and their rings take no memory.
  */
 export function sizeSegment(needs: SegmentNeeds): SegmentSizes {
   const { workers, metricsBytes, historyBytes, retainedBytes, free, largest = LARGE_SEGMENT } = needs;
   if (!Number.isInteger(workers) || workers < 1 || workers > MAX_WORKERS) {
     throw new RangeError(`workers must be 1 to ${MAX_WORKERS}, not ${workers}`);
   }
-  const most = Math.floor(free * SHARE);
+  const most = Math.min(free * SHARE, largest);
   let bulkBytes = MAX_BULK;
   for (;;) {
     const urgentBytes = Math.min(Math.max(bulkBytes / 4, MIN_RING), MAX_URGENT);
     const sizes = { workers, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes };
-    const total = segmentBytes(sizes);
-    if (total <= most && (total <= largest || bulkBytes === MIN_RING)) return sizes;
-    if (bulkBytes === MIN_RING) throw tooSmall(workers, total, free);
+    if (segmentBytes(sizes) <= most || bulkBytes === MIN_RING) return sizes;
     bulkBytes /= 2;
   }
-}
-
-function tooSmall(workers: number, total: number, free: number): FlowbusError {
-  const what = `The rings and histories of ${workers} workers take at least ${total} bytes of shared memory`;
-  return new FlowbusError(
-    'SHARED_MEMORY_FULL',
-    `${what}, and may use only half of the free memory: ${Math.ceil(total / SHARE)} bytes are needed, ${free} are free. ` +
-      'Provide more (containers: --shm-size), run fewer shards, keep less history (historySize, retainedSize), or use links of kind unix-socket.',
-  );
 }

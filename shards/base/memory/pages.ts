@@ -1,24 +1,23 @@
 /**
  * Backs a segment with memory, one worker at a time. A segment is a sparse file. A process that touches a hole
- * of a full file system dies of SIGBUS, even if it only reads. So the primary writes zeros wherever a worker can
- * reach, before that worker starts.
+ * dies if there is no room for the page, even if it only reads. So the primary writes zeros wherever a worker
+ * can reach, before that worker starts.
  */
-import { closeSync, openSync, write } from 'node:fs';
-import { dirname } from 'node:path';
+import { closeSync, write } from 'node:fs';
 import { promisify } from 'node:util';
 import { FlowbusError } from '../../../lib/errors.js';
-import { type SegmentSizes, SHARE, type Span, workerSpans } from './layout.js';
-import { freeSharedMemory, isNoSpace, sizesOf, ZEROS } from './segment.js';
+import { commonSpans, type SegmentSizes, SHARE, type Span, workerSpans } from './layout.js';
+import { roomForUnnamedFiles } from './unnamed.js';
 
 /** A span takes whole pages, so it may cost this many bytes more than its length. */
 const PAGE = 4096;
+const MIB = 1024 * 1024;
+const ZEROS = new Uint8Array(MIB);
 
 const writeAt = promisify(write);
 
 export class SegmentPages {
-  /** The open segment. It outlasts the file's name, which systemd's RemoveIPC deletes at a logout. */
-  readonly fd: number;
-  readonly #dir: string;
+  readonly #fd: number;
   readonly #sizes: SegmentSizes;
   /** The workers that have their pages. */
   readonly #served = new Set<number>();
@@ -26,10 +25,9 @@ export class SegmentPages {
   #last: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
-  constructor(path: string) {
-    this.fd = openSync(path, 'r+');
-    this.#dir = dirname(path);
-    this.#sizes = sizesOf(this.fd);
+  constructor(fd: number, sizes: SegmentSizes) {
+    this.#fd = fd;
+    this.#sizes = sizes;
   }
 
   /**
@@ -42,22 +40,24 @@ export class SegmentPages {
     return done;
   }
 
-  /** Safe to call twice. */
+  /** Closes the segment after the last write. Safe to call twice. */
   close(): void {
-    if (!this.#isClosed) void this.#last.then(() => closeSync(this.fd));
+    if (!this.#isClosed) void this.#last.then(() => closeSync(this.#fd));
     this.#isClosed = true;
   }
 
   async #reserve(slot: number): Promise<void> {
     if (this.#served.has(slot)) return;
     const spans = workerSpans(this.#sizes, slot, this.#served);
+    if (this.#served.size === 0) spans.push(...commonSpans(this.#sizes));
     const needed = Math.ceil(spans.reduce((sum, [start, end]) => sum + end - start + PAGE, 0) / SHARE);
     // Ask first: beyond a container's limit, a write does not fail but kills a process.
-    if (needed > freeSharedMemory(this.#dir)) throw this.#full(needed);
+    if (needed > roomForUnnamedFiles()) throw noRoomFor(needed);
     try {
       for (const span of spans) await this.#fill(span);
     } catch (error) {
-      throw isNoSpace(error) ? this.#full(needed) : error;
+      const { code } = error as NodeJS.ErrnoException;
+      throw code === 'ENOSPC' || code === 'ENOMEM' ? noRoomFor(needed) : error;
     }
     this.#served.add(slot);
   }
@@ -65,14 +65,15 @@ export class SegmentPages {
   /** The rings of a large node take 100 MiB for each worker, so the writes must not block the primary. */
   async #fill([start, end]: Span): Promise<void> {
     for (let at = start; at < end && !this.#isClosed;)
-      at += (await writeAt(this.fd, ZEROS, 0, Math.min(ZEROS.length, end - at), at)).bytesWritten;
+      at += (await writeAt(this.#fd, ZEROS, 0, Math.min(ZEROS.length, end - at), at)).bytesWritten;
   }
+}
 
-  #full(needed: number): FlowbusError {
-    return new FlowbusError(
-      'SHARED_MEMORY_FULL',
-      `The worker needs ${needed} free bytes of shared memory, and ${freeSharedMemory(this.#dir)} are free. ` +
-        `Free some memory or space in ${this.#dir}, or provide more (containers: --shm-size).`,
-    );
-  }
+function noRoomFor(needed: number): FlowbusError {
+  const free = Math.floor(roomForUnnamedFiles() / MIB);
+  return new FlowbusError(
+    'SHARED_MEMORY_FULL',
+    `The shared memory of a shard needs ${Math.ceil(needed / MIB)} MiB of free memory, and ${free} MiB are free. ` +
+      'Give the node more memory, or lower shards, historySize or retainedSize.',
+  );
 }

@@ -2,8 +2,7 @@
  * Limits that the shards of a node share. Each limit has a table with one row per shard. A shard writes only
  * its own row, and reads all rows. There is no lock, so a killed or stalled shard cannot block the others.
  */
-import { constants, openSync, readSync, writeSync } from 'node:fs';
-import { join } from 'node:path';
+import { readSync, writeSync } from 'node:fs';
 
 export interface SharedTable {
   /** The row of this shard, and the number of rows. */
@@ -14,13 +13,15 @@ export interface SharedTable {
   read(): Float64Array;
 }
 
-/** Opens the table of a limit, whose rows have `width` numbers. */
-export type Budget = (limit: 'journal' | 'backlogs', width: number) => SharedTable;
+export type Limit = 'journal' | 'backlogs';
 
-/** Keeps each table in a file in `dir`. Files work with both kinds of links. */
-export function budgetInFiles(dir: string, slot: number, shards: number): Budget {
+/** Opens the table of a limit, whose rows have `width` numbers. */
+export type Budget = (limit: Limit, width: number) => SharedTable;
+
+/** Keeps each table in an open file. */
+export function budgetInFiles(files: Readonly<Record<Limit, number>>, slot: number, shards: number): Budget {
   return (limit, width) => {
-    const fd = openSync(join(dir, `budget-${limit}`), constants.O_RDWR | constants.O_CREAT, 0o600);
+    const fd = files[limit];
     const rows = new Float64Array(shards * width);
     return {
       slot,
@@ -29,7 +30,7 @@ export function budgetInFiles(dir: string, slot: number, shards: number): Budget
         try {
           writeSync(fd, row, 0, row.byteLength, slot * row.byteLength);
         } catch {
-          // A full disk must not stop live messages. The other shards see the old row until a later write
+          // A lack of room must not stop live messages. The other shards see the old row until a later write
           // succeeds.
         }
       },
@@ -69,7 +70,7 @@ export class Pool {
   #others = 0;
 
   /** The claim of an earlier process of this shard stands until the first `settle`. */
-  constructor(size: number, budget: Budget, limit: 'journal' | 'backlogs') {
+  constructor(size: number, budget: Budget, limit: Limit) {
     this.size = size;
     this.#table = budget(limit, 1);
     this.block = Math.min(LARGEST_BLOCK, Math.floor((size * UNUSED) / this.#table.shards));

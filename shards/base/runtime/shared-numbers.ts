@@ -1,12 +1,12 @@
 /**
- * Tables of numbers by key, which all shards of a node read and write. They lie in one sparse file, so they work
- * with both kinds of links and outlive a killed shard. There is no lock, so no shard can block the others.
+ * Tables of numbers by key, which all shards of a node read and write. They lie in one sparse file, so they
+ * outlive a killed shard. There is no lock, so no shard can block the others.
  *
  * A key has its place in one set of 16 entries. In a full set the lowest number is replaced. Callers store
  * numbers whose loss only makes a limit milder.
  */
 import { createHash } from 'node:crypto';
-import { constants, openSync, readSync, writeSync } from 'node:fs';
+import { readSync, writeSync } from 'node:fs';
 
 export interface SharedNumbers {
   /** Returns 0 for an unknown key. */
@@ -34,8 +34,8 @@ export class NumbersInFile implements SharedNumbers {
   /** The set that was read last: a key in each even cell, and its number in the next. */
   readonly #set: Float64Array;
 
-  constructor(path: string) {
-    this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600);
+  constructor(fd: number) {
+    this.#fd = fd;
     this.#set = new Float64Array(SET_BYTES / Float64Array.BYTES_PER_ELEMENT);
   }
 

@@ -75,7 +75,7 @@ export interface BlockRegion {
   readonly offset: number;
 }
 
-/** Gives access to the blocks of a node, in shared memory or in a file. */
+/** Gives access to the blocks of a node. */
 export interface TelemetryReader {
   /** Returns one region per worker, in a stable order. A region may be uninitialised. */
   blocks(): readonly BlockRegion[];

@@ -26,9 +26,8 @@ export class History {
   readonly #patterns: readonly string[];
   readonly #writer: HistoryWriter | null;
 
-  /** `segment` is null without shared memory. Then nothing is kept. */
-  constructor(slot: number, name: Uint8Array, segment: AttachedSegment | null, patterns: readonly string[]) {
-    const kept = segment !== null && segment.sizes.historyBytes > 0;
+  constructor(slot: number, name: Uint8Array, segment: AttachedSegment, patterns: readonly string[]) {
+    const kept = segment.sizes.historyBytes > 0;
     this.slot = slot;
     this.name = name;
     this.#pool = kept
@@ -97,6 +96,3 @@ export class History {
     return this.#writer?.oldest ?? 0;
   }
 }
-
-/** A history that keeps nothing. */
-export const NO_HISTORY = new History(0, new Uint8Array(8), null, []);

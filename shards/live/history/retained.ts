@@ -43,20 +43,14 @@ export interface ValuesOfReplay {
   onEnd(): void;
 }
 
-interface Shared {
-  readonly store: ValueStore;
-  readonly order: ValueOrder;
-  /**
-   * Held from choosing a version until it is stored and logged, so a topic's versions are written in order.
-   */
-  readonly lock: Lock;
-}
-
 export class Retained {
+  readonly order: ValueOrder;
+  readonly #store: ValueStore;
+  /** Held from choosing a version until it is stored and logged, so a topic's versions are written in order. */
+  readonly #lock: Lock;
   readonly #slot: number;
   readonly #clockOffset: number;
   readonly #isGateway: boolean;
-  readonly #shared: Shared | null;
   #snapshots: Snapshots | null = null;
   /** `#giveLate` has started on the late values up to this serial number. */
   #startedLateSerial: number;
@@ -64,37 +58,26 @@ export class Retained {
   #givenLateSerial: number;
   #lastTime = 0;
 
-  /**
-   * `segment` is null without shared memory. Then nothing is retained. `clockOffset` is Unix time less the
-   * monotonic clock (ms).
-   */
-  constructor(slot: number, segment: AttachedSegment | null, clockOffset = 0, isGateway = false) {
+  /** `clockOffset` is Unix time less the monotonic clock (ms). */
+  constructor(slot: number, { buffer, sizes }: AttachedSegment, clockOffset = 0, isGateway = false) {
+    const pool = new HistoryPool(buffer, valueLogOffset(sizes), valueLogLayout(sizes));
+    this.#store = new ValueStore(buffer, retainedOffset(sizes), sizes.retainedBytes);
+    this.order = new ValueOrder(this.#store, pool, slot);
+    this.#lock = new Lock(buffer, VALUES_LOCK);
     this.#slot = slot;
     this.#clockOffset = clockOffset;
     this.#isGateway = isGateway;
-    this.#shared = segment === null || segment.sizes.retainedBytes === 0 ? null : this.#attach(segment);
-    this.#startedLateSerial = this.#shared?.store.lateSerial ?? 0;
+    this.#startedLateSerial = this.#store.lateSerial;
     this.#givenLateSerial = this.#startedLateSerial;
-  }
-
-  #attach({ buffer, sizes }: AttachedSegment): Shared {
-    const pool = new HistoryPool(buffer, valueLogOffset(sizes), valueLogLayout(sizes));
-    const store = new ValueStore(buffer, retainedOffset(sizes), sizes.retainedBytes);
-    return { store, order: new ValueOrder(store, pool, this.#slot), lock: new Lock(buffer, VALUES_LOCK) };
-  }
-
-  /** Null if last values are turned off. */
-  get order(): ValueOrder | null {
-    return this.#shared?.order ?? null;
   }
 
   /** The serial number of the node's newest value. */
   get serial(): number {
-    return this.#shared?.store.serial ?? 0;
+    return this.#store.serial;
   }
 
   find(topic: string): RetainedValue | undefined {
-    return this.#shared?.store.find(topic);
+    return this.#store.find(topic);
   }
 
   /**
@@ -102,10 +85,9 @@ export class Retained {
    * `isMissedOnly` skips the values that local sessions have had.
    */
   *values(after: number, upTo: number, isMissedOnly = false): Generator<RetainedValue | undefined, void> {
-    if (this.#shared === null) return;
-    const { store, order } = this.#shared;
-    const isWanted = (cell: number): boolean => !isMissedOnly || !order.isGivenAt(cell);
-    for (const cell of store.walk(after, upTo, isWanted)) yield cell < 0 ? undefined : store.at(cell);
+    const isWanted = (cell: number): boolean => !isMissedOnly || !this.order.isGivenAt(cell);
+    for (const cell of this.#store.walk(after, upTo, isWanted))
+      yield cell < 0 ? undefined : this.#store.at(cell);
   }
 
   /** Whether the assured message with this id is the value of `topic`. */
@@ -125,11 +107,10 @@ export class Retained {
     start: number,
     end: number,
   ): ErrorCode | null {
-    if (this.#shared === null) return 'HISTORY_UNAVAILABLE';
     if (isReserved(topic)) return 'FORBIDDEN_TOPIC';
     if (end - start > exchange.settings.maxPayload - MARGIN) return 'PAYLOAD_TOO_LARGE';
     if (readU32(src, start + OFFSET_PAYLOAD_SIZE) === 0) return null;
-    return this.#shared.store.reserve(topic, from.bytes.length + end - start) ? null : 'RETAINED_FULL';
+    return this.#store.reserve(topic, from.bytes.length + end - start) ? null : 'RETAINED_FULL';
   }
 
   /**
@@ -143,21 +124,20 @@ export class Retained {
     offset: number,
     peers: readonly Peer[],
   ): void {
-    const { store, order, lock } = this.#shared!;
     const { clock, gateway } = exchange;
     const slots = peers.map(({ slot }) => slot);
     if (gateway?.up) slots.push(gateway.slot);
     const value = this.newValue(clock, 0, from.bytes, topic, bytes.subarray(start, end));
     value.offset = offset;
-    const older = lock.hold(() => {
-      const serial = store.serialOf(topic);
-      const least = store.versionOf(topic) + 1;
+    const older = this.#lock.hold(() => {
+      const serial = this.#store.serialOf(topic);
+      const least = this.#store.versionOf(topic) + 1;
       value.version = Math.max(Math.floor((clock + this.#clockOffset) * 1000), least);
-      store.put(value);
-      order.announce(value, slots);
+      this.#store.put(value);
+      this.order.announce(value, slots);
       return serial;
     });
-    order.published(exchange, value, older);
+    this.order.published(exchange, value, older);
   }
 
   /** A value for this worker to store. It was published `age` ms before `now`. */
@@ -171,23 +151,21 @@ export class Retained {
    * there is no room.
    */
   keep(exchange: Exchange, value: RetainedValue, peers: readonly Peer[]): boolean {
-    if (this.#shared === null) return true;
-    const { store, order, lock } = this.#shared;
     const frameSize = value.bytes.length - value.topicEnd;
     const slots = peers.map(({ slot }) => slot);
     const isKnown = (): boolean =>
-      store.versionOf(value.topic) >= value.version &&
-      (store.find(value.topic)?.compare(value.version, value.sender) ?? -1) >= 0;
+      this.#store.versionOf(value.topic) >= value.version &&
+      (this.#store.find(value.topic)?.compare(value.version, value.sender) ?? -1) >= 0;
     // A new link brings mostly known values. They need no lock.
     if (isKnown()) return true;
     if (frameSize > exchange.settings.maxPayload - MARGIN) return false;
-    if (!value.isEmpty && !store.reserve(value.topic, value.senderEnd + frameSize)) return false;
-    lock.hold(() => {
+    if (!value.isEmpty && !this.#store.reserve(value.topic, value.senderEnd + frameSize)) return false;
+    this.#lock.hold(() => {
       if (isKnown()) return;
-      store.put(value);
-      order.announce(value, slots);
+      this.#store.put(value);
+      this.order.announce(value, slots);
     });
-    order.markGiven(value);
+    this.order.markGiven(value);
     return true;
   }
 
@@ -236,7 +214,7 @@ export class Retained {
     const upTo = this.serial;
     while (
       exchange.clock < until &&
-      (await exchange.chores.run(name, this.order!.lacks(exchange, session, after, upTo)))
+      (await exchange.chores.run(name, this.order.lacks(exchange, session, after, upTo)))
     ) {
       await sleep(CHECK_INTERVAL);
       // The timers of a whole fleet may fire together.
@@ -281,9 +259,9 @@ export class Retained {
   *#begin(exchange: Exchange, request: SnapshotRequest): Steps {
     const { serial } = this;
     this.#startLate(exchange);
-    yield* this.order!.readLog(serial);
-    this.#snapshots ??= new Snapshots(this.#shared!.store, exchange.chores, (value) =>
-      this.order!.giveOlder(exchange, value),
+    yield* this.order.readLog(serial);
+    this.#snapshots ??= new Snapshots(this.#store, exchange.chores, (value) =>
+      this.order.giveOlder(exchange, value),
     );
     yield* this.#snapshots.begin(request, serial);
   }
@@ -301,9 +279,8 @@ export class Retained {
 
   /** A value that was replaced meanwhile is left out, because the session may have had its successor. */
   #put(exchange: Exchange, session: Session, value: RetainedValue, kind: PastKind, stream: number): void {
-    const { order } = this.#shared!;
-    if (session.ended || !order.isStored(value)) return;
-    order.markGiven(value);
+    if (session.ended || !this.order.isStored(value)) return;
+    this.order.markGiven(value);
     const size = value.toPast(OUT, stream, 0, exchange.clock, kind);
     session.skipping?.queueKeptValue(value.topic);
     if (!isOfReplay(kind, stream)) session.queue.valueComes(value.topic, LANE_NORMAL);
@@ -312,43 +289,39 @@ export class Retained {
 
   /** A node is cut off, and may still have values that were cleared here. */
   keepClearings(now: number): void {
-    this.#shared?.store.keepClearings(now + REMEMBERED);
+    this.#store.keepClearings(now + REMEMBERED);
   }
 
   /** Call several times a second. */
   check(exchange: Exchange): void {
-    if (this.#shared === null) return;
-    const { store, order } = this.#shared;
     const { counters, chores } = exchange;
-    store.release();
-    counters[C.retained] = store.countOf(this.#slot);
-    counters[C.retainedBytes] = store.bytesOf(this.#slot);
-    order.check(exchange);
-    if (store.serial === 0 || this.#isGateway) return;
+    this.#store.release();
+    counters[C.retained] = this.#store.countOf(this.#slot);
+    counters[C.retainedBytes] = this.#store.bytesOf(this.#slot);
+    this.order.check(exchange);
+    if (this.#store.serial === 0 || this.#isGateway) return;
     this.#startLate(exchange);
-    chores.background('overtaken last values', this.#giveAgain(exchange, order.again));
+    chores.background('overtaken last values', this.#giveAgain(exchange, this.order.again));
     if (this.#snapshots !== null) chores.background('paused last values', this.#snapshots.check());
     if (this.#slot === 0) chores.background('expiry of last values', this.#sweep(exchange.clock));
   }
 
   /** Gives the last value again if an older one was delivered after it. */
   *#giveAgain(exchange: Exchange, topics: Iterable<string>): Steps {
-    const { order } = this.#shared!;
     for (const topic of topics) {
       const value = this.find(topic);
       if (value !== undefined) yield* this.#giveToAll(exchange, value);
       // Remove the topic only now, so that `giveOwed` finds it meanwhile. A newer value waits for the next check.
-      if (value === undefined || order.isStored(value)) order.again.delete(topic);
+      if (value === undefined || this.order.isStored(value)) this.order.again.delete(topic);
       yield;
     }
   }
 
   /** Gives the overtaken and the late values now, instead of at the next check. */
   *giveOwed(exchange: Exchange): Steps {
-    if (this.#shared === null) return;
-    const { lateSerial } = this.#shared.store;
+    const { lateSerial } = this.#store;
     this.#startLate(exchange);
-    yield* this.#giveAgain(exchange, [...this.#shared.order.again]);
+    yield* this.#giveAgain(exchange, [...this.order.again]);
     // Another chore gives the late values. Wait for it, one turn at a time.
     while (this.#givenLateSerial < lateSerial) yield LONG_STEP;
   }
@@ -360,10 +333,9 @@ export class Retained {
 
   /** Gives the values that came late to the sessions that had subscribed before. */
   *#giveLate(exchange: Exchange): Steps {
-    const { store } = this.#shared!;
-    while (this.#startedLateSerial < store.lateSerial) {
+    while (this.#startedLateSerial < this.#store.lateSerial) {
       const after = this.#startedLateSerial;
-      this.#startedLateSerial = store.lateSerial;
+      this.#startedLateSerial = this.#store.lateSerial;
       for (const value of this.values(after, this.#startedLateSerial)) {
         if (value?.isLate) yield* this.#giveToAll(exchange, value);
         yield;
@@ -374,17 +346,16 @@ export class Retained {
 
   *#giveToAll(exchange: Exchange, value: RetainedValue): Steps {
     if (value.hasExpired(exchange.clock)) return;
-    yield* this.order!.giveOlder(exchange, value);
+    yield* this.order.giveOlder(exchange, value);
     const { listeners } = exchange.route(value.topic);
     countVisits(listeners.length);
     for (const session of listeners) this.#put(exchange, session, value, PastKind.retained, 0);
   }
 
   *#sweep(now: number): Steps {
-    const { store, lock } = this.#shared!;
     let count = 0;
-    for (let group = store.nextDue(0, now); group >= 0; group = store.nextDue(group + 1, now)) {
-      lock.hold(() => store.sweep(group, now));
+    for (let group = this.#store.nextDue(0, now); group >= 0; group = this.#store.nextDue(group + 1, now)) {
+      this.#lock.hold(() => this.#store.sweep(group, now));
       // Other workers get the lock in between.
       yield ++count % 8 === 0 ? LONG_STEP : undefined;
     }

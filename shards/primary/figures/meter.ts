@@ -1,8 +1,6 @@
 /** Turns the ever-growing counters of a worker into what it has counted since the last look. */
-import { closeSync, openSync, readSync } from 'node:fs';
+import { readSync } from 'node:fs';
 import { LETTER_KINDS } from '../../../lib/dead-letter.js';
-import { metricsOffset } from '../../base/memory/layout.js';
-import { sizesOf } from '../../base/memory/segment.js';
 import {
   histogramCells,
   readBlock,
@@ -24,10 +22,10 @@ import type { Usage } from '../../base/telemetry/usage.js';
 /** A worker is unresponsive if its event loop has not run for this long (ms). */
 const SILENCE = 3000;
 
-/** A node's telemetry blocks lie end to end in one of these two files. The other one is null. */
-interface BlockFiles {
-  readonly segmentFd: number | null;
-  readonly counterFile: string | null;
+/** A node's telemetry blocks lie end to end in the open file `segment`, from this offset on. */
+interface BlockPlace {
+  readonly segment: number;
+  readonly telemetryOffset: number;
 }
 
 /** The counts of a reading, since the start of the node. */
@@ -112,15 +110,14 @@ class Meter {
   }
 }
 
-/** Reads all workers of a node. It reads their file instead of mapping it, so it needs no native code. */
+/** Reads all workers of a node. It reads the segment as a file, which is safe where a block has no pages yet. */
 export class Meters {
-  readonly #files: BlockFiles;
-  #offset: number | undefined;
+  readonly #place: BlockPlace;
   readonly #meters: readonly Meter[];
   readonly #bytes = new Uint8Array(TELEMETRY_BYTES);
 
-  constructor(files: BlockFiles, workers: number) {
-    this.#files = files;
+  constructor(place: BlockPlace, workers: number) {
+    this.#place = place;
     this.#meters = Array.from({ length: workers }, () => new Meter());
   }
 
@@ -138,18 +135,11 @@ export class Meters {
     return all.every((usage) => usage !== null) ? all : null;
   }
 
-  #each<T>(look: (block: ArrayBuffer, slot: number) => T): (T | null)[] {
-    const { segmentFd, counterFile } = this.#files;
-    this.#offset ??= segmentFd === null ? 0 : metricsOffset(sizesOf(segmentFd), 0);
-    const offset = this.#offset;
-    const file = segmentFd ?? openSync(counterFile!, 'r');
-    try {
-      return this.#meters.map((_, slot) => {
-        const size = readSync(file, this.#bytes, 0, TELEMETRY_BYTES, offset + slot * TELEMETRY_BYTES);
-        return size === TELEMETRY_BYTES ? look(this.#bytes.buffer, slot) : null;
-      });
-    } finally {
-      if (segmentFd === null) closeSync(file);
-    }
+  #each<T>(look: (block: ArrayBuffer, slot: number) => T): T[] {
+    const { segment, telemetryOffset } = this.#place;
+    return this.#meters.map((_, slot) => {
+      readSync(segment, this.#bytes, 0, TELEMETRY_BYTES, telemetryOffset + slot * TELEMETRY_BYTES);
+      return look(this.#bytes.buffer, slot);
+    });
   }
 }

@@ -2,7 +2,6 @@
  * Compares the memory that the node really uses with its limit, and tells the workers when it runs short.
  * Budgets bound the large parts (lib/config/budgets.ts). The guard catches their sum, and all that has no budget.
  */
-import { fstatSync } from 'node:fs';
 import { memoryNeeded } from '../../../lib/config/budgets.js';
 import { type MemoryLimit, memoryLimit, type ReadFile, usableMemory } from '../../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../../lib/config/disk.js';
@@ -65,7 +64,8 @@ export interface MemoryGuardOptions {
   record: Pick<RecoveryRecord, 'report'>;
   /** The running workers, each with the resident bytes that it last reported. */
   workers(): readonly { readonly pid: number | undefined; readonly resident: number }[];
-  segmentFd(): number | null;
+  /** The memory that the workers share. */
+  sharedBytes(): number;
   /** Called at each change of the level, and about once a second. */
   tell(message: MemoryMessage): void;
   log: NodeLog;
@@ -134,8 +134,7 @@ export class MemoryGuard {
    * and would refuse messages for ever with gigabytes to spare.
    */
   #measure(): { used: number; limit: number } {
-    const fd = this.#options.segmentFd();
-    let own = fd === null ? 0 : fstatSync(fd).blocks * 512;
+    let own = this.#options.sharedBytes();
     own += privateMemoryOf(process.pid) ?? process.memoryUsage.rss();
     for (const { pid, resident } of this.#options.workers()) own += privateMemoryOf(pid) ?? resident;
     const room = usableMemory(this.#options.read, Number.POSITIVE_INFINITY);

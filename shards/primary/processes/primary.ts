@@ -26,16 +26,16 @@ import { Recorder } from '../figures/recorder.js';
 import { RECOVERY_TIMING, Recovery, type RecoveryTiming } from '../recovery/recovery.js';
 import { ACCEPTOR_LIMITS, Acceptor, type AcceptorLimits } from './acceptor.js';
 import { Handshakes } from './handshakes.js';
-import { type IpcResources, prepareIpcResources, type SharedMemory } from './ipc-resources.js';
 import { checkJournals, renewInventory } from './journal-check.js';
 import { keepReplicas, keptReplicas } from './kept-replicas.js';
 import { MemoryGuard } from './memory-guard.js';
 import { maxOpenFiles } from './procfs.js';
 import { SCALER_TIMING, Scaler, type ScalerTiming } from './scaler.js';
 import { SecuritySources } from './security-sources.js';
+import { SharedFiles } from './shared-files.js';
 import { SUPERVISOR_TIMING, Supervisor, type SupervisorTiming } from './supervisor.js';
 import type { WorkerProcess } from './worker-process.js';
-import type { BootData, LinkKind } from './worker-protocol.js';
+import type { BootData } from './worker-protocol.js';
 
 export interface StartOptions {
   /**
@@ -70,8 +70,6 @@ export interface StartOptions {
   cores?: number;
   timing?: Partial<SupervisorTiming & ScalerTiming & RecoveryTiming>;
   limits?: Partial<AcceptorLimits>;
-  /** Default: the shared memory of this machine. */
-  sharedMemory?: SharedMemory;
 }
 
 export interface WorkerProcessInfo {
@@ -97,7 +95,6 @@ export interface RunningNode {
   readonly recovered: number;
   /** Shards that accept connections right now. */
   readonly liveShards: number;
-  readonly linkKind: LinkKind;
   /**
    * Resolves with the exit code after all workers have ended. It is 1 if a shard crashed or had to be killed
    * during the stop, and 0 otherwise.
@@ -131,16 +128,16 @@ const SIGNALS = ['SIGTERM', 'SIGINT', 'SIGHUP'] as const;
 
 const DEFAULT_EXEC = fileURLToPath(new URL('../../../programs/shard/main.js', import.meta.url));
 
-/** File descriptors that a shard keeps for Node and its journals, and for the link to each worker. */
+/** File descriptors that a shard keeps for Node and its journals, and for the doorbell of each worker. */
 const OWN_FILES = 64;
-const FILES_PER_LINK = 4;
+const FILES_PER_DOORBELL = 2;
 /** File descriptors for the mesh worker and its connections to a hundred nodes. */
 const MESH_FILES = 256;
 
 /** A shard without a free file descriptor could not write its journal. */
 function connectionsPerShard(workers: number, hasMesh: boolean): number {
   const files = maxOpenFiles();
-  const kept = OWN_FILES + FILES_PER_LINK * workers + (hasMesh ? MESH_FILES : 0);
+  const kept = OWN_FILES + FILES_PER_DOORBELL * workers + (hasMesh ? MESH_FILES : 0);
   return Math.max(files - kept, Math.floor(files / 4));
 }
 
@@ -194,7 +191,7 @@ class Primary implements RunningNode {
   readonly #onSignal: (signal: NodeJS.Signals) => void;
   #accept: BootData['accept'];
   #address: { host: string; port: number };
-  #ipc: IpcResources | null = null;
+  #files: SharedFiles | null = null;
   #lock: DataDirLock | null = null;
   #recorder: Recorder | null = null;
   /** Settles when the latest start of all workers has ended. */
@@ -230,14 +227,12 @@ class Primary implements RunningNode {
       revocations: this.#revocations,
       reserve: async (slot) => {
         if (this.#memory.isShort) throw new FlowbusError('MEMORY_FULL', 'The node is near its memory limit.');
-        await (this.#ipc as IpcResources).reserve(slot);
+        await this.#files!.reserve(slot);
       },
-      segmentFd: () => this.#ipc?.segmentFd ?? null,
+      shared: () => this.#files!.descriptors,
       boot: (...args) => this.#boot(...args),
       listener: {
         onLive: () => {
-          // The first shard has created most of the files that later workers share.
-          this.#ipc?.keeper.check();
           this.#scaler?.onConnection();
           this.#acceptor.onLive();
         },
@@ -279,7 +274,7 @@ class Primary implements RunningNode {
       node: config.node,
       record: this.#recovery.record,
       workers: () => this.#supervisor.processes(),
-      segmentFd: () => this.#ipc?.segmentFd ?? null,
+      sharedBytes: () => this.#files!.bytes,
       tell: (message) => this.#supervisor.keep(message),
       log,
     });
@@ -302,10 +297,7 @@ class Primary implements RunningNode {
       supervisor: this.#supervisor,
       log,
     });
-    this.#onExit = () => {
-      this.#ipc?.remove();
-      this.#lock?.release();
-    };
+    this.#onExit = () => this.#lock?.release();
     let first: { signal: NodeJS.Signals; at: number } | null = null;
     this.#onSignal = (signal) => {
       const now = performance.now();
@@ -327,10 +319,6 @@ class Primary implements RunningNode {
 
   get url(): string {
     return urlOf(this.#tls === null ? 'ws' : 'wss', this.#address.host, this.#address.port);
-  }
-
-  get linkKind(): LinkKind {
-    return this.#ipc?.linkKind ?? 'unix-socket';
   }
 
   get liveShards(): number {
@@ -389,17 +377,11 @@ class Primary implements RunningNode {
         await this.#recovery.load();
       }
       this.#memory.describe(this.#config, this.shards + 1);
-      this.#ipc = await prepareIpcResources(
-        this.#config,
-        this.#workers,
-        this.#instance,
-        this.#log,
-        this.#options.sharedMemory,
-      );
+      this.#files = new SharedFiles(this.#config, this.#workers);
       this.#throwIfStopping();
       this.#lock?.check();
       if (dataDir !== undefined) await this.#prepareJournals(dataDir);
-      this.#recorder = await this.#newRecorder(this.#ipc);
+      this.#recorder = await this.#newRecorder(this.#files);
       this.#throwIfStopping();
       this.#scaler = this.#newScaler();
       this.#placement = this.#placementOver(this.#scaler.active);
@@ -422,13 +404,13 @@ class Primary implements RunningNode {
     this.#scaler.start();
     this.#scaler.keepAtLeast(this.#recovery.orders.shards);
     this.#recorder.start();
-    const meters = new Meters(this.#ipc, this.shards);
+    const meters = new Meters(this.#files, this.shards);
     const mostConnections = Math.min(this.#config.maxConnections, this.shards * this.#maxPerShard);
     this.#recovery.start({
       usages: () => meters.usages(),
       connections: () => this.#supervisor.connections() / mostConnections,
     });
-    const { url, shards, linkKind: links, liveShards: live, unstartedShards: unstarted } = this;
+    const { url, shards, liveShards: live, unstartedShards: unstarted } = this;
     const others =
       live + unstarted < shards
         ? '; the others are being restarted'
@@ -436,7 +418,7 @@ class Primary implements RunningNode {
           ? '; the others start when needed'
           : '';
     this.#log.info(
-      { url, shards, live, links, accept: this.#accept },
+      { url, shards, live, accept: this.#accept },
       `listening on ${url} with ${live} of ${shards} shards${others}`,
     );
   }
@@ -475,14 +457,14 @@ class Primary implements RunningNode {
     await this.#supervisor.restart();
   }
 
-  async #newRecorder(ipc: IpcResources): Promise<Recorder> {
+  async #newRecorder(files: SharedFiles): Promise<Recorder> {
     const pastMinutes = new Minutes(this.#config.dataDir, this.#log);
     await pastMinutes.load();
     return new Recorder({
       node: this.#config.node,
       shards: this.shards,
       activeShards: () => this.activeShards,
-      meters: new Meters(ipc, this.#workers),
+      meters: new Meters(files, this.#workers),
       pastMinutes,
       log: this.#log,
     });
@@ -595,19 +577,12 @@ class Primary implements RunningNode {
   }
 
   #boot(slot: number, incarnation: number, epochs: number[], asleep: number[], isWoken: boolean): BootData {
-    const ipc = this.#ipc as IpcResources;
-    // A worker would create a missing file anew, and then not share it with the others.
-    ipc.keeper.restore();
     return {
       slot,
       workers: this.#workers,
       incarnation,
       node: this.#config.node,
       instance: this.#instance,
-      linkKind: ipc.linkKind,
-      segmentPath: ipc.segmentPath,
-      counterFile: ipc.counterFile,
-      socketsDir: ipc.socketsDir,
       epochs,
       asleep,
       isWoken,
@@ -631,7 +606,7 @@ class Primary implements RunningNode {
     this.#security.stop();
     this.#memory.stop();
     this.#recorder?.stop();
-    this.#ipc?.remove();
+    this.#files?.close();
     this.#lock?.release();
     this.#closed.resolve(code);
   }
@@ -644,7 +619,7 @@ class Primary implements RunningNode {
  * With a mesh worker, it also waits until that worker has joined the cluster, given up after a few seconds,
  * or failed.
  *
- * @throws FlowbusError PORT_IN_USE, BAD_CONFIG (an unusable host, port, certificate or kind of links),
+ * @throws FlowbusError PORT_IN_USE, BAD_CONFIG (an unusable host, port or certificate),
  * SHARED_MEMORY_FULL, UNSUPPORTED_SYSTEM, or the code that a worker reported
  * @throws Error if the shards die during the start without reporting a code
  */

@@ -85,8 +85,8 @@ export interface SupervisorOptions {
   revocations: RevocationStore;
   /** Takes the memory that a slot needs before its first process. Rejects if there is no room. */
   reserve(slot: number): Promise<void>;
-  /** The open segment of the node, or null if it has none. */
-  segmentFd(): number | null;
+  /** The descriptors that each process inherits. */
+  shared(): readonly number[];
   /** Returns the boot data for a process that is about to be forked. */
   boot(slot: number, incarnation: number, epochs: number[], asleep: number[], isWoken: boolean): BootData;
   listener: SupervisorListener;
@@ -365,7 +365,7 @@ export class Supervisor {
     let process: WorkerProcess;
     try {
       const boot = this.#options.boot(slot.index, slot.incarnation, epochs, asleep, isWoken);
-      process = new WorkerProcess(slot.exec, boot, this.#options.segmentFd(), {
+      process = new WorkerProcess(slot.exec, boot, this.#options.shared(), {
         onReady: (worker) => this.#onReady(slot, worker),
         onDrained: (worker) => this.#onDrained(worker),
         onWatched: () => this.#options.listener.onWatched(),

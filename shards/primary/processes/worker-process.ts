@@ -170,8 +170,8 @@ export class WorkerProcess {
   readonly #onHasRevocations: (() => void)[] = [];
   readonly #calls = new PendingRequests<(reply: ClusterReply | null) => void>((resolve) => resolve(null));
 
-  /** Forks the program `exec`, which inherits `segmentFd` as SEGMENT_FD. Throws if the system refuses at once. */
-  constructor(exec: string, boot: BootData, segmentFd: number | null, listener: WorkerListener) {
+  /** Forks the program `exec`, which inherits the descriptors `shared`. Throws if the system refuses at once. */
+  constructor(exec: string, boot: BootData, shared: readonly number[], listener: WorkerListener) {
     this.slot = boot.slot;
     this.incarnation = boot.incarnation;
     this.forkedAt = performance.now();
@@ -180,8 +180,7 @@ export class WorkerProcess {
     this.#mostNew =
       needsTokens(boot.config) || boot.config.tlsCertFile !== undefined ? SECURED_BATCH : MAX_SOCKETS;
     const execArgv = [...process.execArgv, ...nodeOptions(boot.config.memory)];
-    const stdio: (string | number)[] = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'];
-    if (segmentFd !== null) stdio.push(segmentFd);
+    const stdio = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe', ...shared];
     // These settings are global, so another node in this process may have changed them.
     cluster.setupPrimary({ exec, args: [], execArgv, serialization: 'advanced', stdio });
     // An update of Node.js may have removed the program of this process. Linux still has it under this name.
@@ -193,6 +192,8 @@ export class WorkerProcess {
       [BOOT_VARIABLE]: JSON.stringify(boot),
       GLIBC_TUNABLES: tunables.join(':'),
     });
+    // Another fork in this process must not get the descriptors.
+    cluster.setupPrimary({ stdio: undefined });
     // The pipe is reset if the worker dies with unread sockets. A failed fork has no `stdio`.
     this.#pipe = this.#worker.process.stdio?.[SOCKET_PIPE_FD]?.on('error', () => {}) ?? null;
     this.#worker.on('message', (message: unknown, handle: unknown) => {

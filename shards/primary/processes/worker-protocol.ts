@@ -24,11 +24,6 @@ import type { BusyReport } from './busy-watch.js';
 /** The environment variable that holds the boot data, as JSON. */
 export const BOOT_VARIABLE = 'FLOWBUS_BOOT';
 
-/** The descriptor of the segment in a worker. It follows SOCKET_PIPE_FD. */
-export const SEGMENT_FD = 5;
-
-export type LinkKind = 'shared-memory' | 'unix-socket';
-
 /** The data that a worker receives when it is forked. Only the secrets in `config` can change later. */
 export interface BootData {
   /** The worker's index, 0 … workers − 1. The shards come first. Then comes the mesh worker, which runs in the process of shard 0. */
@@ -39,15 +34,8 @@ export interface BootData {
   incarnation: number;
   /** The node's name: `config.node` or its default. */
   node: string;
-  /** Unique for each run of the primary. It is part of the names of that run's resources. */
+  /** Unique for each run of the primary. */
   instance: string;
-  linkKind: LinkKind;
-  /** The path of the segment, which may be gone: use SEGMENT_FD. Null when links are Unix sockets. */
-  segmentPath: string | null;
-  /** The file that holds the telemetry (see createCounterFile). Null when there is a segment. */
-  counterFile: string | null;
-  /** A private directory (0700) for the Unix sockets of this run. */
-  socketsDir: string;
   /** The last incarnation that the primary forked in each slot, or 0. Includes this worker. */
   epochs: number[];
   /** The shards that the node has not needed so far. */

@@ -1,8 +1,6 @@
-/** Opens a worker's links and telemetry: in shared memory, or else over sockets and in a file. */
-
-import type { GaugedLinks, OnPoison } from '../../base/links/gauged-links.js';
-import { RecordKind } from '../../base/links/links.js';
-import { openLinks } from '../../base/links/open-links.js';
+/** Opens what a worker shares with the others: the segment, its links, and its block of telemetry. */
+import { type Links, type OnPoison, RecordKind } from '../../base/links/links.js';
+import { RingLinks } from '../../base/links/ring-links.js';
 import { type AttachedSegment, attachSegment } from '../../base/memory/segment.js';
 import {
   attachBlock,
@@ -10,64 +8,45 @@ import {
   type TelemetryBlock,
   type TelemetryReader,
 } from '../../base/telemetry/block.js';
-import { CounterFile, CounterFileReader } from '../../base/telemetry/counter-file.js';
 import { Reason } from '../../base/telemetry/ledger.js';
-import { type BootData, hasMeshWorker, SEGMENT_FD } from './worker-protocol.js';
+import { type InheritedFiles, inheritedFiles } from './shared-files.js';
+import { type BootData, hasMeshWorker } from './worker-protocol.js';
 
 export interface WorkerResources {
-  readonly links: GaugedLinks;
+  readonly files: InheritedFiles;
+  readonly segment: AttachedSegment;
+  readonly links: Links;
   readonly block: TelemetryBlock;
-  /** The shared memory, or null when the links are Unix sockets. */
-  readonly segment: AttachedSegment | null;
   /** Reads the telemetry of all workers. */
   readonly reader: TelemetryReader;
   /** Called when the links start, with an assured record that crashed this slot's previous process. */
   onPoison: OnPoison | null;
-  close(): Promise<void>;
 }
 
 /** Shard 0 and the mesh worker share one mapping. */
-let attached: Promise<AttachedSegment> | undefined;
+let segment: AttachedSegment | undefined;
 
-export async function openWorkerResources(boot: BootData): Promise<WorkerResources> {
-  const { linkKind: kind, slot, workers, socketsDir, segmentPath, counterFile, config } = boot;
+export function openWorkerResources(boot: BootData): WorkerResources {
+  const { slot, workers, config } = boot;
   const names = Array.from({ length: workers }, (_, worker) =>
     worker < config.shards ? String(worker) : 'mesh',
   );
-  if (segmentPath !== null) {
-    attached ??= attachSegment(segmentPath, SEGMENT_FD);
-    const segment = await attached;
-    const own = segment.metrics(slot);
-    const block = attachBlock(own.buffer, own.offset);
-    const onPoison: OnPoison = (from, urgent, recordKind, ...record) => {
-      if (recordKind === RecordKind.frames) block.ledger.count('', Reason.poison, 1);
-      else if (recordKind === RecordKind.assured) resources.onPoison?.(from, urgent, recordKind, ...record);
-    };
-    // Slot 0 and the mesh worker's slot, `config.shards`, are each other's mate.
-    const mate = hasMeshWorker(boot) ? config.shards - slot : undefined;
-    const links = await openLinks({ kind, slot, workers, socketsDir, segment, mate, onPoison });
-    const resources: WorkerResources = {
-      links,
-      block,
-      segment,
-      reader: new SharedTelemetry(own.buffer, segment.metrics(0).offset, names),
-      onPoison: null,
-      close: () => links.close(),
-    };
-    return resources;
-  }
-  const links = await openLinks({ kind, slot, workers, socketsDir });
-  if (counterFile === null) throw new Error('the boot data has neither a segment nor a counter file');
-  const file = new CounterFile(counterFile, slot);
-  return {
-    links,
-    block: file.block,
-    segment: null,
-    reader: new CounterFileReader(counterFile, names),
-    onPoison: null,
-    close: async () => {
-      await links.close();
-      file.close();
-    },
+  const files = inheritedFiles(workers);
+  segment ??= attachSegment(files.segment);
+  const block = attachBlock(segment.buffer, segment.metrics(slot).offset);
+  const onPoison: OnPoison = (from, urgent, kind, ...record) => {
+    if (kind === RecordKind.frames) block.ledger.count('', Reason.poison, 1);
+    else if (kind === RecordKind.assured) resources.onPoison?.(from, urgent, kind, ...record);
   };
+  // Slot 0 and the mesh worker's slot, `config.shards`, are each other's mate.
+  const mate = hasMeshWorker(boot) ? config.shards - slot : undefined;
+  const resources: WorkerResources = {
+    files,
+    segment,
+    links: new RingLinks({ slot, segment, doorbells: files.doorbells, mate, onPoison }),
+    block,
+    reader: new SharedTelemetry(segment.buffer, segment.metrics(0).offset, names),
+    onPoison: null,
+  };
+  return resources;
 }

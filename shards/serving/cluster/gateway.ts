@@ -30,8 +30,8 @@ import { Reason } from '../../base/telemetry/ledger.js';
 import { SlowWatch } from '../../live/agents/slow-watch.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
 import { siteOf } from '../../live/control/sites.js';
-import { type History, NO_HISTORY } from '../../live/history/history.js';
-import { Retained } from '../../live/history/retained.js';
+import type { History } from '../../live/history/history.js';
+import type { Retained } from '../../live/history/retained.js';
 import { Cuts } from '../../live/routing/cuts.js';
 import { Exchange, type ExchangeHost } from '../../live/routing/exchange.js';
 import type { Publisher } from '../../live/routing/holds.js';
@@ -124,8 +124,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     links: Links,
     block: TelemetryBlock,
     log: Pick<Logger, 'info' | 'warn' | 'error'>,
-    history: History = NO_HISTORY,
-    retained: Retained = new Retained(0, null),
+    history: History,
+    retained: Retained,
   ) {
     const { slot, workers, incarnation, node, config, version = '', announce } = boot;
     this.links = links;

@@ -176,8 +176,8 @@ export class NodeValues {
 
   /** Asks the shards to deliver the last value again on topics where an older one arrived late. */
   *#repeatOvertaken(): Steps {
-    const again = this.#retained.order?.again;
-    while (again !== undefined && again.size > 0) {
+    const { again } = this.#retained.order;
+    while (again.size > 0) {
       const topics: string[] = [];
       for (const topic of again) {
         again.delete(topic);
@@ -191,7 +191,7 @@ export class NodeValues {
 
   /** See `ValueOrder.arrives`. */
   arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
-    return this.#retained.order?.arrives(this.#exchange, topic, from, src, start) ?? 'due';
+    return this.#retained.order.arrives(this.#exchange, topic, from, src, start);
   }
 
   /**
@@ -202,9 +202,9 @@ export class NodeValues {
   pass(run: Run): boolean {
     const { topic: text, lane } = run;
     const retained = this.#retained;
-    const value = retained.order?.arrived ?? null;
+    const value = retained.order.arrived;
     if (value === null) return false;
-    const isLast = retained.order!.isStored(value) || retained.find(text)?.isAfter(value) !== true;
+    const isLast = retained.order.isStored(value) || retained.find(text)?.isAfter(value) !== true;
     const { sessions } = this.#exchange.route(text);
     for (const node of this.#connected.values()) {
       if (!isLast && !sessions.includes(node.session)) continue;
@@ -229,7 +229,7 @@ export class NodeValues {
     this.#keep(value, peers);
     // Local agents may already have a newer value, from a node that had not seen this one.
     if (value.cell < 0 && (this.#retained.find(topic)?.compare(version, from.bytes) ?? 0) > 0)
-      this.#retained.order?.again.add(topic);
+      this.#retained.order.again.add(topic);
   }
 
   /**

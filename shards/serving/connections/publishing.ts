@@ -159,7 +159,7 @@ export class Publishing {
     if (isRetained) {
       const problem = this.#retained.problem(exchange, run.from, run.topic, run.bytes, run.start, run.end);
       if (problem !== null) return problem;
-      this.#retained.order?.giveOlderNow(exchange, run.topic);
+      this.#retained.order.giveOlderNow(exchange, run.topic);
     }
     exchange.taps?.see(run);
     const route = exchange.routeFor(run);
@@ -329,7 +329,7 @@ export class Publishing {
       );
     const problem = this.#retained.problem(exchange, from, topic, bytes, start, end);
     if (problem !== null) throw new FlowbusError(problem);
-    this.#retained.order?.giveOlderNow(exchange, topic);
+    this.#retained.order.giveOlderNow(exchange, topic);
     this.#assured.take(session, reader, extensions, run, onStored, (offset, route, peers) =>
       this.#retain(run, offset, route, peers),
     );
@@ -372,7 +372,7 @@ export class Publishing {
 
   /** See `ValueOrder.mustWait`. */
   valueMustWait(topic: string): boolean {
-    return this.#retained.order?.mustWait(this.#exchange, topic) === true;
+    return this.#retained.order.mustWait(this.#exchange, topic);
   }
 
   /** Stores the run's frame as its topic's last value. The caller then delivers it, also to `peers`. */

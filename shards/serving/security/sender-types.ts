@@ -3,6 +3,7 @@
  * the connection and the token that fixed the type. So the node remembers the latest type of each name.
  * A derived name has only a digest of its subject. So the node also remembers the strictest entry for each digest.
  */
+import { constants, openSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Limits, lowestOf } from '../../../lib/security/limits.js';
 import { suffixIn, suffixOf } from '../../../lib/security/names.js';
@@ -106,7 +107,10 @@ function entryName({ agents }: LimitsSection, entry: readonly [string, Limits]):
 /** All shards share one file in the data directory. */
 function openTypes(dataDir: string | undefined): SharedNumbers {
   try {
-    if (dataDir !== undefined) return new NumbersInFile(join(dataDir, 'sender-types'));
+    if (dataDir !== undefined)
+      return new NumbersInFile(
+        openSync(join(dataDir, 'sender-types'), constants.O_RDWR | constants.O_CREAT, 0o600),
+      );
   } catch (error) {
     // A node must start on a full disk, so that its consumers can make room.
     if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error;

@@ -23,7 +23,7 @@ import {
 } from '../../../lib/wire/frame.js';
 import { standInOf } from '../../../lib/wire/stand-in.js';
 import { isOfTask } from '../../../lib/wire/task-mark.js';
-import type { CrashCount } from '../../base/links/gauged-links.js';
+import type { CrashCount } from '../../base/links/links.js';
 import type { MessageId } from '../../base/queues/recent-ids.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Reason } from '../../base/telemetry/ledger.js';

@@ -188,10 +188,9 @@ describe('a running node', () => {
     });
   });
 
-  describe('a node over Unix sockets', () => {
-    it('carries messages, requests, floods and the directory across its shards', async () => {
-      const node = await start({ links: 'unix-socket', backlog: 1024 * KIB });
-      assert.equal(node.linkKind, 'unix-socket');
+  describe('the links of a node', () => {
+    it('carry messages, requests, floods and the directory across its shards', async () => {
+      const node = await start({ backlog: 1024 * KIB });
       const agents = [await join(node.url, nameOn(0, 'agent')), await join(node.url, nameOn(1, 'agent'))];
       for (const agent of agents) agent.on('message', (message) => `${agent.agentId}: ${message.text()}`);
       for (const [index, agent] of agents.entries()) {

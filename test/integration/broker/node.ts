@@ -1,6 +1,5 @@
 /** Real nodes on free ports, and agents that end with the test. */
 import assert from 'node:assert/strict';
-import { existsSync, readFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { type Agent, type ConnectOptions, connect } from '../../../lib/client/index.js';
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
@@ -81,26 +80,13 @@ export async function metric(node: Reachable, name: string, ...labels: string[])
   return sum;
 }
 
-export interface Leftovers {
-  pids: number[];
-  segments: string[];
+/** Lists the processes that must be gone once the node has stopped. */
+export function leftoversOf(node: RunningNode): number[] {
+  return node.processes().flatMap(({ pid }) => pid ?? []);
 }
 
-/** Lists the processes and shared memory that must be gone once the node has stopped. */
-export function leftoversOf(node: RunningNode): Leftovers {
-  const pids = node.processes().flatMap(({ pid }) => (pid === undefined ? [] : [pid]));
-  // Only Linux lists what a process has mapped.
-  if (process.platform !== 'linux') return { pids, segments: [] };
-  const segments = pids.flatMap((pid) => {
-    const maps = readFileSync(`/proc/${pid}/maps`, 'utf8');
-    return maps.match(/\/dev\/shm\/flowbus-[0-9a-f]+/g) ?? [];
-  });
-  return { pids, segments: [...new Set(segments)] };
-}
-
-export function assertGone({ pids, segments }: Leftovers): void {
+export function assertGone(pids: readonly number[]): void {
   assert.deepEqual(pids.filter(isAlive), []);
-  assert.deepEqual(segments.filter(existsSync), []);
 }
 
 export function isAlive(pid: number): boolean {

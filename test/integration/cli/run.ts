@@ -6,13 +6,10 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { Output } from '../../../ops/cli/output.js';
 import { runCli } from '../../../ops/cli/program.js';
-import { SHARED_MEMORY_DIR } from '../../../shards/base/memory/folder.js';
-import { removeStaleSegments } from '../../../shards/base/memory/segment.js';
 import { until } from '../../support/until.js';
 
 export const MAIN = fileURLToPath(new URL('../../../ops/cli/main.js', import.meta.url));
@@ -137,7 +134,6 @@ export interface Ready {
   node: string;
   shards: number;
   live: number;
-  links: string;
   pid: number;
 }
 
@@ -147,7 +143,4 @@ export async function endAll(runs: readonly Run[]): Promise<void> {
     if (child.exitCode === null && child.signalCode === null) child.kill('SIGTERM');
   }
   await Promise.all(runs.map((run) => run.exit()));
-  // A killed broker leaves its shared memory to the next one that starts, and this test may be the last.
-  const wasKilled = runs.some(({ child }) => child.signalCode === 'SIGKILL');
-  if (wasKilled && existsSync(SHARED_MEMORY_DIR)) removeStaleSegments();
 }

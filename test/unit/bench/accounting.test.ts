@@ -17,10 +17,8 @@ const WORKER = `
 /** One step for each line of input: takes 1 MiB of shared memory, takes 63 more, touches all. */
 const SHARER = `
   import fs from 'node:fs';
-  import { mapFile } from '${new URL('../../../shards/base/memory/mmap.js', import.meta.url)}';
-  const path = '/dev/shm/accounting-' + process.pid;
-  const fd = fs.openSync(path, 'wx+');
-  fs.rmSync(path);
+  import { mapFile, openUnnamedFile } from '${new URL('../../../shards/base/memory/unnamed.js', import.meta.url)}';
+  const fd = openUnnamedFile('accounting');
   const zeros = Buffer.alloc(${MIB});
   const steps = [
     () => fs.writeSync(fd, zeros),

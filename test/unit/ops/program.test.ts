@@ -334,7 +334,6 @@ describe('cli program', () => {
       shards: 4,
       liveShards: 1,
       unstartedShards: 3,
-      linkKind: 'shared-memory',
     } as RunningNode;
     const output = new Output(new Recorder(), new Recorder(), {});
     const lines = banner(node, makeConfig({ node: 'node-a' }), undefined, output, 'flowbus');
@@ -342,7 +341,6 @@ describe('cli program', () => {
     assert.deepEqual(lines.slice(1), [
       '  node    node-a',
       '  shards  1 now, up to 4 under load',
-      '  links   shared-memory',
       '  access  this machine only; others with --host 0.0.0.0 --auth-secret-file <path>',
       '',
       'Dashboard: http://127.0.0.1:8081/',
@@ -361,11 +359,11 @@ describe('cli program', () => {
         undefined,
         output,
       );
-    assert.deepEqual(inCluster(['127.0.0.1:9081', '[::1]:9081']).slice(4, 6), [
+    assert.deepEqual(inCluster(['127.0.0.1:9081', '[::1]:9081']).slice(3, 5), [
       '  mesh    --join 127.0.0.1:9081',
       '          --join [::1]:9081',
     ]);
-    assert.equal(inCluster([])[4], '  mesh    not up yet, see the log');
+    assert.equal(inCluster([])[3], '  mesh    not up yet, see the log');
     const open = makeConfig({ host: '0.0.0.0', allowUnauthenticated: true });
     assert.doesNotMatch(banner(node, open, undefined, output).join('\n'), /this machine only/);
     const secured = makeConfig({ authSecret: 'x'.repeat(32) });
@@ -379,9 +377,9 @@ describe('cli program', () => {
     const agents = filed.flatMap((line) => / token (\S+)/.exec(line)?.[1] ?? []);
     assert.equal(new Set(agents).size, 3, filed.join('\n'));
     const elsewhere = banner(node, secured, undefined, output, 'flowbus');
-    assert.equal(elsewhere[7], 'Try in another terminal, with the secret in FLOWBUS_AUTH_SECRET:');
+    assert.equal(elsewhere[6], 'Try in another terminal, with the secret in FLOWBUS_AUTH_SECRET:');
     assert.match(
-      elsewhere[9],
+      elsewhere[8],
       /^ {2}FLOWBUS_TOKEN=\$\(flowbus token speaker-1 --publish 'demo\.\*\*'\) flowbus pub /,
     );
   });

@@ -19,7 +19,6 @@ import {
 } from '../../../lib/wire/frame.js';
 import { HISTORY_NAME, readPast } from '../../../lib/wire/past.js';
 import type { LinkOut, LinkReader, Links, RecordKind } from '../../../shards/base/links/links.js';
-import { segmentBytes } from '../../../shards/base/memory/layout.js';
 import type { AttachedSegment } from '../../../shards/base/memory/segment.js';
 import { budgetInMemory } from '../../../shards/base/runtime/budget.js';
 import type { TelemetryBlock } from '../../../shards/base/telemetry/block.js';
@@ -31,6 +30,7 @@ import type { Sink } from '../../../shards/live/routing/sink.js';
 import { Gateway } from '../../../shards/serving/cluster/gateway.js';
 import { Shard } from '../../../shards/serving/shard.js';
 import { journalDir } from '../../../shards/stored/journal/directory.js';
+import { privateSegment } from '../../support/segments.js';
 import { HELLO, makeBlock } from './wires.js';
 
 // `Cluster.run` ends when no traffic is in flight, so a vote must not wait for a thread and the real disk.
@@ -92,7 +92,6 @@ class NodeWires {
       },
     }));
     return {
-      kind: 'shared-memory',
       to: (peer) => outs[peer],
       start: async (reader) => {
         this.readers[slot] = reader;
@@ -263,12 +262,6 @@ export function frameOf(
   return frame;
 }
 
-function segmentFor(workers: number, historyBytes: number): AttachedSegment {
-  const rings = { urgentBytes: 4096, bulkBytes: 4096, historyBytes, retainedBytes: 524_288 };
-  const sizes = { workers, metricsBytes: 0, ...rings };
-  return { sizes, buffer: new ArrayBuffer(segmentBytes(sizes)) } as AttachedSegment;
-}
-
 export class Node implements Mesh {
   readonly name: string;
   readonly shards: Shard[];
@@ -317,7 +310,7 @@ export class Node implements Mesh {
     this.#adoptsReplicas = settings.replicas === undefined;
     if (settings.dataDir !== undefined) mkdirSync(settings.dataDir, { recursive: true });
     this.wires = new NodeWires(shards + 1);
-    this.#segment = segmentFor(shards + 1, this.#config.history.length === 0 ? 0 : 65_536);
+    this.#segment = privateSegment(shards + 1, this.#config.history.length === 0 ? 0 : 65_536, 524_288);
     this.#clockOffset = clockOffset;
     this.blocks = Array.from({ length: shards + 1 }, makeBlock);
     this.#incarnations = Array.from({ length: shards }, () => 0);
@@ -334,7 +327,15 @@ export class Node implements Mesh {
     const links = this.wires.linksOf(slot);
     const retained = new Retained(slot, this.#segment, clockOffset);
     const history = this.#history(slot);
-    return new Shard({ ...boot, isWoken }, links, this.blocks[slot], () => {}, undefined, history, retained);
+    return new Shard(
+      { ...boot, isWoken },
+      links,
+      this.blocks[slot],
+      () => {},
+      () => {},
+      history,
+      retained,
+    );
   }
 
   #history(slot: number): History {

@@ -16,10 +16,11 @@ import { JsonConnection } from '../../../shards/serving/connections/json.js';
 import type { ClientSocket, Connection } from '../../../shards/serving/connections/socket-connection.js';
 import { connectionContext } from '../../../shards/serving/open-connections.js';
 import { Shard } from '../../../shards/serving/shard.js';
+import { privateSegment } from '../../support/segments.js';
+import { historyAndValues } from './wires.js';
 
 /** A node's only shard has no links. */
 const noLinks: Links = {
-  kind: 'unix-socket',
   to: () => assert.fail('there is nobody to link to'),
   start: async () => {},
   readAhead: () => false,
@@ -35,6 +36,8 @@ export function aloneShard(): { shard: Shard; context: ConnectionContext } {
     noLinks,
     block,
     () => {},
+    () => {},
+    ...historyAndValues(0, privateSegment(1)),
   );
   return { shard, context: contextOf(shard, 0, config) };
 }

@@ -15,9 +15,10 @@ import { RingReader, type RingSink, RingWriter, ringSize } from '../../../shards
 import { C } from '../../../shards/base/telemetry/counters.js';
 import { Taps } from '../../../shards/serving/admin/taps.js';
 import { Shard } from '../../../shards/serving/shard.js';
+import { privateSegment } from '../../support/segments.js';
 import { frameOf } from './cluster.js';
 import { contextOf, FakeClient, turn } from './fake-client.js';
-import { makeBlock } from './wires.js';
+import { historyAndValues, makeBlock } from './wires.js';
 
 /** The lengths of the two batches, in messages. */
 const SHORT = 8;
@@ -126,10 +127,10 @@ class RingWire implements LinkOut, RingSink {
 const config = makeConfig({ shards: 2, node: 'n' });
 /** Indexed by the writing worker. */
 const wires = [new RingWire(0), new RingWire(1)];
+const segment = privateSegment(2);
 const blocks = wires.map(makeBlock);
 const shards = wires.map((out, slot) => {
   const links: Links = {
-    kind: 'shared-memory',
     to: () => out,
     start: async (reader) => {
       wires[1 - slot].reader = reader;
@@ -139,7 +140,14 @@ const shards = wires.map((out, slot) => {
     close: async () => {},
   };
   const boot = { slot, workers: 2, incarnation: 1, clockOffset: 0, node: 'n', config };
-  return new Shard(boot, links, blocks[slot], () => {});
+  return new Shard(
+    boot,
+    links,
+    blocks[slot],
+    () => {},
+    () => {},
+    ...historyAndValues(slot, segment),
+  );
 });
 const collections: PerformanceEntry[] = [];
 

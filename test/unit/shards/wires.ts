@@ -4,14 +4,19 @@ import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
 import { BatchReader, Step } from '../../../lib/wire/batch.js';
 import type { BreakerChange, Hello } from '../../../lib/wire/control.js';
 import { copyOf, Encoding, FrameType, OFFSET_TYPE } from '../../../lib/wire/frame.js';
+import { HISTORY_NAME } from '../../../lib/wire/past.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
 import { type LinkOut, type LinkReader, type Links, RecordKind } from '../../../shards/base/links/links.js';
+import type { AttachedSegment } from '../../../shards/base/memory/segment.js';
 import { attachBlock, TELEMETRY_BYTES, type TelemetryBlock } from '../../../shards/base/telemetry/block.js';
 import type { Reason } from '../../../shards/base/telemetry/ledger.js';
+import { History } from '../../../shards/live/history/history.js';
+import { Retained } from '../../../shards/live/history/retained.js';
 import { Run } from '../../../shards/live/routing/run.js';
 import type { Session } from '../../../shards/live/routing/session.js';
 import type { Refusal, Sink } from '../../../shards/live/routing/sink.js';
 import { Shard } from '../../../shards/serving/shard.js';
+import { privateSegment } from '../../support/segments.js';
 
 interface Item {
   from: number;
@@ -23,6 +28,7 @@ interface Item {
 
 /** The links of two workers. The test decides when they deliver, and which path goes first. */
 export class Wires {
+  readonly segment = privateSegment(2);
   readonly readers: (LinkReader | null)[] = [null, null];
   /** Indexed by receiver, then by path: urgent, bulk. */
   readonly queues: Item[][][] = [
@@ -52,7 +58,6 @@ export class Wires {
       flush: () => {},
     };
     return {
-      kind: 'shared-memory',
       to: () => out,
       start: async (reader) => {
         this.readers[slot] = reader;
@@ -141,13 +146,18 @@ export function makeBlock(): TelemetryBlock {
   return attachBlock(new SharedArrayBuffer(TELEMETRY_BYTES));
 }
 
+/** The last two arguments of a shard that keeps no history. */
+export function historyAndValues(slot: number, segment: AttachedSegment): [History, Retained] {
+  return [new History(slot, new Uint8Array(HISTORY_NAME), segment, []), new Retained(slot, segment)];
+}
+
 export function makeShard(
   wires: Wires,
   slot: number,
   incarnation: number,
   settings: Partial<BrokerConfig> = {},
   block = makeBlock(),
-  onBreaker?: (agentId: string, change: BreakerChange) => void,
+  onBreaker: (agentId: string, change: BreakerChange) => void = () => {},
 ): Shard {
   const config = makeConfig({ shards: 2, ...settings });
   return new Shard(
@@ -163,6 +173,7 @@ export function makeShard(
     block,
     () => {},
     onBreaker,
+    ...historyAndValues(slot, wires.segment),
   );
 }
 

@@ -180,7 +180,6 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secrets, mountPath: /etc/flowbus/secrets, readOnly: true }
-            - { name: shared-memory, mountPath: /dev/shm }
             - { name: tmp, mountPath: /tmp }
             {{- if $tls }}
             - { name: tls, mountPath: /etc/flowbus/tls, readOnly: true }
@@ -188,9 +187,6 @@ spec:
       volumes:
         - name: secrets
           secret: { secretName: {{ .Values.secret | default $name }}, defaultMode: 0440 }
-        # Holds links, history and last values. It counts towards the container's memory.
-        - name: shared-memory
-          emptyDir: { medium: Memory, sizeLimit: 512Mi }
         - name: tmp
           emptyDir: {}
         {{- if $tls }}

@@ -66,7 +66,7 @@ export class HttpPublishers {
   awaitOlderValues(topic: string, retain: boolean): Promise<void> | undefined {
     const { retained, exchange, publishing } = this.#context;
     if (retain && !this.#catchingUp.has(topic) && publishing.valueMustWait(topic)) {
-      const given = exchange.chores.run('older last values', retained.order!.catchUp(exchange, topic));
+      const given = exchange.chores.run('older last values', retained.order.catchUp(exchange, topic));
       this.#catchingUp.set(
         topic,
         given.finally(() => this.#catchingUp.delete(topic)),

@@ -227,7 +227,7 @@ describe('configuration', () => {
     const path = file('shard: 2\nwindow: 1\n');
     const sources = {
       flags: { shards: '0', host: '0.0.0.0' },
-      env: { FLOWBUS_COLOUR: 'red', FLOWBUS_LINKS: 'tcp', FLOWBUS_AUTH_SECRET_FILE: '/nowhere' },
+      env: { FLOWBUS_COLOUR: 'red', FLOWBUS_FSYNC: 'soon', FLOWBUS_AUTH_SECRET_FILE: '/nowhere' },
       file: path,
     };
     assert.throws(
@@ -242,7 +242,7 @@ describe('configuration', () => {
           'FLOWBUS_COLOUR: ',
           `${path}: "shard": `,
           '--shards "0": ',
-          'FLOWBUS_LINKS "tcp": ',
+          'FLOWBUS_FSYNC "soon": ',
           `${path}: window 1: `,
           'FLOWBUS_AUTH_SECRET_FILE "/nowhere": ',
         ];
@@ -289,7 +289,7 @@ describe('configuration', () => {
       ['node', ''],
       ['node', 'é'.repeat(33)],
       ['dataDir', ''],
-      ['links', 'tcp'],
+      ['fsync', 'soon'],
       ['maxPayload', 1023],
       ['maxPayload', '65KiB'],
       ['window', '1KiB'],
@@ -363,6 +363,7 @@ describe('configuration', () => {
   it('says what to do about a removed setting, whatever its value', () => {
     assert.match(refused({ file: file('adminNeedsClaim: true\n') }), /remove it: .*flowbus token --admin/);
     assert.match(refused({ env: { FLOWBUS_ENFORCE_EXPIRY: 'false' } }), /remove it: .*renews the token/);
+    assert.match(refused({ env: { FLOWBUS_LINKS: 'auto' } }), /remove it: .*always use shared memory/);
   });
 
   it('refuses unknown FLOWBUS_ variables, with a guess', () => {

@@ -2,33 +2,17 @@ import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { ASLEEP } from '../../../../../shards/base/links/doorbell.js';
 import { type LinkReader, RecordKind } from '../../../../../shards/base/links/links.js';
-import { RingLinks } from '../../../../../shards/base/links/ring-links.js';
-import {
-  type AttachedSegment,
-  attachSegment,
-  createSegment,
-} from '../../../../../shards/base/memory/segment.js';
 import { RingReader } from '../../../../../shards/base/queues/ring.js';
-import { tempDir } from '../../../../support/temp-dir.js';
+import { SharedRings } from '../../../../support/segments.js';
 import { until } from '../../../../support/until.js';
 
-const RINGS = { urgentBytes: 4096, bulkBytes: 4096, historyBytes: 0, retainedBytes: 0 };
-
 describe('links of a successor', () => {
-  let dir = '';
-  let segment: AttachedSegment;
-
-  beforeEach(async () => {
-    dir = tempDir('rings');
-    const sizes = { workers: 2, metricsBytes: 0, ...RINGS };
-    segment = await attachSegment(createSegment({ sizes, instance: 'rings', dir }));
-  });
-
   /**
    * Runs successive processes of shard 1 that each crash on a record. Returns the poison that each one got.
    */
   async function lives(kind: RecordKind, count: number): Promise<number[][]> {
-    const sender = new RingLinks({ slot: 0, segment, socketsDir: dir });
+    await using rings = new SharedRings(2);
+    const sender = rings.open(0);
     sender.to(1).write(true, kind, 0, Uint8Array.of(7), 0, 1);
     sender.to(1).flush();
     const told: number[][] = [];
@@ -40,14 +24,9 @@ describe('links of a successor', () => {
     };
     for (let life = 0; life < count; life++) {
       const alone: number[] = [];
-      const links = new RingLinks({
-        slot: 1,
-        segment,
-        socketsDir: dir,
-        onPoison: (_from, _urgent, _kind, _stamp, src, start, _end, crashCount) => {
-          alone.push(src[start], crashCount.step++);
-          throw new Error('it dies');
-        },
+      const links = rings.open(1, (_from, _urgent, _kind, _stamp, src, start, _end, crashCount) => {
+        alone.push(src[start], crashCount.step++);
+        throw new Error('it dies');
       });
       told.push(alone);
       try {
@@ -59,7 +38,6 @@ describe('links of a successor', () => {
       }
       await links.close();
     }
-    await sender.close();
     return told;
   }
 
@@ -78,10 +56,8 @@ describe('the rings of a dead worker', () => {
   /** Each record takes `ms` of a clock of its own. Returns the records, and `turn` after each batch. */
   async function drain(ms: number): Promise<string[]> {
     let now = 0;
-    const dir = tempDir('rings');
-    const sizes = { workers: 3, metricsBytes: 0, ...RINGS };
-    const segment = await attachSegment(createSegment({ sizes, instance: 'drain', dir }));
-    const all = [0, 1, 2].map((slot) => new RingLinks({ slot, segment, socketsDir: dir }));
+    await using rings = new SharedRings(3);
+    const all = [0, 1, 2].map((slot) => rings.open(slot));
     const [receiver, dead, other] = all;
     const got: string[] = [];
     const reader: LinkReader = {
@@ -93,18 +69,14 @@ describe('the rings of a dead worker', () => {
       isClockDue: () => true,
       onBatchEnd: () => got.push('turn'),
     };
-    try {
-      for (let i = 0; i < 20; i++) dead.to(0).write(i < 5, RecordKind.frames, 0, Uint8Array.of(i), 0, 1);
-      other.to(0).write(true, RecordKind.frames, 0, Uint8Array.of(0), 0, 1);
-      for (const writer of [dead, other]) writer.to(0).flush();
-      await receiver.start(reader);
-      mock.method(performance, 'now', () => now);
-      receiver.drain(1, () => got.push('drained'));
-      await until('all records', () => got.includes('from 2'));
-      return got;
-    } finally {
-      await Promise.all(all.map((links) => links.close()));
-    }
+    for (let i = 0; i < 20; i++) dead.to(0).write(i < 5, RecordKind.frames, 0, Uint8Array.of(i), 0, 1);
+    other.to(0).write(true, RecordKind.frames, 0, Uint8Array.of(0), 0, 1);
+    for (const writer of [dead, other]) writer.to(0).flush();
+    await receiver.start(reader);
+    mock.method(performance, 'now', () => now);
+    receiver.drain(1, () => got.push('drained'));
+    await until('all records', () => got.includes('from 2'));
+    return got;
   }
 
   const fromDead = (count: number): string[] => new Array(count).fill('from 1');
@@ -126,11 +98,9 @@ describe('the rings of a dead worker', () => {
 
 describe('links that are read ahead', () => {
   it('read the other path while a record waits, and then offer that record again', async () => {
-    const dir = tempDir('rings');
-    const sizes = { workers: 2, metricsBytes: 0, ...RINGS };
-    const segment = await attachSegment(createSegment({ sizes, instance: 'ahead', dir }));
-    const sender = new RingLinks({ slot: 0, segment, socketsDir: dir });
-    const receiver = new RingLinks({ slot: 1, segment, socketsDir: dir });
+    await using rings = new SharedRings(2);
+    const sender = rings.open(0);
+    const receiver = rings.open(1);
     const got: string[] = [];
     const reader: LinkReader = {
       onRecord: (from, urgent, _kind, _stamp, src, start) => {
@@ -144,32 +114,26 @@ describe('links that are read ahead', () => {
       },
       onBatchEnd: () => {},
     };
-    try {
-      for (const urgent of [false, true])
-        for (let i = 1; i <= 3; i++) sender.to(1).write(urgent, RecordKind.frames, 0, Uint8Array.of(i), 0, 1);
-      sender.to(1).flush();
-      await receiver.start(reader);
-      await new Promise<void>((resolve) => receiver.drain(0, resolve));
-      assert.deepEqual(got, ['bulk 1', 'bulk 2', 'urgent 1', 'urgent 2', 'urgent 3', 'bulk 3']);
-    } finally {
-      await Promise.all([sender.close(), receiver.close()]);
-    }
+    for (const urgent of [false, true])
+      for (let i = 1; i <= 3; i++) sender.to(1).write(urgent, RecordKind.frames, 0, Uint8Array.of(i), 0, 1);
+    sender.to(1).flush();
+    await receiver.start(reader);
+    await new Promise<void>((resolve) => receiver.drain(0, resolve));
+    assert.deepEqual(got, ['bulk 1', 'bulk 2', 'urgent 1', 'urgent 2', 'urgent 3', 'bulk 3']);
   });
 });
 
 describe('the links of a node with many shards', () => {
   it('look at no ring of a shard that has not started, and read it from its start on', async () => {
-    const dir = tempDir('rings');
-    const sizes = { workers: 40, metricsBytes: 0, ...RINGS };
-    const segment = await attachSegment(createSegment({ sizes, instance: 'many', dir }));
-    const all = [new RingLinks({ slot: 0, segment, socketsDir: dir })];
+    await using rings = new SharedRings(40);
+    const all = [rings.open(0)];
     const got: number[] = [];
     const reads = mock.method(RingReader.prototype, 'read');
     try {
       await all[0].start({ onRecord: (from) => got.push(from) > 0, onBatchEnd: () => {} });
       for (const slot of [39, 31, 1]) {
-        await until('the sleep', () => segment.words[segment.asleepIndex(0)] === ASLEEP);
-        all.push(new RingLinks({ slot, segment, socketsDir: dir }));
+        await until('the sleep', () => rings.segment.words[rings.segment.asleepIndex(0)] === ASLEEP);
+        all.push(rings.open(slot));
         all.at(-1)!.to(0).write(false, RecordKind.frames, 0, Uint8Array.of(1), 0, 1);
         all.at(-1)!.to(0).flush();
         await until('the record', () => got.includes(slot));
@@ -177,7 +141,6 @@ describe('the links of a node with many shards', () => {
       assert.equal(new Set(reads.mock.calls.map((call) => call.this)).size, 2 * got.length);
     } finally {
       mock.restoreAll();
-      await Promise.all(all.map((links) => links.close()));
     }
   });
 });

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { FlowbusError } from '../../../../../lib/errors.js';
 import { MAX_RECORD } from '../../../../../shards/base/links/links.js';
 import {
   asleepOffset,
@@ -23,17 +22,6 @@ import { RECORD_HEADER, ringSize } from '../../../../../shards/base/queues/ring.
 const GIB = 1024 ** 3;
 const KIB = 1024;
 const NO_HISTORY = { historyBytes: 0, retainedBytes: 0 };
-
-function fullError(run: () => unknown): FlowbusError {
-  try {
-    run();
-  } catch (error) {
-    assert.ok(error instanceof FlowbusError);
-    assert.equal(error.code, 'SHARED_MEMORY_FULL');
-    return error;
-  }
-  assert.fail('nothing was thrown');
-}
 
 /** Every part of a segment: [offset, length]. */
 function parts(sizes: SegmentSizes): [number, number][] {
@@ -103,22 +91,17 @@ describe('segment layout', () => {
     assert.equal(sizes.urgentBytes, 1024 * KIB);
   });
 
-  it('uses at most half of the free memory, with rings that hold a record', async () => {
+  it('shrinks the rings to fit half of the free memory, as long as they hold a record', async () => {
     await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
         fc.integer({ min: 0, max: 200_000 }),
         fc.integer({ min: 0, max: 8 * GIB }),
         (workers, metricsBytes, free) => {
-          let sizes: SegmentSizes;
-          try {
-            sizes = sizeSegment({ workers, metricsBytes, ...NO_HISTORY, free });
-          } catch (error) {
-            assert.ok(error instanceof FlowbusError);
-            return;
-          }
-          assert.ok(segmentBytes(sizes) <= free / 2);
-          assert.ok(segmentBytes(sizes) <= LARGE_SEGMENT || sizes.bulkBytes === 256 * KIB);
+          const sizes = sizeSegment({ workers, metricsBytes, ...NO_HISTORY, free });
+          assert.ok(
+            segmentBytes(sizes) <= Math.min(free / 2, LARGE_SEGMENT) || sizes.bulkBytes === 256 * KIB,
+          );
           for (const bytes of [sizes.urgentBytes, sizes.bulkBytes]) {
             assert.equal(bytes & (bytes - 1), 0);
             assert.ok(bytes >= MAX_RECORD + RECORD_HEADER);
@@ -126,16 +109,6 @@ describe('segment layout', () => {
         },
       ),
     );
-  });
-
-  it('names the exact bytes that are needed and free, and they are enough', () => {
-    const error = fullError(() =>
-      sizeSegment({ workers: 8, metricsBytes: 64, ...NO_HISTORY, free: 50_000_000 }),
-    );
-    const [, needed, free] = /(\d+) bytes are needed, (\d+) are free/.exec(error.message) ?? [];
-    assert.equal(Number(free), 50_000_000);
-    sizeSegment({ workers: 8, metricsBytes: 64, ...NO_HISTORY, free: Number(needed) });
-    fullError(() => sizeSegment({ workers: 8, metricsBytes: 64, ...NO_HISTORY, free: Number(needed) - 1 }));
   });
 
   it('has room for 64 workers', () => {

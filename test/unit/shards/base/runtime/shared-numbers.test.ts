@@ -1,18 +1,18 @@
 import assert from 'node:assert/strict';
-import { statSync } from 'node:fs';
-import { join } from 'node:path';
+import { closeSync, fstatSync } from 'node:fs';
+import { openUnnamedFile } from '../../../../../shards/base/memory/unnamed.js';
 import { keyOf, NumbersInFile } from '../../../../../shards/base/runtime/shared-numbers.js';
-import { tempDir } from '../../../../support/temp-dir.js';
 
 describe('NumbersInFile', () => {
-  let path: string;
+  let fd: number;
 
   beforeEach(() => {
-    path = join(tempDir('numbers'), 'limits');
+    fd = openUnnamedFile('limits');
   });
+  afterEach(() => closeSync(fd));
 
   it('shows the numbers of one shard to another, table by table', () => {
-    const [one, other] = [new NumbersInFile(path), new NumbersInFile(path)];
+    const [one, other] = [new NumbersInFile(fd), new NumbersInFile(fd)];
     for (let n = 1; n <= 1000; n++) one.set(n % 2, keyOf(`agent ${n}`), n);
     for (let n = 1; n <= 1000; n++)
       assert.deepEqual(
@@ -22,7 +22,7 @@ describe('NumbersInFile', () => {
   });
 
   it('clears one table, and keeps the file sparse', () => {
-    const numbers = new NumbersInFile(path);
+    const numbers = new NumbersInFile(fd);
     const key = keyOf('a');
     for (const table of [0, 1, 2]) numbers.set(table, key, 7);
     numbers.clear(1);
@@ -30,11 +30,11 @@ describe('NumbersInFile', () => {
       [0, 1, 2].map((table) => numbers.get(table, key)),
       [7, 0, 7],
     );
-    assert.ok(statSync(path).blocks < 1024);
+    assert.ok(fstatSync(fd).blocks < 1024);
   });
 
   it('gives up the lowest number of a full set', () => {
-    const numbers = new NumbersInFile(path);
+    const numbers = new NumbersInFile(fd);
     const keys = Array.from({ length: 17 }, (_, n) => 5 + n * 2 ** 20);
     for (const [n, key] of keys.entries()) numbers.set(0, key, n === 3 ? 1 : 2);
     assert.deepEqual(

@@ -6,18 +6,15 @@ import { Encoding, FrameType, OFFSET_PAYLOAD_SIZE, readU32 } from '../../../../.
 import { readPast } from '../../../../../lib/wire/past.js';
 import { utf8 } from '../../../../../lib/wire/text.js';
 import { FrameWriter } from '../../../../../lib/wire/writer.js';
-import { segmentBytes } from '../../../../../shards/base/memory/layout.js';
-import type { AttachedSegment } from '../../../../../shards/base/memory/segment.js';
 import type { Chunk } from '../../../../../shards/base/queues/chunks.js';
 import { Retained } from '../../../../../shards/live/history/retained.js';
 import { ValueStore } from '../../../../../shards/live/history/value-store.js';
+import { privateSegment } from '../../../../support/segments.js';
 import { Counter, HELLO, makeShard, Wires } from '../../wires.js';
 
 /** The workers of a node, by default with the smallest store. */
 function makeNode(retainedBytes = 262_144, workers = 2) {
-  const bytes = { urgentBytes: 4096, bulkBytes: 4096, historyBytes: 0, retainedBytes };
-  const sizes = { workers, metricsBytes: 0, ...bytes };
-  const segment = { sizes, buffer: new ArrayBuffer(segmentBytes(sizes)) } as AttachedSegment;
+  const segment = privateSegment(workers, 0, retainedBytes);
   const shards = Array.from({ length: workers }, (_, slot) => new Retained(slot, segment));
   const { exchange, sessions } = makeShard(new Wires(), 0, 1);
   const from = exchange.senders.allot('giver', 0)!;

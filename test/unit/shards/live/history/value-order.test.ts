@@ -483,7 +483,7 @@ describe('a last value behind many older ones in a link', () => {
     assert.equal(shards[2].quiet(0), false);
     await assertShortTurns(() => {
       for (const urgent of [true, false]) wires.deliverPath(3, 2, urgent, 9);
-      if (context.retained.order?.hasWaiting) assert.equal(peer.unfinished, 2);
+      if (context.retained.order.hasWaiting) assert.equal(peer.unfinished, 2);
       send();
     });
     await bench.settle();
@@ -496,7 +496,7 @@ describe('a last value behind many older ones in a link', () => {
     session.credit.hold('s.a');
     bench.publish(0, 's.a', 2, true);
     send();
-    assert.equal(context.retained.order?.hasWaiting, false);
+    assert.equal(context.retained.order.hasWaiting, false);
     client.receive(
       Buffer.from('{"op":"publish","assured":true,"topic":"s.a","retain":true,"data":1}'),
       false,

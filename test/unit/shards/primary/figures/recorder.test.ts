@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, mkdirSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
+import { openUnnamedFile } from '../../../../../shards/base/memory/unnamed.js';
 import {
   attachBlock,
   TELEMETRY_BYTES,
@@ -27,6 +28,7 @@ const log = {
 
 describe('the recorder of figures', () => {
   let dir: string;
+  let segment: number;
   let bytes: Uint8Array;
   let blocks: TelemetryBlock[];
   let recorder: Recorder;
@@ -35,7 +37,7 @@ describe('the recorder of figures', () => {
   function pass(seconds: number, ...published: number[]): void {
     for (let i = 0; i < seconds; i++) {
       for (const [slot, count] of published.entries()) blocks[slot].counters[C.publishesIn] += count;
-      writeFileSync(join(dir, 'counters'), bytes, { flag: 'r+' });
+      writeSync(segment, bytes, 0, bytes.length, 0);
       mock.timers.tick(1000);
     }
   }
@@ -51,8 +53,9 @@ describe('the recorder of figures', () => {
     dir = tempDir('figures');
     bytes = new Uint8Array(3 * TELEMETRY_BYTES);
     blocks = [0, 1].map((slot) => attachBlock(bytes.buffer, slot * TELEMETRY_BYTES));
-    writeFileSync(join(dir, 'counters'), bytes);
-    const meters = new Meters({ segmentFd: null, counterFile: join(dir, 'counters') }, 3);
+    segment = openUnnamedFile('segment');
+    writeSync(segment, bytes);
+    const meters = new Meters({ segment, telemetryOffset: 0 }, 3);
     const history = new Minutes(dir, log);
     recorder = new Recorder({
       node: 'a',
@@ -66,6 +69,7 @@ describe('the recorder of figures', () => {
   });
   afterEach(async () => {
     await recorder.close();
+    closeSync(segment);
     mock.timers.reset();
     mock.restoreAll();
   });

@@ -8,7 +8,7 @@ const IDLE = {
   node: 'a',
   record: { report: ignore },
   workers: () => [],
-  segmentFd: () => null,
+  sharedBytes: () => 0,
   tell: ignore,
   log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
 };

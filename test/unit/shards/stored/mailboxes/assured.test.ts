@@ -93,11 +93,11 @@ describe('assured publishes on two shards', () => {
   it('are not stored when they cannot be retained as last values', async () => {
     const publisher = open(0, 'p');
     await groupOn(1, 0, open(0, 'c').session);
-    // These shards have no memory for last values.
+    shards[0].retained.problem = () => 'RETAINED_FULL';
     assured(0, publisher.session, 'work.x', 'a', 0, {}, 2, Flag.retain);
     assured(0, publisher.session, 'work.x', 'b');
     run();
-    assert.deepEqual(publisher.subscriber.refused, ['a: HISTORY_UNAVAILABLE']);
+    assert.deepEqual(publisher.subscriber.refused, ['a: RETAINED_FULL']);
     assert.deepEqual(publisher.subscriber.stored, ['b=1']);
   });
 
