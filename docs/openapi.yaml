@@ -1676,6 +1676,21 @@ paths:
         default: { $ref: '#/components/responses/OtherError' }
 
   # The cluster.
+  /v1/findings:
+    get:
+      operationId: listFindings
+      tags: [monitoring]
+      summary: List what is wrong with the bus
+      description: >-
+        The findings of `flowbus cluster check`, also on a node without a cluster. An admin of only some topics gets
+        only the reasons to refuse work, without `nodes` and without the names of other mailboxes.
+      responses:
+        '200':
+          description: The findings, as this node sees its cluster.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Findings' } } }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        default: { $ref: '#/components/responses/OtherError' }
+
   /v1/cluster:
     get:
       operationId: listNodes
@@ -3775,6 +3790,11 @@ components:
           description: >-
             For a capability, how many workers it would take to run all its due and running jobs concurrently.
         paused: { type: boolean, description: True while recovery has paused the mailbox. Absent otherwise. }
+        refuses:
+          type: string
+          description: >-
+            Why it refuses new work: `disk-full`, `disk-failing`, or the code of a finding such as `mailbox-full`.
+            Absent if it takes work.
         oldest:
           type: [integer, 'null']
           format: int64
@@ -4069,6 +4089,27 @@ components:
                 properties:
                   node: { type: string }
                   problem: { type: string, enum: [unknown, open, other-file, other-admin-rule] }
+    Findings:
+      type: object
+      required: [findings, nodes]
+      properties:
+        findings:
+          type: array
+          description: The reasons to refuse work come first.
+          items:
+            type: object
+            required: [event, nodes, message]
+            properties:
+              event: { type: string, description: 'A stable code, such as `node-sick`.' }
+              nodes: { type: array, items: { type: string } }
+              setting: { type: string, description: 'The setting that it is about, if any.' }
+              mailboxes: { type: array, items: { type: string }, description: 'Some mailboxes that it is about, if any.' }
+              refuses: { type: boolean, description: 'True if the bus refuses some work for this reason, or is about to.' }
+              message: { type: string, description: The cause and the remedy. }
+        nodes:
+          type: array
+          description: The facts from which the findings follow.
+          items: { $ref: '#/components/schemas/ClusterNode' }
     ClusterNode:
       type: object
       description: Each node reports the fields from `version` on itself. They are absent for a node without a link.
@@ -4096,6 +4137,9 @@ components:
           type: integer
           description: >-
             The mailboxes that wait until it returns with its data directory, or is declared lost. Absent if none waits.
+        stranded:
+          type: integer
+          description: The mailboxes whose home it still is, although it does not serve. Only `/v1/findings` counts them.
         hasRevocations:
           type: boolean
           description: True for another node that answers in time, and exchanges revocations with this one.
@@ -4128,6 +4172,16 @@ components:
           description: The live nodes with which it has no link, if any.
         trouble: { type: string, description: 'Why it sends its agents away, if it does.' }
         sick: { type: string, description: 'Why it cannot store, if it cannot.' }
+        obstacles:
+          type: array
+          description: Its other reasons to refuse work, if any. A node of 0.5.0 reports none.
+          items:
+            type: object
+            required: [code]
+            properties:
+              code: { type: string, description: The code of the finding. }
+              mailboxes: { $ref: '#/components/schemas/MailboxSample' }
+        unheard: { type: array, items: { type: string }, description: 'The voters that it does not hear, while it lacks a majority.' }
         slowFlush: { type: integer, description: 'About how long its disk takes for a flush, in milliseconds. Absent below a second.' }
         givesUp: { type: boolean, description: 'It is sick, and the other nodes take over its mailboxes and copies.' }
         damage:
@@ -4502,6 +4556,12 @@ components:
       properties:
         ready: { type: boolean }
         reasons: { type: array, items: { type: string }, description: 'Why the node is not ready, and how to fix it.' }
+        findings:
+          type: array
+          items: { type: string }
+          description: >-
+            The codes of `/v1/findings`. They do not change the status. Absent if there are none, or if the mesh worker
+            does not answer within 250 ms.
         warnings:
           type: array
           items: { type: string }

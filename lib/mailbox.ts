@@ -20,6 +20,18 @@ export function mailboxName(
   return `${kind}:${name}`;
 }
 
+/** Why a mailbox refuses new work. All but those of the disk are also codes of findings. */
+export type MailboxRefusal =
+  | 'disk-full'
+  | 'disk-failing'
+  | 'memory-short'
+  | 'journal-full'
+  | 'archive-full'
+  | 'mailbox-full'
+  | 'letters-fill-mailbox'
+  | 'tasks-fill-memory'
+  | 'copies-missing';
+
 /** Times are milliseconds since the Unix epoch. */
 export interface MailboxSummary {
   /** `agent:<agentId>`, `group:<group>:<pattern>` or `capability:<capability>`. */
@@ -37,6 +49,8 @@ export interface MailboxSummary {
   readonly delayed?: number;
   /** Recovery has paused it, so it hands nothing out. Absent otherwise. */
   readonly paused?: true;
+  /** Why it refuses new work. Absent if it takes work. */
+  readonly refuses?: MailboxRefusal;
   /** The size of all its messages. */
   readonly bytes: number;
   readonly consumers: number;

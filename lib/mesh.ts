@@ -93,6 +93,10 @@ export interface NodeStatus {
   readonly trouble?: string;
   /** Why it cannot store, with the remedy. Missing if it can. */
   readonly sick?: string;
+  /** Why it refuses work, besides `sick` and `trouble`. Missing if there is no reason, and on a node of 0.5.0. */
+  readonly obstacles?: readonly Obstacle[];
+  /** The voters that it does not hear. Missing unless it lacks the majority that it needs. */
+  readonly unheard?: readonly string[];
   /** It is sick, and leaves its mailboxes and copies to the other nodes. */
   readonly givesUp?: boolean;
   /** Its disk takes about this long for a flush (ms). Missing below a second. */
@@ -103,6 +107,14 @@ export interface NodeStatus {
   readonly damage?: NodeDamage | undefined;
   /** Those of the last day. Missing if there are none. */
   readonly archiveLosses?: readonly ArchiveLoss[];
+}
+
+/** A limit or a shortage for which a node refuses work. */
+export interface Obstacle {
+  /** See telemetry/obstacles.ts. A later release may report codes that this one lacks. */
+  readonly code: string;
+  /** Missing if the obstacle concerns the whole node. */
+  readonly mailboxes?: MailboxSample | undefined;
 }
 
 /** The nodes that count for a majority. */
@@ -226,6 +238,8 @@ export interface ClusterNode extends Partial<Omit<NodeStatus, 'member' | 'lost' 
   readonly hasRevocations?: true;
   /** The mailboxes that wait until it returns with its disk, or is declared lost. Missing if there are none. */
   readonly waiting?: number;
+  /** The mailboxes whose home it still is, although it is away or gives up. Only `/v1/findings` counts them. */
+  readonly stranded?: number;
   /** Whether it had retired, or had no data directory, when it left. Absent unless a node has seen it leave. */
   readonly leftEmpty?: boolean;
   readonly setup?: NodeSetup;

@@ -114,11 +114,17 @@ function endOf(host: string | undefined, port: number | undefined): End | null {
   return host === '::1' ? { address: new Uint8Array(16).fill(1, 15), port: port! } : null;
 }
 
+/** Node remembers `remoteAddress`, so only the handle can tell. */
+function wasReset(socket: Socket): boolean {
+  const handle = (socket as { _handle?: { getpeername(out: object): number } })._handle;
+  return handle?.getpeername({}) !== 0;
+}
+
 let netlink: Lookup | undefined;
 
 /**
  * Who has the other end of a connection. `own` is this process's user or root, and everybody outside Linux. `gone` has
- * closed its socket already, so that nobody can tell.
+ * closed or reset its socket already, so that nobody can tell.
  */
 export function userOf(socket: Socket): 'own' | 'other' | 'gone' {
   if (process.platform !== 'linux') return 'own';
@@ -129,6 +135,6 @@ export function userOf(socket: Socket): 'own' | 'other' | 'gone' {
   netlink ??= openNetlink();
   // Netlink is of no use if it does not even find our own end.
   const owner = netlink(there, here) ?? (netlink(here, there) === null ? ownerInProc(there, here) : null);
-  if (owner?.inode === 0) return 'gone';
+  if (owner === null ? wasReset(socket) : owner.inode === 0) return 'gone';
   return owner !== null && (owner.uid === 0 || owner.uid === process.geteuid!()) ? 'own' : 'other';
 }

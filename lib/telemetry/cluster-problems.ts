@@ -1,39 +1,62 @@
-/** Finds what is wrong with a cluster, for `flowbus cluster`, its `check` and the dashboard. Browsers load this file. */
-import type { ClusterNode } from '../mesh.js';
+/**
+ * The verdict on health: a function from what the nodes report to findings. `flowbus cluster check`, `/readyz`, the
+ * metrics and the dashboard show it, and judge nothing themselves. A lone broker is a cluster of one node.
+ */
+import type { ClusterNode, Obstacle } from '../mesh.js';
 import { rightsOfCluster } from '../security/cluster-rights.js';
 import { LOOPBACK, parseAddress } from '../wire/addresses.js';
 import { damageReports } from './damage-reports.js';
 import { counted, showDuration } from './format.js';
+import { OBSTACLE_CODES, type ObstacleCode, showObstacle } from './obstacles.js';
+
+/** The codes are stable. They are the values of `event`, and of the label `code` in the metrics. */
+export const FINDING_CODES = [
+  'node-down',
+  'node-sick',
+  'trouble',
+  'broken-link',
+  'no-majority',
+  'mailboxes-away',
+  'mailboxes-wait',
+  ...OBSTACLE_CODES,
+  'archive-uncopied',
+  'disk-slow',
+  'data-lost',
+  'clock-wrong',
+  'certificate-ends',
+  'replicas-differ',
+  'settings-differ',
+  'settings-contradict',
+  'rights-differ',
+  'announce-unusable',
+  'zone-missing',
+  'zone-critical',
+  'too-few-nodes',
+] as const;
 
 export interface ClusterProblem {
-  readonly event:
-    | 'broken-link'
-    | 'trouble'
-    | 'node-sick'
-    | 'disk-slow'
-    | 'clock-wrong'
-    | 'data-lost'
-    | 'mailboxes-wait'
-    | 'archive-uncopied'
-    | 'zone-missing'
-    | 'replicas-differ'
-    | 'settings-differ'
-    | 'settings-contradict'
-    | 'announce-unusable'
-    | 'certificate-ends'
-    | 'rights-differ'
-    | 'node-down'
-    | 'copies-missing'
-    | 'too-few-nodes'
-    | 'zone-critical';
+  readonly event: (typeof FINDING_CODES)[number];
   readonly nodes: readonly string[];
   readonly setting?: string;
+  /** The first names of the mailboxes that it is about. */
+  readonly mailboxes?: readonly string[];
+  /** The bus refuses some work for this reason, or is about to. */
+  readonly refuses?: true;
   readonly message: string;
+}
+
+/** The answer of `GET /v1/findings`. */
+export interface FindingsPage {
+  readonly findings: readonly ClusterProblem[];
+  /** The facts behind the findings. Empty for an admin of only some topics. */
+  readonly nodes: readonly ClusterNode[];
 }
 
 type Rows = readonly ClusterNode[];
 
-/** A certificate is overdue in the last sixth of its life, but at most 14 days before its end. The alert FlowbusCertificateNotRenewed agrees. */
+const REFUSES = { refuses: true } as const;
+
+/** A certificate is overdue in the last sixth of its life, but at most 14 days before its end. */
 const OVERDUE_SHARE = 1 / 6;
 const OVERDUE_AT_MOST = 14 * 86_400_000;
 /** Tokens allow for clocks that differ by this much (ms). */
@@ -88,7 +111,7 @@ function* problemsOfSetup({ node, setup }: ClusterNode, now: number): Generator<
   if (end - now >= Math.min(OVERDUE_AT_MOST, (end - start) * OVERDUE_SHARE)) return;
   const when = end > now ? `ends in ${showDuration(end - now)}` : 'has ended';
   const message = `The certificate of ${node}, or one in its chain, ${when}. Renew it: the node reads its files again by itself.`;
-  yield { event: 'certificate-ends', nodes: [node], message };
+  yield { event: 'certificate-ends', nodes: [node], ...(end <= now && REFUSES), message };
 }
 
 /** Judges the addresses by their text. Only `flowbus cluster check` also connects to them. */
@@ -128,9 +151,38 @@ export function stepsForLost(nodes: readonly string[]): string {
 export function sickNodes(rows: Rows): ClusterProblem[] {
   return rows.flatMap(({ node, sick, givesUp }) => {
     if (sick === undefined) return [];
-    const work = givesUp ? 'The other nodes take over its work.' : 'No other nodes can take over its work.';
-    return { event: 'node-sick', nodes: [node], message: `${node} cannot store, because ${sick}. ${work}` };
+    const alone = rows.length > 1 ? 'No other nodes can take over its work, so new' : 'New';
+    const work = givesUp ? 'The other nodes take over its work.' : `${alone} tasks and jobs are refused.`;
+    const message = `${node} cannot store, because ${sick}. ${work}`;
+    return { event: 'node-sick', nodes: [node], ...(!givesUp && REFUSES), message };
   });
+}
+
+function* refusalsOf(row: ClusterNode, rows: Rows): Generator<ClusterProblem> {
+  const { node, state, unheard, stranded, waiting, givesUp, obstacles = [] } = row;
+  const nodes = [node];
+  if (unheard) {
+    const message =
+      `${node} hears no majority of the nodes, so it creates no mailbox, and calls under a quota wait. ` +
+      `Start ${unheard.join(' or ')}, or check the network. If none can return, ${stepsForLost(unheard)}`;
+    yield { event: 'no-majority', nodes, ...REFUSES, message };
+  }
+  // `mailboxes-wait` names those that no takeover will bring back.
+  if (stranded && !waiting) {
+    const isCutOff = state === 'alive' && !givesUp;
+    const until =
+      rows[0].replicas === 2
+        ? 'other nodes have taken over. If that takes over a minute, see their logs'
+        : `it is back. ${isCutOff ? `Check its link to ${rows[0].node}` : 'With replicas 2, other nodes would take over'}`;
+    const message = `${node} is the home of ${counted(stranded, 'mailbox', 'mailboxes')}, and does not serve. That work waits until ${until}.`;
+    yield { event: 'mailboxes-away', nodes, ...REFUSES, message };
+  }
+  // The work of a node that gives up is about to be elsewhere.
+  for (const obstacle of givesUp ? [] : obstacles) {
+    const mailboxes = obstacle.mailboxes && { mailboxes: obstacle.mailboxes.names };
+    const event = obstacle.code as ObstacleCode;
+    yield { event, nodes, ...mailboxes, ...REFUSES, message: showObstacle(node, obstacle) };
+  }
 }
 
 function slowDisks(rows: Rows): ClusterProblem[] {
@@ -171,8 +223,8 @@ function lostData(rows: Rows, now: number): ClusterProblem[] {
 export function problemsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
   // Both ends may report a link, so the message is the key.
   const problems = new Map<string, ClusterProblem>();
-  const add = (event: ClusterProblem['event'], nodes: string[], message: string) =>
-    problems.set(message, { event, nodes, message });
+  const add = (event: ClusterProblem['event'], nodes: string[], message: string, refuses?: typeof REFUSES) =>
+    problems.set(message, { event, nodes, ...refuses, message });
   // A preview for one node alone would not show the mailboxes that only several together lose.
   const awaitedNodes = rows.flatMap(({ node, waiting }) => (waiting ? node : []));
   for (const {
@@ -190,7 +242,8 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
       add('broken-link', ends, `The link between ${ends.join(' and ')} is broken. Check their network.`);
     }
     // `node-sick` has the same reason.
-    if (trouble !== undefined && !givesUp) add('trouble', [node], `${node} is not ready: ${trouble}`);
+    if (trouble !== undefined && !givesUp)
+      add('trouble', [node], `${node} is not ready: ${trouble}`, REFUSES);
     if (archiveUncopied && replicas === 2 && !givesUp) {
       const tasks = `the finished tasks of ${counted(archiveUncopied, 'mailbox', 'mailboxes')}`;
       add(
@@ -203,7 +256,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
     const count = waiting === 1 ? '1 mailbox waits' : `${waiting} mailboxes wait`;
     const awaited = state === 'alive' ? `the former data directory of ${node}` : node;
     const advice = `If ${awaitedNodes.length > 1 ? 'none can' : 'it cannot'} return, ${stepsForLost(awaitedNodes)}`;
-    add('mailboxes-wait', [node], `${count} for ${awaited}. ${advice}`);
+    add('mailboxes-wait', [node], `${count} for ${awaited}. ${advice}`, REFUSES);
   }
   const voters = rows.filter(({ replicas }) => replicas === 2);
   const zoneless = voters.flatMap(({ node, zone }) => (zone === undefined ? node : []));
@@ -217,6 +270,7 @@ export function problemsOfCluster(rows: Rows, now: number = Date.now()): Cluster
   if (difference !== null) problems.set(difference.message, difference);
   return [
     ...sickNodes(rows),
+    ...rows.flatMap((row) => [...refusalsOf(row, rows)]),
     ...slowDisks(rows),
     ...wrongClocks(rows),
     ...lostData(rows, now),
@@ -246,6 +300,8 @@ function isDown({ state, leftEmpty }: ClusterNode): boolean {
   return state === 'suspect' || state === 'dead' || leftEmpty === false;
 }
 
+const isAboutCopy = ({ code }: Obstacle): boolean => code === 'copies-missing';
+
 function* missingNodesAndCopies(rows: Rows): Generator<ClusterProblem> {
   const hasVotes = rows.some(({ replicas }) => replicas === 2);
   for (const row of rows) {
@@ -257,7 +313,7 @@ function* missingNodesAndCopies(rows: Rows): Generator<ClusterProblem> {
         state === 'left' ? 'has stopped. Start it again' : `is ${state}. Start it, or check its network`;
       const message = `${node} ${fault}.${forGood}`;
       yield { event: 'node-down', nodes: [node], message };
-    } else if (state === 'alive' && uncopied && !row.givesUp) {
+    } else if (state === 'alive' && uncopied && !row.givesUp && !row.obstacles?.some(isAboutCopy)) {
       const message = `${node} has no complete copy of ${counted(uncopied, 'mailbox', 'mailboxes')}. Stop no node now. If this lasts, the logs say why a node refuses a copy.`;
       yield { event: 'copies-missing', nodes: [node], message };
     }
@@ -285,12 +341,12 @@ function* singlePointsOfFailure(rows: Rows): Generator<ClusterProblem> {
   }
 }
 
-/** All problems, for `flowbus cluster check` and the dashboard. `rows` begins with the node that was asked. */
+/** The verdict. The reasons to refuse work come first. `rows` begins with the node that was asked. */
 export function findingsOfCluster(rows: Rows, now: number = Date.now()): ClusterProblem[] {
   return [
     ...missingNodesAndCopies(rows),
     ...problemsOfCluster(rows, now),
     ...differencesOfRights(rows),
     ...singlePointsOfFailure(rows),
-  ];
+  ].sort((a, b) => Number(!a.refuses) - Number(!b.refuses));
 }

@@ -1,9 +1,28 @@
 /** Finds the mailboxes in trouble, for the dashboard and for `flowbus top`. It must load in a browser. */
-import type { MailboxPage, MailboxSummary } from '../mailbox.js';
+import type { MailboxPage, MailboxRefusal, MailboxSummary } from '../mailbox.js';
 import type { HeldJobs } from './activity.js';
 
+const REFUSING = {
+  'disk-full': 'disk full',
+  'disk-failing': 'disk failing',
+  'memory-short': 'memory short',
+  'journal-full': 'journal full',
+  'archive-full': 'archive full',
+  'mailbox-full': 'full',
+  'letters-fill-mailbox': 'full of dead letters',
+  'tasks-fill-memory': 'too many tasks',
+  'copies-missing': 'no copy',
+} as const satisfies Record<MailboxRefusal, string>;
+
 /** Worst first. */
-export const MAILBOX_STATES = ['stuck consumer', 'no consumer', 'paused', 'behind', 'ok'] as const;
+const MAILBOX_STATES = [
+  ...Object.values(REFUSING),
+  'stuck consumer',
+  'no consumer',
+  'paused',
+  'behind',
+  'ok',
+] as const;
 export type MailboxState = (typeof MAILBOX_STATES)[number];
 
 /** A mailbox is behind if a message has been due this long (ms). */
@@ -53,7 +72,9 @@ export function judgeMailboxes(
     consumers,
     oldest,
     paused,
+    refuses,
   }: MailboxSummary): MailboxState => {
+    if (refuses) return REFUSING[refuses] ?? 'full';
     if (stuck.has(name)) return 'stuck consumer';
     if (paused) return 'paused';
     if (waiting > delayed && consumers === 0) return 'no consumer';

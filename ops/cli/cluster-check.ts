@@ -1,7 +1,12 @@
 /** `flowbus cluster check`: says what is wrong with a cluster, and fails if anything is. */
 import type { Command } from 'commander';
+import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
-import { type ClusterProblem, findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import {
+  type ClusterProblem,
+  type FindingsPage,
+  findingsOfCluster,
+} from '../../lib/telemetry/cluster-problems.js';
 import { damageReports } from '../../lib/telemetry/damage-reports.js';
 import { counted } from '../../lib/telemetry/format.js';
 import { note } from './client.js';
@@ -15,16 +20,16 @@ import { escapeControl } from './text.js';
 const ANSWER_TIME = 5000;
 
 const EXAMPLES = `
-The command prints one line for each problem, with its remedy, and then exits with 1. It looks for:
-  - settings, secrets and rights files that differ between nodes, and settings of one node that contradict each other
+The command prints one line for each problem, with its remedy, and then exits with 1. It also checks a lone broker. It looks for:
+  - reasons to refuse work: a full or failing disk, a full journal, archive or mailbox, short memory, a missing majority
   - nodes that are down or not ready, broken links, and missing copies
-  - nodes that cannot store, because of their disk or a shard, and clocks that are more than 5 s off
-  - data that a damaged disk has lost lately, and that no other node had
+  - settings, secrets and rights files that differ between nodes, and settings of one node that contradict each other
+  - data that a damaged disk has lost lately, and clocks that are more than 5 s off
   - announced addresses that cannot work, or that this machine cannot reach
   - certificates in the last sixth of their lifetime, and at most 14 days from their end
   - a zone whose loss stops work, and replicas 2 with fewer than three nodes
 It changes nothing, and needs admin: "read". Standard error names the nodes that could not be checked in full, or have healed damage.
-With --json, each problem has "event", "nodes" and "message", and "setting" if it is about one.
+With --json, each problem has "event", "nodes" and "message". "refuses" marks a reason to refuse work, and "setting" or "mailboxes" say what it is about.
 
 Examples:
   flowbus cluster check
@@ -56,9 +61,23 @@ async function dial({ node, announce }: ClusterNode, { caFile }: Options): Promi
   return [{ event: 'announce-unusable', nodes: [node], setting: 'announce', message }];
 }
 
+/** A node of 0.5.0 reports only the facts, and is checked before its upgrade. */
+async function verdictOf(client: HttpClient): Promise<FindingsPage> {
+  try {
+    const page = await client.ask<FindingsPage>('GET', '/v1/findings');
+    if (page.nodes.length > 0) return page;
+  } catch (error) {
+    if (!(error instanceof FlowbusError) || error.code !== 'NOT_FOUND') throw error;
+  }
+  // This also refuses an admin of only some topics, whose part of the verdict must not pass for the whole.
+  const { nodes } = await client.ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster');
+  return { nodes, findings: findingsOfCluster(nodes) };
+}
+
 async function check(options: Options, output: Output): Promise<Exit> {
   const json = options.json === true;
-  const { nodes } = await new HttpClient(options).ask<{ nodes: ClusterNode[] }>('GET', '/v1/cluster');
+  const verdict = await verdictOf(new HttpClient(options));
+  const { nodes } = verdict;
   for (const row of nodes) {
     const { node } = row;
     const reason = whyUnchecked(row, nodes[0]);
@@ -68,7 +87,7 @@ async function check(options: Options, output: Output): Promise<Exit> {
   for (const { node, isHealed, message } of damageReports(nodes, Date.now()))
     if (isHealed) note(output, json, 'damage-healed', { node }, message);
   const alive = nodes.filter(({ state }) => state === 'alive');
-  const findings = findingsOfCluster(nodes);
+  const findings = [...verdict.findings];
   if (options.dial) {
     const unusable = findings.flatMap((one) => (one.event === 'announce-unusable' ? one.nodes : []));
     const plausible = alive.filter(({ node }) => !unusable.includes(node));
@@ -92,7 +111,7 @@ export function addCheck(cluster: Command, output: Output, done: (exit: Exit) =>
     .command('check')
     .summary('find what is wrong with the cluster')
     .description(
-      'Compare the settings of all nodes, and check their copies, addresses, certificates and zones.',
+      'Say why the bus refuses work, and check the settings, copies, addresses, certificates and zones of all nodes.',
     )
     .option('--no-dial', 'do not connect to the announced addresses')
     .addHelpText('after', EXAMPLES)

@@ -42,7 +42,7 @@ const LIST_EXAMPLES = `
 Lists the mailboxes of all nodes by name. Each line has the location, the waiting and the unacked messages,
 their total bytes, and the consumers. OLDEST is when the oldest waiting message became due. UNUSED SINCE is
 when the last consumer left. DELAYED counts the waiting messages that are not due yet. A mailbox that
-"flowbus recovery route-around" has paused says so behind its consumers.
+"flowbus recovery route-around" has paused says so behind its consumers, and so does one that refuses new work.
 
 Examples:
   flowbus mailbox ls
@@ -87,7 +87,8 @@ const HEAD = [
 function row(mailbox: MailboxSummary): string[] {
   const { name, node, shard, waiting, unacked, bytes, consumers, oldest, unusedSince, delayed = 0 } = mailbox;
   const times = [oldest, unusedSince].map((time) => (time === null ? '-' : timeOf(time)));
-  const served = mailbox.paused ? `${consumers} (paused)` : String(consumers);
+  const remarks = [mailbox.paused && 'paused', mailbox.refuses].filter(Boolean);
+  const served = remarks.length > 0 ? `${consumers} (${remarks.join(', ')})` : String(consumers);
   return [name, node, ...[shard, waiting, unacked, bytes].map(String), served, ...times, String(delayed)];
 }
 

@@ -2,6 +2,24 @@
 groups:
   - name: flowbus
     rules:
+      # Each node reports the findings of its whole cluster. The nodes of one job are taken to be one cluster.
+      - alert: FlowbusRefusesWork
+        expr: max by (job, code) (flowbus_finding) == 2
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The bus refuses work: {{ $labels.code }}.'
+          description: '"flowbus cluster check" and the first page of the dashboard give the cause and the remedy.'
+
+      - alert: FlowbusNeedsAttention
+        # After a restart or a takeover, new copies take minutes.
+        expr: max by (job, code) (flowbus_finding) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The bus needs attention: {{ $labels.code }}.'
+          description: '"flowbus cluster check" and the first page of the dashboard give the cause and the remedy.'
+
       - alert: FlowbusNodeDown
         # The Prometheus Operator names the job <namespace>/flowbus.
         expr: up{job=~".*flowbus.*"} == 0
@@ -12,7 +30,7 @@ groups:
           description: Check that the node runs, what its /readyz says, and that the token of Prometheus has not expired.
 
       - alert: FlowbusNodeCutOff
-        # Only the mesh worker has links. The nodes of one job are taken to be one cluster.
+        # Only the mesh worker has links. Nodes that have never met report no finding.
         expr: >-
           sum by (job, instance) (flowbus_nodes{worker="mesh"})
           < on (job) group_left count by (job) (flowbus_nodes{worker="mesh"}) - 1
@@ -39,17 +57,6 @@ groups:
         annotations:
           summary: 'Worker {{ $labels.worker }} of {{ $labels.instance }} was replaced.'
           description: The process died or froze. The log of the node says why.
-
-      - alert: FlowbusCertificateNotRenewed
-        # Renewals are usually due with a third of the lifetime left. A fixed span would fire for all of a six-day certificate.
-        expr: >-
-          max without (worker) (flowbus_certificate_expiry_time_seconds > 0) - time()
-          < clamp_max(max without (worker) (flowbus_certificate_lifetime_seconds) / 6, 14 * 86400)
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: 'The certificate of {{ $labels.instance }} is overdue for renewal.'
-          description: Check the program that renews it, and the authorities in its chain.
 
       - alert: FlowbusCertificateExpiring
         expr: >-
@@ -117,14 +124,6 @@ groups:
           summary: 'A mailbox on {{ $labels.instance }} has passed 80 % and does not drain.'
           description: Find it with "flowbus top", and add consumers.
 
-      - alert: FlowbusMailboxFull
-        expr: sum without (worker) (flowbus_mailboxes_under_pressure{state="emergency"}) > 0
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: 'A mailbox on {{ $labels.instance }} has passed 95 %.'
-          description: It drops live messages, and refuses assured ones once it is full. Find it with "flowbus top".
-
       - alert: FlowbusForecast
         # The node has watched the trend for a while already, so the alert does not wait.
         expr: sum without (worker) (flowbus_forecasts) > 0
@@ -162,22 +161,6 @@ groups:
           summary: '{{ $labels.instance }} has found damage in its data directory.'
           description: Its log and "flowbus cluster check" say whether messages were lost. Check its disk.
 
-      - alert: FlowbusNodeSick
-        expr: max without (worker) (flowbus_node_sick) > 0
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: '{{ $labels.instance }} cannot store.'
-          description: Run "flowbus cluster check" for the reason. Stop no other node.
-
-      - alert: FlowbusCopiesMissing
-        expr: sum without (worker) (flowbus_mailboxes_uncopied) > 0
-        for: 2m
-        labels: { severity: critical }
-        annotations:
-          summary: '{{ $labels.instance }} has mailboxes without a whole copy.'
-          description: They refuse tasks and assured messages. Run "flowbus cluster". The logs of the other nodes say if they refuse a copy.
-
       - alert: FlowbusTakeoversRepeat
         # A rolling restart causes takeovers too, but within few minutes.
         expr: count_over_time((sum without (worker) (increase(flowbus_mailbox_takeovers_total[2m])) > 0)[30m:1m]) > 10
@@ -186,17 +169,8 @@ groups:
           summary: '{{ $labels.instance }} keeps taking over mailboxes.'
           description: Another node or its link fails again and again. The log of this node names it.
 
-      - alert: FlowbusArchiveUncopied
-        # Copying takes minutes after a takeover or a move.
-        expr: sum without (worker) (flowbus_archive_uncopied_mailboxes) > 0
-        for: 15m
-        labels: { severity: warning }
-        annotations:
-          summary: '{{ $labels.instance }} has finished tasks that are not yet copied to another node.'
-          description: A takeover may lose them. Run "flowbus cluster", and check the links and the disks of the other nodes.
-
       - alert: FlowbusMemoryShort
-        # The pressure comes and goes while consumers work, so one scrape may miss it.
+        # The pressure comes and goes while consumers work, so FlowbusRefusesWork may miss it.
         expr: max without (worker) (max_over_time(flowbus_memory_pressure[2m])) > 0
         labels: { severity: critical }
         annotations:

@@ -26,7 +26,7 @@ const REQUEST_TIME = 0.1;
 type Verify = (token: Parameters<TokenCheck>[0]) => Promise<TokenClaims>;
 
 export interface ConnectionOptions
-  extends Pick<HttpApiOptions, 'telemetry' | 'notReady' | 'journalTrouble' | 'firstRevocations'>,
+  extends Pick<HttpApiOptions, 'telemetry' | 'notReady' | 'journalTrouble' | 'ownFacts' | 'firstRevocations'>,
     HttpRouterOptions {
   /** Null if clients need no token. */
   verify: Verify | null;

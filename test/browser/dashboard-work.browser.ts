@@ -69,7 +69,7 @@ describe("the dashboard's first page", () => {
     }
   });
 
-  it('names a dead node, and says that its work is safe once other nodes serve it', async function () {
+  it('names a dead node, and misses none of its work once other nodes serve it', async function () {
     this.timeout(180_000);
     const nodes: RunningNode[] = [];
     try {
@@ -102,10 +102,10 @@ describe("the dashboard's first page", () => {
       await dead.kill();
       const tab = await open(`http://127.0.0.1:${nodes[0].address.port}/`);
       await tab.sees(new RegExp(`${home} is (suspect|dead)`));
-      await eventually(() => tab.sees('The stored work is safe.'));
+      await eventually(() => tab.sees('The bus takes work, but needs attention'));
       await tab.sees(/Waiting\s*1/);
       await tab.go('Agents');
-      await tab.sees('The agents and dead letters there are missing');
+      await tab.sees('The agents there are missing');
       await tab.sees(/^Backlog1$/);
       await tab.picture('failover');
       await tab.go('Mailboxes');

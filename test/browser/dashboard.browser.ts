@@ -765,38 +765,12 @@ describe('the dashboard of a cluster with tokens', function () {
     await until('the end of the tap', () => taps.size === 0);
   });
 
-  it('names a broken link, the trouble of a node, and the mailboxes that wait', async () => {
-    const tab = await visit('agents');
-    const row = { state: 'alive', since: Date.now(), agents: 0, roundTrip: null };
-    const rows = [
-      { ...row, node: 'a', unreachable: ['b'] },
-      { ...row, node: 'b', unreachable: ['a'], trouble: 'it gives way', uncopied: 2 },
-      { ...row, node: 'c', state: 'dead', waiting: 3 },
-    ];
-    await tab.page.route('**/v1/cluster*', (route) => route.fulfill({ json: { nodes: rows } }));
-    await tab.go('Nodes');
-    await untilCount(tab.page.getByText('The link between a and b is broken'), 1);
-    await tab.sees('b is not ready: it gives way');
-    await tab.sees(/b has no complete copy of 2 mailboxes/);
-    await tab.sees(/3 mailboxes wait for c.*flowbus cluster declare-lost c/);
-    await tab.picture('cluster-problems');
-  });
-
-  it('names faults of nodes on the first page, and healed damage on the page of nodes', async () => {
+  it('names healed damage on the page of nodes', async () => {
     const tab = await visit('');
     const row = { state: 'alive', since: Date.now(), agents: 0, roundTrip: null, replicas: 2 };
     const damage = { at: Date.now(), bytes: 512, behind: 0, lost: { count: 0, names: [] } };
-    const rows = [
-      { ...row, node: 'a', damage, archiveLosses: [{ mailbox: 'capability:ocr', tasks: 7 }] },
-      { ...row, node: 'b', clockAhead: 0, sick: 'its disk is full', givesUp: true },
-      { ...row, node: 'c', clockAhead: 600_000 },
-      { ...row, node: 'd', state: 'dead' },
-    ];
-    await tab.page.route('**/v1/cluster*', (route) => route.fulfill({ json: { nodes: rows } }));
-    await tab.sees(/7 of capability:ocr/);
-    await tab.sees(/b cannot store, because its disk is full/);
-    await tab.sees(/The clock of c is .* ahead/);
-    await tab.sees(/d is dead/);
+    const nodes = [{ ...row, node: 'a', damage }];
+    await tab.page.route('**/v1/cluster*', (route) => route.fulfill({ json: { nodes } }));
     await tab.go('Nodes');
     await tab.sees(/a found damage/);
   });

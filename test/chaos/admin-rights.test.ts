@@ -30,6 +30,7 @@ const RED: Grant = { admin: ['red.**', '_agent.red-*'], subscribe: ['red.0'] };
 const READS_TOPICS = [
   'GET /v1/dead-letters',
   'GET /v1/dead-letters/0-1',
+  'GET /v1/findings',
   'GET /v1/mailboxes',
   'GET /v1/mailboxes/agent:none/jobs',
   'GET /v1/tap?lane=none',

@@ -116,7 +116,7 @@ describe('the forecasts of a node with four shards', function () {
 
     while ((await warning()) === undefined) await paint();
     assert.equal(await evicted(), 0);
-    assert.match((await warning())!.what, /Raise archiveSize .* or lower archiveAge\.$/);
+    assert.match((await warning())!.what, /free space there, or raise archiveSize\.$/);
 
     while ((await evicted()) === 0) await paint();
     await until('a full archive', async () =>

@@ -22,7 +22,8 @@ export class ProxiedCluster {
     this.names = names;
   }
 
-  async start(flags: readonly string[]): Promise<void> {
+  /** `prepare` gets the path of each data directory before its node starts. */
+  async start(flags: readonly string[], prepare?: (dataDir: string) => void): Promise<void> {
     this.#dir = tempDir('partition');
     const ports = new Map<string, number>();
     for (const name of this.names) {
@@ -31,6 +32,7 @@ export class ProxiedCluster {
       const all = ['--replicas=2', `--data-dir=${name}`, ...mesh, ...flags];
       const member = new Member(this.#dir, this.#runs, name, ...all);
       this.members.push(member);
+      prepare?.(this.dataDirOf(name));
       await member.start();
       ports.set(name, port);
     }

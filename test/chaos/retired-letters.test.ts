@@ -56,4 +56,31 @@ describe('flowbus cluster retire', function () {
     await flowbus('dlq replay --all');
     await until('the replayed jobs', () => deliveries === 4);
   });
+
+  it('leaves no gap in the lists of a node that starts after the retired one has left', async () => {
+    const dir = tempDir('retired');
+    const member = (name: string, ...flags: string[]) =>
+      new Member(dir, runs, name, '--shards', '1', '--mesh-port', '0', '--data-dir', name, ...flags);
+    const heir = member('heir');
+    await heir.start();
+    const [leaver, other] = ['leaver', 'other'].map((name) => member(name, '--join', heir.address));
+    await Promise.all([leaver.start(), other.start()]);
+    await untilComplete([heir, leaver, other]);
+    await until(
+      'a retirement',
+      async () => (await new Command(['cluster', 'retire'], leaver.url).exit()) === 0,
+    );
+    for (const { run } of [leaver, other]) {
+      run!.child.kill();
+      await run!.ended;
+    }
+    await other.start();
+    await until('the news', async () => (await other.nodes()).some(({ leftEmpty }) => leftEmpty));
+    for (const path of ['mailboxes', 'dead-letters', 'stats'])
+      assert.deepEqual(
+        ((await (await other.fetch(`/v1/${path}`)).json()) as { missing: string[] }).missing,
+        [],
+        path,
+      );
+  });
 });

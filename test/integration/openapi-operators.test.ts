@@ -87,6 +87,7 @@ describe("the operators' routes in docs/openapi.yaml", function () {
 
   it('describe rights on a node without tokens', async () => {
     assert.equal((await call('whoami', 200)).name, 'http');
+    assert.deepEqual((await call('listFindings', 200)).findings, []);
     await call('whoami', 400, { explain: true });
     const question = { agent: 'member', action: 'group', subject: 'shop', pattern: 'orders.*' };
     assert.equal((await call('explainDecision', 200, question)).token, 'not-required');
@@ -274,6 +275,7 @@ describe("the operators' routes in docs/openapi.yaml, on three nodes with tokens
   it('describe a node that is alone', async () => {
     await call('getReadiness', 503);
     await find('listNodes', {}, (cluster) => cluster.nodes[0].trouble);
+    await find('listFindings', {}, ({ findings }) => findings[0]?.refuses);
     await call('declareNodesLost', 409, { node: ['a'] });
   });
 

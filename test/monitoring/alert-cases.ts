@@ -19,7 +19,7 @@ export interface AlertCase {
 const LINKS_OF_A = 'flowbus_nodes{worker="mesh"}';
 const LINKS_OF_B = 'flowbus_nodes{worker="mesh",instance="b"}';
 const PRESSED = 'flowbus_mailboxes_under_pressure{worker="0",state="pressed"}';
-const EMERGENCY = 'flowbus_mailboxes_under_pressure{worker="0",state="emergency"}';
+const finding = (node: string): string => `flowbus_finding{code="node-sick"${node}}`;
 const bucket = (le: string): string => `flowbus_door_to_socket_seconds_bucket{worker="0",le="${le}"}`;
 
 const HOUR = 3600;
@@ -35,6 +35,16 @@ function certificate(lifetime: number, left: number, node = ''): Course {
 }
 
 export const CASES: Record<string, AlertCase> = {
+  FlowbusRefusesWork: {
+    fires: { [finding('')]: '0x17 2x2', [finding(',instance="b"')]: '0x17 2x2' },
+    labels: { code: 'node-sick' },
+    quiet: { [finding('')]: '1x19 2' },
+  },
+  FlowbusNeedsAttention: {
+    fires: { [finding('')]: '0x8 1x11' },
+    labels: { code: 'node-sick' },
+    quiet: { [finding('')]: '2x14 1x5' },
+  },
   FlowbusNodeDown: {
     fires: { 'up{}': '1x17 0x2' },
     quiet: { 'up{}': '1x19 0' },
@@ -62,11 +72,6 @@ export const CASES: Record<string, AlertCase> = {
     labels: { worker: '1' },
     // The restart is long ago, and a restart of the whole node resets the counter.
     quiet: { 'flowbus_restarts_total{worker="1"}': '0x4 1x10 0x4' },
-  },
-  FlowbusCertificateNotRenewed: {
-    fires: certificate(90 * DAY, 13 * DAY),
-    // The first is due for its renewal just now.
-    quiet: { ...certificate(160 * HOUR, 53 * HOUR), ...certificate(3650 * DAY, 15 * DAY, ',instance="b"') },
   },
   FlowbusCertificateExpiring: {
     fires: certificate(160 * HOUR, 12 * HOUR),
@@ -117,11 +122,6 @@ export const CASES: Record<string, AlertCase> = {
     labels: { state: 'pressed' },
     quiet: { [PRESSED]: '0x16 1x3' },
   },
-  FlowbusMailboxFull: {
-    fires: { [EMERGENCY]: '0x17 1x2' },
-    labels: { state: 'emergency' },
-    quiet: { [EMERGENCY]: '0x20', [PRESSED]: '1x20' },
-  },
   FlowbusForecast: {
     fires: { 'flowbus_forecasts{worker="0"}': '0x19 1', 'flowbus_forecasts{worker="1"}': '0x20' },
     quiet: { 'flowbus_forecasts{worker="0"}': '0x9 2x9 0' },
@@ -144,21 +144,9 @@ export const CASES: Record<string, AlertCase> = {
     fires: { 'flowbus_damage_found_timestamp_seconds{worker="0"}': '0x15 900x4' },
     quiet: { 'flowbus_damage_found_timestamp_seconds{worker="0"}': '0x20' },
   },
-  FlowbusNodeSick: {
-    fires: { 'flowbus_node_sick{worker="mesh"}': '0x15 1x4' },
-    quiet: { 'flowbus_node_sick{worker="mesh"}': '0x4 1x4 0x10' },
-  },
-  FlowbusCopiesMissing: {
-    fires: { 'flowbus_mailboxes_uncopied{worker="1"}': '0x15 2x4' },
-    quiet: { 'flowbus_mailboxes_uncopied{worker="1"}': '0x18 2x1' },
-  },
   FlowbusTakeoversRepeat: {
     fires: { 'flowbus_mailbox_takeovers_total{worker="1"}': '0+1x20' },
     quiet: { 'flowbus_mailbox_takeovers_total{worker="1"}': '0x10 500x9' },
-  },
-  FlowbusArchiveUncopied: {
-    fires: { 'flowbus_archive_uncopied_mailboxes{worker="1"}': '0x3 1x16' },
-    quiet: { 'flowbus_archive_uncopied_mailboxes{worker="1"}': '0x10 3x9' },
   },
   FlowbusMemoryShort: {
     fires: { 'flowbus_memory_pressure{worker="0"}': '0x18 1 0' },

@@ -82,7 +82,13 @@ describe('the alert rules', () => {
     it(`fire ${rule.alert} for its fault, and not for a near miss`, async () => {
       const { fires, quiet, labels, value } =
         CASES[rule.alert] ?? assert.fail('add a case to alert-cases.ts');
-      const all: Labels = { job: 'flowbus', instance: 'a', ...labels, ...rule.labels };
+      const isOfCluster = rule.expr.includes('by (job, code)');
+      const all: Labels = {
+        job: 'flowbus',
+        ...(!isOfCluster && { instance: 'a' }),
+        ...labels,
+        ...rule.labels,
+      };
       // A label that the alert lacks would leave a hole in the text, and differ from this "undefined".
       const summary = rule.annotations.summary
         .replace('{{ $value }}', String(value))

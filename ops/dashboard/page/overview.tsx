@@ -9,16 +9,25 @@ import {
   showRate,
   showTotal,
 } from '../../../lib/telemetry/format.js';
+import type { WorkPage } from '../../../lib/telemetry/work.js';
 import { ask } from './api.js';
-import { ClusterFaults, useAllMailboxesServed } from './cluster-faults.js';
+import { Findings } from './findings.js';
 import { linkTo, usePoll } from './hooks.js';
-import { usePageState } from './page-state.js';
 import { Facts, type Tone } from './parts.js';
 
 const INTERVAL = 2000;
 
+/** Whether all mailboxes are on nodes that answer. The summary of work misses a node only while it has mailboxes. */
+function useAllMailboxesServed(isNodeDown: boolean): boolean {
+  const { data, error } = usePoll(
+    async (signal) => isNodeDown && (await ask<WorkPage>('work', {}, { signal })).missing.length === 0,
+    INTERVAL,
+    [isNodeDown],
+  );
+  return data === true && error === undefined;
+}
+
 export function Overview({ activity }: { activity?: ActivityPage }) {
-  const { clustered } = usePageState();
   const { data: stats } = usePoll((signal) => ask<Stats>('stats', { window: '10s' }, { signal }), INTERVAL);
   const missing = stats?.missing ?? [];
   const isServed = useAllMailboxesServed(missing.length > 0);
@@ -39,7 +48,7 @@ export function Overview({ activity }: { activity?: ActivityPage }) {
     Backlog: link('mailboxes', showTotal(stored?.backlog, isServed ? [] : missing)),
     'Dead letters': link(
       'dead-letters',
-      showTotal(stored?.deadLetters, missing),
+      showTotal(stored?.deadLetters, isServed ? [] : missing),
       Boolean(stored?.deadLetters),
     ),
     Messages: showRate(throughput?.messagesPerSecond),
@@ -48,10 +57,10 @@ export function Overview({ activity }: { activity?: ActivityPage }) {
   };
   return (
     <>
-      {clustered && <ClusterFaults />}
+      <Findings />
       {missing.length > 0 && (
         <p class="problem" role="alert">
-          No answer from {showMissing(missing)}. The agents{!isServed && ', mailboxes'} and dead letters there
+          No answer from {showMissing(missing)}. The agents{!isServed && ', mailboxes and dead letters'} there
           are missing on this page.
         </p>
       )}

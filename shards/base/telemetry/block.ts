@@ -14,16 +14,19 @@
  *     then     40968   drop ledger: 256 roots × 16 reasons        ledger.ts
  *     then      8192   slow agents, by name                       slow-agents.ts
  *     then     32768   fullest mailboxes, and capabilities        usage.ts
+ *     then      2560   why work is refused                        obstacles.ts
  *     then          …   to a whole page
  */
 
 import { ERRORS, type ErrorCode } from '../../../lib/errors.js';
+import type { Obstacle } from '../../../lib/mesh.js';
 import { JsonCell } from '../../../lib/telemetry/json-cell.js';
 import { SLOW_BYTES, type SlowAgent, SlowTable, worstOf } from '../../../lib/telemetry/slow-agents.js';
 import { crc32 } from '../../../lib/wire/checksum.js';
 import { C, COUNTER_CELLS, COUNTER_NAMES, GAUGE_CELLS } from './counters.js';
 import { HISTOGRAM_CELLS, Histogram } from './histogram.js';
 import { LEDGER_BYTES, Ledger, REASON_NAMES } from './ledger.js';
+import { joinObstacles, OBSTACLE_BYTES, type ShardObstacles } from './obstacles.js';
 import { USAGE_BYTES, type Usage } from './usage.js';
 
 /** The histograms, in the order of the layout. */
@@ -43,8 +46,9 @@ const HISTOGRAMS_OFFSET = ERRORS_OFFSET + ERROR_CELLS * 8;
 const LEDGER_OFFSET = HISTOGRAMS_OFFSET + HISTOGRAM_NAMES.length * HISTOGRAM_CELLS * 8;
 const SLOW_OFFSET = LEDGER_OFFSET + LEDGER_BYTES;
 const USAGE_OFFSET = SLOW_OFFSET + SLOW_BYTES;
+const OBSTACLES_OFFSET = USAGE_OFFSET + USAGE_BYTES;
 /** Bytes of one block. */
-export const TELEMETRY_BYTES = Math.ceil((USAGE_OFFSET + USAGE_BYTES) / PAGE) * PAGE;
+export const TELEMETRY_BYTES = Math.ceil((OBSTACLES_OFFSET + OBSTACLE_BYTES) / PAGE) * PAGE;
 
 const STAMP = 0;
 const INCARNATIONS = 1;
@@ -100,6 +104,7 @@ export class TelemetryBlock {
   readonly ledger: Ledger;
   readonly slow: SlowTable;
   readonly usage: JsonCell<Usage>;
+  readonly obstacles: JsonCell<ShardObstacles>;
 
   constructor(buffer: ArrayBufferLike, offset: number) {
     this.counters = new Float64Array(buffer, offset + COUNTERS_OFFSET, COUNTER_CELLS);
@@ -111,6 +116,7 @@ export class TelemetryBlock {
     this.ledger = new Ledger(buffer, offset + LEDGER_OFFSET);
     this.slow = new SlowTable(buffer, offset + SLOW_OFFSET);
     this.usage = new JsonCell(buffer, offset + USAGE_OFFSET, USAGE_BYTES);
+    this.obstacles = new JsonCell(buffer, offset + OBSTACLES_OFFSET, OBSTACLE_BYTES);
   }
 
   /** Counts one error that was reported to a client. */
@@ -128,7 +134,7 @@ export function histogramCells(buffer: ArrayBufferLike, offset: number, name: Hi
 
 /**
  * Makes this process the only writer of the block at `offset`, a multiple of 8. Counters, histograms and the
- * ledger continue from the values of the previous process. Gauges, the slow agents and the usage are reset.
+ * ledger continue from the values of the previous process. Gauges and all lists are reset.
  * Memory with another stamp is cleared first.
  */
 export function attachBlock(buffer: ArrayBufferLike, offset = 0): TelemetryBlock {
@@ -140,6 +146,7 @@ export function attachBlock(buffer: ArrayBufferLike, offset = 0): TelemetryBlock
   block.ledger.open();
   block.slow.write([]);
   block.usage.write(null);
+  block.obstacles.write(null);
   block.counters[C.startedAt] = Date.now() / 1000;
   block.counters[C.beatAt] = block.counters[C.startedAt];
   if (!fresh) block.counters[C.restarts] += 1;
@@ -155,6 +162,23 @@ export function readBlock(region: BlockRegion): TelemetryBlock | null {
   if (buffer.byteLength < offset + TELEMETRY_BYTES) return null;
   if (Atomics.load(new Int32Array(buffer, offset, 1), 0) !== LAYOUT_STAMP) return null;
   return new TelemetryBlock(buffer, offset);
+}
+
+/** By worker: the blocks that are in use. */
+export function blocksOf(reader: TelemetryReader): Map<string, TelemetryBlock> {
+  const blocks = new Map<string, TelemetryBlock>();
+  for (const region of reader.blocks()) {
+    const block = readBlock(region);
+    if (block !== null) blocks.set(region.worker, block);
+  }
+  return blocks;
+}
+
+/** Why the shards of a node refuse work. */
+export function obstaclesOf(reader: TelemetryReader): Obstacle[] {
+  return joinObstacles(
+    reader.blocks().flatMap((region) => readBlock(region)?.obstacles.read()?.obstacles ?? []),
+  );
 }
 
 /** The worst slow agents of a node. */

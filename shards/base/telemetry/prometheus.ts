@@ -2,6 +2,7 @@
  * Renders the telemetry blocks of all workers in the text format of Prometheus. Any process of the node can
  * do this without help from the others.
  */
+import { type ClusterProblem, FINDING_CODES } from '../../../lib/telemetry/cluster-problems.js';
 import { type SlowAgent, worstOf } from '../../../lib/telemetry/slow-agents.js';
 import { type ModelUsage, NO_USAGE } from '../../../lib/wire/usage.js';
 import { Chores, LONG_STEP, type Steps } from '../queues/chores.js';
@@ -185,6 +186,7 @@ export class MetricsPage {
   #ledgers: LedgerRow[][] = [];
   #attached: AttachedBlock[] = [];
   #slow: SlowAgent[] = [];
+  #findings: readonly ClusterProblem[] = [];
   #rendering: Promise<RenderedMetrics> | null = null;
 
   constructor(reader: TelemetryReader, chores: Chores = new Chores()) {
@@ -198,6 +200,12 @@ export class MetricsPage {
       const { name: metric, help } = HISTOGRAM_METRICS[name];
       this.#add(metric, help, 'histogram', () => this.#buckets(name));
     }
+    this.#add(
+      'flowbus_finding',
+      'The findings of flowbus cluster check, as this node sees its cluster: 2 if the bus refuses work for that reason, 1 if it only needs attention, and otherwise 0.',
+      'gauge',
+      () => this.#levels(),
+    );
     this.#add('flowbus_errors_total', 'Errors reported to clients, by code.', 'counter', () =>
       this.#errors(),
     );
@@ -244,7 +252,8 @@ export class MetricsPage {
   }
 
   /** Renders the current values. Concurrent callers share one rendering. Rejects if the reader throws. */
-  render(): Promise<RenderedMetrics> {
+  render(findings: readonly ClusterProblem[] = []): Promise<RenderedMetrics> {
+    this.#findings = findings;
     this.#rendering ??= this.#chores.run('the metrics page', this.#render()).finally(() => {
       this.#rendering = null;
     });
@@ -288,6 +297,16 @@ export class MetricsPage {
     return this.#attached.flatMap(({ worker, block }) =>
       names.map((name) => ({ labels: { ...METRICS[name].labels, worker }, value: block.counters[C[name]] })),
     );
+  }
+
+  #levels(): Sample[] {
+    return FINDING_CODES.map((code) => {
+      const found = this.#findings.filter(({ event }) => event === code);
+      return {
+        labels: { code },
+        value: found.some(({ refuses }) => refuses) ? 2 : Math.min(1, found.length),
+      };
+    });
   }
 
   #errors(): Sample[] {

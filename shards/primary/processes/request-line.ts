@@ -10,7 +10,7 @@ export const MAX_REQUEST_LINE = 28 * 1024;
 const MAX_AGENT_ID = 64;
 
 const MONITORING_REQUEST =
-  /^(?:GET|HEAD|OPTIONS) \/(?:healthz|readyz|metrics|v1\/(?:agents|cluster|dead-letters|mailboxes))[/? ]/;
+  /^(?:GET|HEAD|OPTIONS) \/(?:healthz|readyz|metrics|v1\/(?:agents|cluster|dead-letters|findings|mailboxes))[/? ]/;
 
 const CR = 0x0d;
 const LF = 0x0a;

@@ -94,7 +94,7 @@ const ADVICE: Record<Level['kind'], string> = {
   mailbox: 'Add consumers, slow down its publishers, or raise mailboxMessages and mailboxSize.',
   journal: 'Add consumers to the largest mailboxes (see "flowbus mailbox"), or raise journalSize.',
   archive:
-    'A full archive deletes read results early, and then refuses new tasks. Raise archiveSize and keep twice that free on the disk, or lower archiveAge.',
+    'A full archive deletes read results early, and then refuses new tasks. It takes at most half of the free disk, so free space there, or raise archiveSize.',
   disk: 'Free space on the disk of dataDir, or enlarge it.',
   connections:
     'Look for a program that leaks connections, add a node, or raise maxConnections and ulimit -n.',

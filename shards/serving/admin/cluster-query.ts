@@ -87,7 +87,7 @@ export interface QueryParts {
   readonly affinity: { isBusy(agentId: string): boolean };
 }
 
-type OtherNode = Pick<ClusterNode, 'node' | 'state' | 'waiting' | 'givesUp'>;
+type OtherNode = Pick<ClusterNode, 'node' | 'state' | 'waiting' | 'givesUp' | 'leftEmpty'>;
 
 export class ClusterQuery {
   /** The name of this node as it appears in answers. Empty outside a cluster. */
@@ -124,7 +124,7 @@ export class ClusterQuery {
   #taps: Taps | undefined;
 
   constructor(parts: QueryParts) {
-    const { exchange, interest, sessions, table, mailboxes, cluster, barrier, tasks, payloads } = parts;
+    const { exchange, sessions, table, mailboxes, cluster, barrier, tasks, payloads } = parts;
     const { node, workers, shards } = exchange.settings;
     this.node = workers > shards ? node : '';
     this.slowAgents = () => [];
@@ -153,7 +153,7 @@ export class ClusterQuery {
       (mailbox, letter) =>
         this.#askHome(mailbox, { op: 'put', mailbox: mailbox.notice.name, letter: letter.read() }),
     );
-    this.#mailboxAnswers = new MailboxAnswers(exchange, interest, table, mailboxes);
+    this.#mailboxAnswers = new MailboxAnswers(parts);
     this.#pending = new PendingRequests((resolve) => resolve(null), freshRef());
   }
 
@@ -275,7 +275,8 @@ export class ClusterQuery {
   }
 
   /** Whether a node counts for a query, so that its silence leaves a gap. */
-  #mayKnow({ node, state, waiting, givesUp }: OtherNode, query: Query): boolean {
+  #mayKnow({ node, state, waiting, givesUp, leftEmpty }: OtherNode, query: Query): boolean {
+    if (leftEmpty) return false;
     let { needs } = rowOf(query);
     if (needs === 'data') needs = this.#cluster.replicas > 1 ? 'homes' : 'disks';
     if (needs === 'live') return state === 'alive';

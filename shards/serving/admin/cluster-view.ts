@@ -21,7 +21,7 @@ const MAX_PENDING = 1024;
 const NODES_PER_MESSAGE = 8;
 const MAX_ADDRESSES = 8;
 
-const GATEWAY_SILENT = 'the mesh worker does not start, or hangs: see the log, and check the disk';
+export const GATEWAY_SILENT = 'the mesh worker does not start, or hangs: see the log, and check the disk';
 
 interface Asked {
   readonly nodes: ClusterNode[];

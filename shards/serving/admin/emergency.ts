@@ -47,6 +47,10 @@ export class Emergency {
     );
   }
 
+  get isOn(): boolean {
+    return this.#closed !== 0;
+  }
+
   count(lane: number, messages: number): void {
     this.offered.all += messages;
     if (lane >= LOW) this.offered.low += messages;

@@ -29,6 +29,7 @@ import type { ClusterQuery } from './cluster-query.js';
 import { listJobs, removeJob } from './job-answers.js';
 import { rebalanceMailboxes } from './mailbox-moves.js';
 import { PageWriter } from './page-writer.js';
+import { type RefusalParts, refusalOf } from './refusals.js';
 import { answerSupervisor } from './worker-answers.js';
 
 export class MailboxAdmin {
@@ -125,12 +126,15 @@ const MAX_NAMED = 3;
 
 /** Answers queries about the mailboxes of this shard. */
 export class MailboxAnswers {
+  readonly #parts: RefusalParts;
   readonly #exchange: Exchange;
   readonly #table: MailboxTable;
   readonly #mailboxes: Mailboxes<Relocation>;
   readonly #interest: Interest;
 
-  constructor(exchange: Exchange, interest: Interest, table: MailboxTable, mailboxes: Mailboxes<Relocation>) {
+  constructor(parts: RefusalParts & { readonly interest: Interest; readonly table: MailboxTable }) {
+    const { exchange, interest, table, mailboxes } = parts;
+    this.#parts = parts;
     this.#exchange = exchange;
     this.#interest = interest;
     this.#table = table;
@@ -194,7 +198,9 @@ export class MailboxAnswers {
     return { op: 'mailboxes', page: { mailboxes: page.items, cursor: end, missing: [] } };
   }
 
-  #summaryOf({ notice, mailbox, consumers, awaySince }: Home): MailboxSummary {
+  #summaryOf(home: Home): MailboxSummary {
+    const { notice, mailbox, consumers, awaySince } = home;
+    const refuses = refusalOf(this.#parts, home);
     const { name, kind, pattern, node } = notice;
     return {
       name,
@@ -206,6 +212,7 @@ export class MailboxAnswers {
       unacked: mailbox.inFlight,
       ...(mailbox.notDue > 0 && { delayed: mailbox.notDue }),
       ...(this.#mailboxes.withholding.isPaused(name) && { paused: true }),
+      ...(refuses && { refuses }),
       bytes: mailbox.bytes - mailbox.spareBytes,
       consumers: consumers.size,
       ...(kind === 'capability' && {

@@ -438,6 +438,8 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         ...(status.trouble !== undefined && { trouble: status.trouble }),
         ...(status.sick !== undefined && { sick: status.sick }),
         ...(status.givesUp && { givesUp: true }),
+        ...(status.obstacles && { obstacles: status.obstacles }),
+        ...(status.unheard && { unheard: status.unheard }),
         ...(status.slowFlush && { slowFlush: status.slowFlush }),
         ...(clockAhead !== undefined && { clockAhead }),
         ...(status.archiveLosses && { archiveLosses: status.archiveLosses }),

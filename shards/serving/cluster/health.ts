@@ -21,11 +21,15 @@ const WELL_AFTER = 5000;
 /** Giving up needs this many other nodes: one for the new home, and one for its copy. */
 const HEIRS = 2;
 
-const SYMPTOMS: Readonly<Record<DiskFault, string>> = {
+export const SYMPTOMS: Readonly<Record<DiskFault, string>> = {
   full: 'its disk is full: free some space',
   unwritable: 'its disk refuses writes: check the disk, and whether it is read-only',
   hung: 'its disk does not answer: check the disk',
 };
+
+export function silenceOf(slot: number): string {
+  return `its shard ${slot} does not start, hangs, or still reads its journal: see its log`;
+}
 
 export interface HealthParts {
   readonly failoverAfter: number;
@@ -116,8 +120,7 @@ export class Health {
     const limit = hungAfter(this.#parts.failoverAfter);
     if (now - (this.#probeSince ?? now) >= limit) return SYMPTOMS.hung;
     for (const [slot, { disk, at }] of this.#shards) {
-      if (now - at >= limit)
-        return `its shard ${slot} does not start, hangs, or still reads its journal: see its log`;
+      if (now - at >= limit) return silenceOf(slot);
       if (disk?.fault) return SYMPTOMS[disk.fault];
     }
     return this.#hasProbeFailed ? SYMPTOMS.unwritable : null;

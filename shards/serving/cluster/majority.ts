@@ -97,16 +97,16 @@ export class Majority {
     this.#old.forget(node);
   }
 
-  /** Called periodically. `copies` is the number of copies on this node. */
-  check(copies: number): void {
+  /** Called periodically. `isMissed` says that work waits for a majority. */
+  check(isMissed: boolean): void {
     const { clock } = this.#exchange;
     this.#update();
     if (this.#file?.isOutdated) this.#save();
-    if (this.#hasMajority || this.#hasWarned || copies === 0 || clock - this.#since < SETTLING) return;
+    if (!isMissed || this.#hasWarned || clock - this.#since < SETTLING) return;
     this.#hasWarned = true;
     this.#log.warn(
       { unheard: this.unheard },
-      'this node hears no majority of the nodes with a data directory, so mailboxes may wait: ' +
+      'this node hears no majority of the nodes with a data directory, so mailboxes and quotas may wait: ' +
         'bring those nodes back, or see "flowbus cluster" if they are gone for good',
     );
   }

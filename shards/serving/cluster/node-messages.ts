@@ -115,6 +115,7 @@ const setup = shape<ToldSetup>({
   certificate: orNothing(object({ start: whole, end: whole })),
 });
 
+const mailboxSample = object({ count, names: list(text) });
 export const nodeNames = list(text);
 export const voterRoll = shape<VoterRoll>({ foundedAt: count, version: count, names: nodeNames });
 
@@ -154,6 +155,8 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
         oldNodes: orNothing(nodeNames),
         trouble: orNothing(text),
         sick: orNothing(text),
+        obstacles: orNothing(list(object({ code: text, mailboxes: orNothing(mailboxSample) }))),
+        unheard: orNothing(nodeNames),
         givesUp: orNothing(flag),
         slowFlush: orNothing(count),
         room: orNothing(count),
@@ -163,7 +166,7 @@ const SHAPES: { readonly [T in NodeMessage['t']]: Shape<Omit<Extract<NodeMessage
             at: count,
             bytes: count,
             behind: count,
-            lost: object({ count, names: list(text) }),
+            lost: mailboxSample,
           }),
         ),
       }),

@@ -4,7 +4,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import type { ArchiveLoss, NodeRights, NodeStatus } from '../../../lib/mesh.js';
+import type { ArchiveLoss, NodeRights, NodeStatus, Obstacle } from '../../../lib/mesh.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
 import { C } from '../../base/telemetry/counters.js';
 import {
@@ -65,6 +65,8 @@ export class OwnStatus {
   setup: ToldSetup | undefined;
   /** Why the node's start has not ended, or why the cluster refuses the node. */
   notReady: string | null = null;
+  /** See `NodeStatus.obstacles`. The next check tells the other nodes of a change. */
+  obstacles: readonly Obstacle[] = [];
   readonly #parts: Parts;
   readonly #settings: StatusSettings;
   readonly #exchange: Exchange;
@@ -130,6 +132,7 @@ export class OwnStatus {
     const journal = dataDir !== undefined;
     const damage = this.#damage?.report;
     const { roll, oldNodes } = this.#parts.majority;
+    const unheard = this.#lacksMajority ? this.#parts.majority.unheard : [];
     const retired = this.#settings.retired?.().slice(-MAX_LISTED) ?? [];
     return {
       version,
@@ -147,6 +150,8 @@ export class OwnStatus {
       ...(this.notReady !== null && { trouble: this.notReady }),
       ...this.membership?.status,
       ...this.#health.status,
+      ...(this.obstacles.length > 0 && { obstacles: this.obstacles }),
+      ...(unheard.length > 0 && { unheard }),
       ...(damage && { damage }),
       ...(this.#archiveLosses.length > 0 && { archiveLosses: this.#archiveLosses }),
     };
@@ -161,6 +166,12 @@ export class OwnStatus {
     if (!isRetiringIn(this.#round)) return true;
     const { mailboxes, copies } = this.status;
     return this.#otherHosts < replicas && mailboxes + copies > 0;
+  }
+
+  /** With `replicas: 1` no operator can declare nodes lost, so nothing waits for a majority. */
+  get #lacksMajority(): boolean {
+    const needsOne = this.#settings.dataDir === undefined ? this.#hasMetCopies : this.membership !== null;
+    return needsOne && !this.#parts.majority.hasMajority;
   }
 
   /** False during a probe: a write to a hung disk would stop the gateway. */
@@ -200,7 +211,7 @@ export class OwnStatus {
     this.tellStatus();
     this.#tellSetup();
     void this.#tellStamp();
-    this.#parts.majority.check(this.#told.copies);
+    this.#parts.majority.check(this.#told.unheard !== undefined);
     this.tellQuotaHomes();
   }
 
@@ -271,13 +282,11 @@ export class OwnStatus {
 
   /**
    * All nodes that grant must agree on the homes. So a live node stays on the list while its connection is broken, until
-   * one of the two nodes steps down. With `replicas: 1` no operator can declare nodes lost, so nothing waits for a majority.
+   * one of the two nodes steps down.
    */
   #findQuotaHomes(): string[] {
-    const { majority } = this.#parts;
     const reach = this.membership?.reach;
-    const needsMajority = this.#settings.dataDir === undefined ? this.#hasMetCopies : reach !== undefined;
-    if ((needsMajority && !majority.hasMajority) || reach?.stepsDown) return [];
+    if (this.#lacksMajority || reach?.stepsDown) return [];
     const stepsDown = ({ status }: RemoteNode): boolean => Boolean(status?.trouble && status.unreachable);
     const others = this.#connected
       .values()

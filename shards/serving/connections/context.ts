@@ -61,7 +61,7 @@ export interface ConnectionContext {
   readonly delivery: Delivery;
   readonly deadLetterAdmin: DeadLetterAdmin;
   readonly mailboxAdmin: MailboxAdmin;
-  readonly table: Pick<MailboxTable, 'all' | 'named' | 'isComplete'>;
+  readonly table: Pick<MailboxTable, 'all' | 'inSlot' | 'named' | 'isComplete'>;
   readonly cluster: ClusterView;
   readonly queries: ClusterQuery;
   readonly taskRouter: TaskRouter;

@@ -25,9 +25,13 @@ export class Admission {
     return [this.#ofTokens(), this.#ofCertificate(now)].filter((obstacle) => obstacle !== null);
   }
 
+  get lacksKeys(): boolean {
+    if (!this.#needsTokens || authSecretsOf(this.secrets).length > 0) return false;
+    return !this.keySets.some(({ keys }) => keys?.length);
+  }
+
   #ofTokens(): string | null {
-    if (!this.#needsTokens || authSecretsOf(this.secrets).length > 0) return null;
-    if (this.keySets.some(({ keys }) => keys?.length)) return null;
+    if (!this.lacksKeys) return null;
     const cause = this.keySets.every(({ keys }) => keys === null)
       ? 'the keys for tokens could not be fetched yet'
       : 'the key set has no usable key';

@@ -161,7 +161,7 @@ export class Journal {
     if (!this.#reserve.isHeld) return 'the disk is full or cannot be written: the journal refuses messages';
     if (this.disk.isNearlyFull)
       return 'the disk is nearly full, so new tasks and assured messages may be refused: start workers, or free space';
-    if (this.room < this.size * NEARLY_FULL)
+    if (this.isNearlyFull)
       return 'the journal is nearly full, so new tasks and assured messages may be refused: start workers, or raise journalSize';
     return null;
   }
@@ -172,6 +172,10 @@ export class Journal {
     if (this.disk.isFull) return 'full';
     const isRefusing = !this.#unwritten.isEmpty || performance.now() - this.#refusedAt < REFUSAL_MEMORY;
     return isRefusing || !this.#reserve.isHeld || this.#segments.isUnsafe ? 'unwritable' : null;
+  }
+
+  get isNearlyFull(): boolean {
+    return this.room < this.size * NEARLY_FULL;
   }
 
   /** The node's limit in bytes. */

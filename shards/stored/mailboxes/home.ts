@@ -98,6 +98,8 @@ export interface HomeResources {
 
 export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox {
   readonly number: number;
+  /** The size of the last message for which it had no room. It counts as full until one of that size fits. */
+  refusedSize = 0;
   /** Its messages are the sheets of dead letters, see dead-letters/sheets.ts. */
   readonly isLetterBox: boolean;
   /** Clients can neither see it nor send to it. */

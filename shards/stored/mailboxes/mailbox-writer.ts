@@ -251,7 +251,7 @@ export class MailboxWriter {
     return (
       (isPlain(bytes, start, end) ? null : this.#refusalOfSpecial(home, write)) ??
       lackOfRoom(home, journal, end - start) ??
-      (!isMoved && home.isFullOfLetters(end - start) ? 'MAILBOX_FULL' : null)
+      (!isMoved && home.isFullOfLetters(end - start) ? noRoomFor(home, end - start) : null)
     );
   }
 
@@ -295,6 +295,11 @@ export class MailboxWriter {
   /** The mailboxes have used half of the space that they could have on the disk. */
   get isDiskShort(): boolean {
     return this.#journal?.disk.canSpare(0) === false;
+  }
+
+  /** The journal has reached `journalSize`, or is about to. */
+  get isJournalFull(): boolean {
+    return this.#journal?.isNearlyFull ?? false;
   }
 
   /** The disk takes no new work. */
@@ -630,9 +635,15 @@ export class MailboxWriter {
   }
 }
 
-function lackOfRoom({ mailbox }: Home, journal: Journal, size: number): ErrorCode | null {
+function lackOfRoom(home: Home, journal: Journal, size: number): ErrorCode | null {
   if (!journal.hasRoom(size)) return 'JOURNAL_FULL';
-  return mailbox.hasRoom(size) ? null : 'MAILBOX_FULL';
+  return home.mailbox.hasRoom(size) ? null : noRoomFor(home, size);
+}
+
+function noRoomFor(home: Home, size: number): ErrorCode {
+  // One huge message does not make a mailbox full.
+  if (size <= home.mailbox.policy.maxBytes / 2) home.refusedSize = size;
+  return 'MAILBOX_FULL';
 }
 
 /**

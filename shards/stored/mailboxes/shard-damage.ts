@@ -24,6 +24,10 @@ export class ShardDamage {
     this.#damage = damage;
   }
 
+  get report(): DamageLog['report'] {
+    return this.#damage.report;
+  }
+
   get #slot(): number {
     return this.#exchange.settings.slot;
   }

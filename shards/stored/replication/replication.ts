@@ -233,6 +233,12 @@ export class Replication {
     return this.#holding.mayWait(replica);
   }
 
+  /** Whether `takes` would say no. A replica that has not asked for a copy yet begins its wait only then. */
+  refuses(replica: MailboxReplica): boolean {
+    const hasNotAsked = replica.stage === CopyStage.queued && replica.askedAt < replica.brokenSince;
+    return !replica.isWhole && !hasNotAsked && !this.#holding.mayWait(replica);
+  }
+
   /** Copies a journaled message. If `pendingWrite` is given, the message is held until the copy has it. */
   take(replica: MailboxReplica, entry: MailboxEntry, pendingWrite: PendingWrite | null): void {
     if (pendingWrite === null) this.#host.hasCopy(replica.home, entry);

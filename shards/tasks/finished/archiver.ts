@@ -99,10 +99,15 @@ export class Archiver {
     return this.isOn && !this.#hasFailed;
   }
 
-  /** Throws JOURNAL_FULL while finished tasks wait for room in the archive. */
-  checkRoom(): void {
+  /** Finished tasks wait for room in the archive. */
+  get isFull(): boolean {
     this.#isFull &&= this.#parts.finished.queued.size > 0;
-    if (this.#isFull) throw this.#parts.retention.fullError();
+    return this.#isFull;
+  }
+
+  /** Throws JOURNAL_FULL while the archive is full. */
+  checkRoom(): void {
+    if (this.isFull) throw this.#parts.retention.fullError();
   }
 
   /** Call this when a task has become `queued` or `delayed`. */

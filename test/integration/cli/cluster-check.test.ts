@@ -59,7 +59,7 @@ describe('flowbus cluster check', function () {
 
     const tls = [`--tls-cert-file=${files.tlsCertFile}`, `--tls-key-file=${files.tlsKeyFile}`];
     const b = await start('b', `--join=${a.address}`, '--max-message=1MiB', '--retry-base=60s', ...tls);
-    await finds('retryBase', 'maxMessage', 'mailboxSize', 'authSecret', 'retryBase', 'certificate-ends');
+    await finds('certificate-ends', 'retryBase', 'maxMessage', 'mailboxSize', 'authSecret', 'retryBase');
     assert.match(b.run!.err, /"setting":"retryBase"/);
     for (const { protocol } of await a.nodes()) assert.equal(protocol, PROTOCOL);
     const shown = check();

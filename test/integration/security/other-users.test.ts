@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
-import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net';
 import { promisify } from 'node:util';
 import type { BrokerConfig } from '../../../lib/config/index.js';
 import { userOf } from '../../../lib/security/local-user.js';
@@ -106,6 +106,18 @@ describe('another user of the machine', () => {
     const { port } = server.address() as AddressInfo;
     await runAsNobody(`net.connect(${port}, '127.0.0.1').write('x', () => process.exit())`);
     const socket: Socket = (await accepted)[0];
+    assert.equal(userOf(socket), 'gone');
+    socket.destroy();
+    server.close();
+  });
+
+  it('is not suspected behind a connection that was reset', async () => {
+    const server = createServer({ pauseOnConnect: true }).listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const client = createConnection((server.address() as AddressInfo).port, '127.0.0.1');
+    const [[socket]] = await Promise.all([once(server, 'connection'), once(client, 'connect')]);
+    assert.equal(userOf(socket), 'own');
+    await once(client.resetAndDestroy(), 'close');
     assert.equal(userOf(socket), 'gone');
     socket.destroy();
     server.close();

@@ -104,6 +104,7 @@ const HTTP: Record<string, Allowed | readonly [Allowed, string]> = {
   'GET /v1/quotas': READERS,
   // A report needs the right to claim its capability, which chaos/supervise.test.ts tries.
   'POST /v1/supervisors': ALL,
+  'GET /v1/findings': READERS,
   'GET /v1/cluster': READERS,
   'GET /v1/cluster/retire': READERS,
   'POST /v1/cluster/retire': ADMIN,

@@ -16,7 +16,14 @@ describe('the documents for operators', () => {
   it('list exactly the metrics of the broker', async () => {
     const table = await metrics();
     const others = [
-      ...['errors_total', 'dropped_total', 'door_to_socket_seconds', 'latency_seconds', 'loop_delay_seconds'],
+      ...[
+        'finding',
+        'errors_total',
+        'dropped_total',
+        'door_to_socket_seconds',
+        'latency_seconds',
+        'loop_delay_seconds',
+      ],
       ...['live_latency_seconds', 'slow_agent_bytes', 'held', 'workers_needed', 'archive_missing_tasks'],
       'damaged_mailbox',
       ...['waiting', 'longest_wait_seconds', 'paused_seconds', 'used', 'limit'].map(

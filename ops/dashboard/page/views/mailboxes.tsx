@@ -19,13 +19,8 @@ import { Jobs } from './jobs.js';
 
 const INTERVAL = 3000;
 
-const TONES: Readonly<Record<MailboxState, Tone>> = {
-  'stuck consumer': 'bad',
-  'no consumer': 'bad',
-  paused: 'warn',
-  behind: 'warn',
-  ok: 'good',
-};
+/** All other states are bad. */
+const TONES: Partial<Record<MailboxState, Tone>> = { paused: 'warn', behind: 'warn', ok: 'good' };
 
 async function load(seesAgents: boolean, signal: AbortSignal) {
   const held = seesAgents ? heldByStuck((await ask<ActivityPage>('activity', {}, { signal })).agents) : [];
@@ -45,7 +40,7 @@ const COLUMNS: readonly Column<JudgedMailbox>[] = [
     cell: ({ name }) => <a href={linkTo('mailboxes', { name })}>{name}</a>,
     byText: ({ name }) => name,
   },
-  { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]}>{state}</Badge> },
+  { title: 'State', cell: ({ state }) => <Badge tone={TONES[state] ?? 'bad'}>{state}</Badge> },
   numberColumn('Waiting', '', ({ waiting }) => waiting, exactly),
   numberColumn('Of them delayed', 'minor', ({ delayed = 0 }) => delayed, exactly),
   numberColumn('In flight', 'minor', ({ unacked }) => unacked, exactly),

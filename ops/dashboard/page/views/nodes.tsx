@@ -1,6 +1,5 @@
 /** The nodes of the cluster, and the shards of each. */
 import type { ClusterNode } from '../../../../lib/mesh.js';
-import { findingsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
 import { damageReports } from '../../../../lib/telemetry/damage-reports.js';
 import type { Figures, NodeStats, ShardState, Stats } from '../../../../lib/telemetry/figures.js';
 import {
@@ -12,6 +11,7 @@ import {
   showRate,
 } from '../../../../lib/telemetry/format.js';
 import { ask } from '../api.js';
+import { Findings } from '../findings.js';
 import { usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { Badge, Loaded, Note, Panel, type Tone } from '../parts.js';
@@ -94,11 +94,6 @@ function Cluster() {
       <Loaded polled={polled}>
         {() => (
           <>
-            {findingsOfCluster(nodes).map(({ message }) => (
-              <p key={message} class="problem">
-                {message}
-              </p>
-            ))}
             {healed.map(({ message }) => (
               <p key={message} class="problem mild">
                 {message}
@@ -129,6 +124,7 @@ export function Nodes() {
   const polled = usePoll((signal) => ask<Stats>('stats', { window: '1m' }, { signal }), INTERVAL);
   return (
     <>
+      <Findings />
       {clustered && <Cluster />}
       <Loaded polled={polled}>
         {({ nodes }) => nodes.map((node) => <Shards key={node.node} node={node} />)}

@@ -7,8 +7,8 @@ import { type ErrorGroup, isInTrouble, type WorkPage, type WorkRow } from '../..
 import { isEncryptedError } from '../../../../lib/wire/error-pattern.js';
 import { splitTarget, type TaskState, type Waiting } from '../../../../lib/wire/task.js';
 import { ApiError, ask } from '../api.js';
-import { ClusterFaults } from '../cluster-faults.js';
 import { OpenEntries, useOpenEntries } from '../entries.js';
+import { Findings } from '../findings.js';
 import { linkTo, usePoll } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { Facts, Loaded, Note, Panel } from '../parts.js';
@@ -134,7 +134,7 @@ function NoTasks({ needsJournal = false }) {
           <code>flowbus task run shout hello</code>
         </p>
         <p>
-          For messages and the health of the bus, see <a href={linkTo('agents')}>the overview</a>.
+          For messages and agents, see <a href={linkTo('agents')}>the overview</a>.
         </p>
       </div>
     </Panel>
@@ -235,10 +235,10 @@ function OpenRecovery() {
 }
 
 export function Work() {
-  const { may, clustered } = usePageState();
+  const { may } = usePageState();
   return (
     <>
-      {may.readBus && clustered && <ClusterFaults />}
+      <Findings />
       {may.readBus && <StuckAgents />}
       {may.readBus && <OpenRecovery />}
       <TaskSummary />

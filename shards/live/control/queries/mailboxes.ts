@@ -17,6 +17,7 @@ const mailbox = shape<MailboxSummary>({
   unacked: count,
   delayed: orNothing(count),
   paused: orNothing(flag),
+  refuses: orNothing(text),
   bytes: count,
   consumers: count,
   needed: orNothing(count),

@@ -1,7 +1,9 @@
 /** The parts of a shard's HTTP API that the handlers of its routes use. */
 
+import type { ClusterNode } from '../../../../lib/mesh.js';
 import type { TelemetryReader } from '../../../base/telemetry/block.js';
 import { MetricsPage } from '../../../base/telemetry/prometheus.js';
+import { Verdict } from '../../admin/verdict.js';
 import type { ConnectionContext } from '../context.js';
 import { type BodyLimits, BodyReader } from './body.js';
 import { EventStreams, type StreamLimits } from './event-stream.js';
@@ -16,6 +18,8 @@ export interface HttpApiOptions extends BodyLimits, DownloadLimits, StreamLimits
   notReady: () => string[];
   /** Why the journal may refuse new work, or null. */
   journalTrouble?: () => string | null;
+  /** See `Verdict`. */
+  ownFacts?: () => Partial<ClusterNode>;
   /** Links wait for this, because a shard may listen before it knows the revocations. */
   firstRevocations?: (() => Promise<unknown>) | undefined;
 }
@@ -25,6 +29,7 @@ export class HttpApi {
   readonly telemetry: TelemetryReader;
   readonly notReady: () => string[];
   readonly journalTrouble: () => string | null;
+  readonly verdict: Verdict;
   readonly bodies: BodyReader;
   readonly downloads: HttpDownloads;
   readonly links: ShareLinkRoutes;
@@ -37,6 +42,7 @@ export class HttpApi {
     this.telemetry = options.telemetry;
     this.notReady = options.notReady;
     this.journalTrouble = options.journalTrouble ?? (() => null);
+    this.verdict = new Verdict(context, options.ownFacts ?? (() => ({})));
     this.bodies = new BodyReader(options);
     this.downloads = new HttpDownloads(context, options);
     this.links = new ShareLinkRoutes(context, options.firstRevocations);

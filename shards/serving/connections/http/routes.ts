@@ -8,6 +8,7 @@
  * Do not load a handler with `import()`. Its file is gone once a new package is installed under the running node.
  */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import { adviceOn, type LetterChoice, type LetterSummary } from '../../../../lib/dead-letter.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import type { Rebalance, RetirementChange } from '../../../../lib/mesh.js';
@@ -172,6 +173,7 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/work', needs: 'topic-admin', GET: showWork, cors: true },
   { path: '/v1/quotas', needs: 'admin', GET: listQuotas, cors: true },
   { path: '/v1/supervisors', needs: 'token', POST: takeReport },
+  { path: '/v1/findings', needs: 'topic-admin', GET: listFindings, cors: true },
   { path: '/v1/cluster', needs: 'admin', GET: listNodes, cors: true },
   {
     path: '/v1/cluster/retire',
@@ -199,6 +201,8 @@ export const ROUTES: readonly HttpRoute[] = [
 const PAGE_BYTES = 256 * 1024;
 /** So many names of nodes fit into one control message. */
 const MAX_LOST = 64;
+/** A probe must not time out because the mesh worker is busy. After this long (ms), it gets no findings. */
+const PROBE_PATIENCE = 250;
 
 function download(call: AuthorisedCall, { downloads }: HttpApi): Promise<undefined> {
   return downloads.serve(call);
@@ -313,6 +317,11 @@ function mailboxToChange({ rest, admin }: RouteCall, { context }: HttpApi): stri
   return name;
 }
 
+async function listFindings({ query, admin }: RouteCall, { verdict }: HttpApi) {
+  checkNames(query, []);
+  return admin.refusal('cluster', 'read') === null ? verdict.read() : verdict.readWithin(admin.scope('read'));
+}
+
 async function listNodes({ query }: HttpCall, { context }: HttpApi) {
   checkNames(query, []);
   const nodes = await context.cluster.nodes();
@@ -361,8 +370,8 @@ async function rebalance({ query }: HttpCall, { context }: HttpApi): Promise<Reb
   return { ...mailboxes, agents: await rebalanceAgents(parts, nodes, isDryRun, began) };
 }
 
-async function metrics(call: HttpCall, { metricsPage }: HttpApi): Promise<undefined> {
-  const { contentType, body } = await metricsPage.render();
+async function metrics(call: HttpCall, { metricsPage, verdict }: HttpApi): Promise<undefined> {
+  const { contentType, body } = await metricsPage.render((await verdict.read()).findings);
   answer(call, 200, contentType, body);
 }
 
@@ -371,10 +380,19 @@ async function health() {
   return { status: 'ok' };
 }
 
+/**
+ * The status says only whether clients should use another node. A finding may concern all nodes, so none changes it.
+ * Anybody may read the answer, so it has only the codes of the findings.
+ */
 async function readiness(
   call: HttpCall,
-  { notReady, journalTrouble, telemetry, context }: HttpApi,
+  { notReady, journalTrouble, telemetry, context, verdict }: HttpApi,
 ): Promise<undefined> {
+  const page = await Promise.race([
+    verdict.read().catch(() => null),
+    sleep(PROBE_PATIENCE, null, { ref: false }),
+  ]);
+  const findings = [...new Set(page?.findings.map(({ event }) => event))];
   const reasons = notReady();
   const ready = reasons.length === 0;
   const recovering = recoveringShards(telemetry);
@@ -385,6 +403,7 @@ async function readiness(
   const body = {
     ready,
     reasons,
+    ...(findings.length > 0 && { findings }),
     ...(warning !== null && { warnings: [warning] }),
     ...(recovering.length > 0 && { recovering }),
     ...(withoutRoom.length > 0 && { withoutRoom }),

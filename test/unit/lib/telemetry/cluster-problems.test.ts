@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import type { ClusterNode } from '../../../../lib/mesh.js';
 import { findingsOfCluster, problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
 import { damageReports } from '../../../../lib/telemetry/damage-reports.js';
+import { OBSTACLE_CODES } from '../../../../lib/telemetry/obstacles.js';
 
 const problems = (...rows: Partial<ClusterNode>[]) => problemsOfCluster(rows as ClusterNode[]);
 
@@ -61,6 +62,43 @@ describe('the findings of a check', () => {
   it('name a sick node once', () => {
     const sick = { sick: 'its disk is full', givesUp: true, trouble: 'its disk is full', uncopied: 2 };
     assert.deepEqual(found({}, sick, {}), ['node-sick b']);
+  });
+
+  it('put first why work is refused', () => {
+    const refusals = (...rows: Row[]) => findings(...rows).map(({ event, refuses }) => [event, refuses]);
+    const sick = 'its disk is full';
+    assert.deepEqual(refusals({}, { sick }, gone('dead')), [
+      ['node-sick', true],
+      ['node-down', undefined],
+    ]);
+    assert.deepEqual(refusals({}, { sick, givesUp: true }, {}), [['node-sick', undefined]]);
+  });
+
+  it('name each obstacle once, also one of a later release, unless its node gives up', () => {
+    for (const code of [...OBSTACLE_CODES, 'later']) {
+      const row = { obstacles: [{ code, mailboxes: { count: 9, names: ['agent:x'] } }] };
+      const [finding, ...others] = findings({}, { ...row, uncopied: Number(code === 'copies-missing') }, {});
+      assert.deepEqual(
+        [finding.event, finding.refuses, finding.mailboxes, others],
+        [code, true, ['agent:x'], []],
+      );
+      assert.match(finding.message, /9 mailboxes \(agent:x, …\) on b/);
+      assert.deepEqual(found({}, { ...row, sick: 'x', givesUp: true }, {}), ['node-sick b']);
+    }
+  });
+
+  it('name the missing majority', () => {
+    assert.equal(found({ unheard: ['b', 'c'] }, gone('dead'), gone('dead'))[0], 'no-majority a');
+  });
+
+  it('name mailboxes whose home is away, until they are taken over', () => {
+    const away = { ...gone('suspect'), stranded: 2 };
+    assert.deepEqual(found({}, {}, away), ['mailboxes-away c', 'node-down c']);
+    assert.deepEqual(found({}, {}, { ...away, waiting: 2 }), ['mailboxes-wait c']);
+    assert.match(
+      findings({ replicas: 1 }, { ...gone('alive'), stranded: 1 })[0].message,
+      /Check its link to a/,
+    );
   });
 
   it('name a slow disk', () => {
