@@ -70,7 +70,7 @@ export function PageButton({
   onClick: () => void;
 }) {
   return (
-    <button type="button" aria-disabled={!isEnabled} onClick={isEnabled ? onClick : undefined}>
+    <button type="button" class="pager" aria-disabled={!isEnabled} onClick={isEnabled ? onClick : undefined}>
       {label}
     </button>
   );
