@@ -94,6 +94,9 @@ describe("the dashboard's first page", () => {
       await until('the cluster', isSettled, { limit: 60_000 });
       const agent = await join(nodes[0].url, 'planner');
       await agent.task({ capability: 'archive' }, '', { waitForWorker: true });
+      await agent.subscribe('scan.*', (job) => job.nack('torn', { retry: false }), { group: 'scan' });
+      await agent.publish('scan.page', 1, { assured: true });
+      await until('the dead letter', async () => (await read('dead-letters')).letters.length === 1);
       await until('the copy', isSettled, { limit: 60_000 });
       const { mailboxes } = await read('mailboxes');
       const { node: home } = mailboxes.find(({ kind }: MailboxSummary) => kind === 'capability');
@@ -111,6 +114,12 @@ describe("the dashboard's first page", () => {
       await tab.go('Mailboxes');
       await tab.rows('Mailboxes', 'capability:archive').waitFor();
       await untilCount(tab.page.getByText('This is incomplete'), 0);
+      await tab.go('Dead letters');
+      await tab.rows('Dead letters', 'torn').waitFor();
+      await untilCount(tab.page.getByText('This is incomplete'), 0);
+      await tab.button('Purge all').click();
+      await tab.press(tab.button('Purge'));
+      await tab.sees(/^Purged 1 dead letter\.$/);
     } finally {
       await Promise.all(nodes.map((one) => one.kill()));
     }
