@@ -26,7 +26,8 @@ const TO = { capability: NAME };
 const pathOf = (file: string): string => fileURLToPath(new URL(`../../../${file}`, import.meta.url));
 
 async function typescript(url: string): Promise<Calls> {
-  const agent = await connect(url);
+  // Otherwise a call would wait for the broker of an interrupted bench.
+  const agent = await connect(url, { reconnect: false });
   const state = agent.state(TO, NAME);
   return {
     turn: async (conversation) => (await (await agent.task(TO, '', { conversation })).result()).json(),

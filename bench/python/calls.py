@@ -9,7 +9,7 @@ import flowbus.sync
 url, name = sys.argv[1:]
 to = flowbus.capability(name)
 
-with flowbus.sync.connect(url) as bus:
+with flowbus.sync.connect(url, reconnect=False) as bus:
     state = bus.state(to, name)
 
     def set_and_get(key, value):
