@@ -1644,6 +1644,28 @@ paths:
         '400': { $ref: '#/components/responses/BadRequest' }
         '404': { $ref: '#/components/responses/NotFound' }
         default: { $ref: '#/components/responses/OtherError' }
+    post:
+      operationId: setBudget
+      tags: [tasks]
+      summary: Set the limit of a named budget
+      description: It needs an admin who may change all topics. The limit holds until the owner submits another than before.
+      parameters:
+        - { name: name, in: path, required: true, description: The name of the budget., schema: { type: string } }
+        - { name: owner, in: query, description: The agent or owner whose tasks use it. The default is the caller., schema: { type: string } }
+        - { name: tokens, in: query, required: true, description: The new limit., schema: { type: integer, minimum: 0 } }
+      responses:
+        '200':
+          description: The budget with its new limit.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [budget]
+                properties:
+                  budget: { $ref: '#/components/schemas/NamedBudget' }
+        '400': { $ref: '#/components/responses/BadRequest' }
+        '404': { $ref: '#/components/responses/NotFound' }
+        default: { $ref: '#/components/responses/OtherError' }
 
   /v1/quotas:
     get:
@@ -2824,6 +2846,7 @@ components:
         until: { $ref: '#/components/schemas/Time', description: 'When the wait ends, if that is known.' }
         name: { type: string, description: 'The key, the quota, the budget, the tenant, the host, the worker whose circuit breaker is open or that has refused the task, or the limit that leaves no room.' }
         stopped: { type: string, description: 'The address of the task that holds the key, if that task has stopped and waits for a retry.' }
+        holder: { type: string, description: 'The address of the task that holds the key, if that task is open.' }
     WaitReason:
       type: string
       description: |
@@ -2866,9 +2889,10 @@ components:
         name: { type: string, description: The name that its tasks give it. }
         owner: { type: string, description: The asker of its tasks. }
         tenant: { type: string, description: The first tenant whose task has named it. }
-        tokens: { type: integer, format: int64, description: 'The limit, as a submission or a retry has last changed it.' }
+        tokens: { type: integer, format: int64, description: 'The limit, as a submission, a retry or an admin has last changed it.' }
         used: { type: integer, format: int64, description: The input and output tokens of all calls that have ended. }
         reserved: { type: integer, format: int64, description: The estimates of the calls that run now. }
+        spent: { type: boolean, description: 'True if it refuses new tasks, which it may do with some tokens left. Absent otherwise.' }
         models:
           type: object
           additionalProperties: { $ref: '#/components/schemas/ModelUsage' }

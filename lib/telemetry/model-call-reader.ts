@@ -1,5 +1,5 @@
 /** Loads and unpacks the answer and the prompt of a model call, as both SDKs store them. Browsers load this file. */
-import { MODEL, nameOfPrompt, PROMPT, type StoredPrompt } from '../wire/checkpoint-names.js';
+import { MODEL, nameOfPrompt, PROMPT, type StoredPrompt, TOOL_STEP } from '../wire/checkpoint-names.js';
 import { isEncrypted } from '../wire/encrypted.js';
 import { Encoding } from '../wire/frame.js';
 import type { Step } from '../wire/task.js';
@@ -42,6 +42,8 @@ const MAX_PROMPTS = 24 * 1024 * 1024;
 const MAX_PAGES = 200;
 /** One slice unpacks to about 4 MiB at most. */
 const SLICE = 4096;
+/** Bytes of the line before an answer that are searched for its name. */
+const MAX_HEAD = 4096;
 const GZIP = 0x1f;
 const NEWLINE = 10;
 const LOST_PART = '(This part of the prompt is no longer stored.)';
@@ -55,6 +57,7 @@ export function isEncryptedValue({ data, encoding }: Pick<StoredStep, 'data' | '
 async function unpack(
   packed: Uint8Array,
   format: CompressionFormat,
+  most: number = MAX_SHOWN_ANSWER,
 ): Promise<{ text: string; isCut: boolean }> {
   let at = 0;
   const slices = new ReadableStream<BufferSource>({
@@ -67,7 +70,7 @@ async function unpack(
   const reader = slices.pipeThrough(new DecompressionStream(format)).getReader();
   const decoder = new TextDecoder();
   let text = '';
-  for (let left = MAX_SHOWN_ANSWER; left >= 0;) {
+  for (let left = most; left >= 0;) {
     const { value } = await reader.read();
     if (value === undefined) return { text, isCut: false };
     text += decoder.decode(value.subarray(0, left), { stream: true });
@@ -97,6 +100,22 @@ export async function readAnswer(source: CallSource, step: StoredStep): Promise<
     }),
     () => 'damaged',
   );
+}
+
+/** The name of a call's conversation, or else of the step around it. Only a reader of its value can tell. */
+export async function nameOfCall({ checkpoint, data, encoding }: StoredStep): Promise<string | undefined> {
+  const value = checkpoint?.name.startsWith(MODEL) && encoding ? fromBase64(String(data)) : null;
+  if (!value || hasMark(value)) return undefined;
+  const ofPython = async () => {
+    const [head] = (await unpack(value, 'gzip', MAX_HEAD)).text.split('\n', 1);
+    return parseJson(decodeURIComponent(head.split(';origin=')[1]));
+  };
+  const origin =
+    value[0] === GZIP
+      ? await ofPython().catch(() => undefined)
+      : parseJson(new TextDecoder().decode(value.subarray(0, value.indexOf(NEWLINE))))?.[3];
+  const name = origin?.name ?? origin?.step;
+  return typeof name === 'string' && name !== '' ? name.replace(TOOL_STEP, '$1') : undefined;
 }
 
 const sizeOf = ({ payload, data }: StoredStep): number => payload?.size ?? JSON.stringify(data).length;

@@ -2,6 +2,7 @@
 
 import { ON_CANCEL } from '../wire/checkpoint-names.js';
 import { type ChildLink, endsTask, hasEnded, type TaskFailure, type TaskRecord } from '../wire/task.js';
+import { nameOfCall, type StoredStep } from './model-call-reader.js';
 import {
   failsAttempt,
   type Limits,
@@ -17,7 +18,7 @@ const CONCURRENCY = 6;
 
 interface StepPage {
   readonly task: TaskRecord;
-  readonly steps: readonly (RunStep & { readonly data: unknown; readonly origin?: string })[];
+  readonly steps: readonly (RunStep & StoredStep & { readonly origin?: string })[];
   readonly after: number;
 }
 
@@ -96,7 +97,8 @@ export class RunReader implements Run {
         ({ origin, kind, checkpoint }) =>
           origin === undefined || kind === 'child' || checkpoint?.name === ON_CANCEL || endsTask(kind),
       );
-      const added = own.map(({ n, kind, at, from, attempt, checkpoint, usage, data }) => ({
+      const names = await Promise.all(own.map(nameOfCall));
+      const added = own.map(({ n, kind, at, from, attempt, checkpoint, usage, data }, i) => ({
         n,
         kind,
         at,
@@ -104,6 +106,7 @@ export class RunReader implements Run {
         attempt,
         checkpoint,
         usage,
+        callName: names[i],
         child:
           kind === 'child' || (checkpoint?.name === ON_CANCEL && (data as ChildLink | null)?.address)
             ? (data as ChildLink)

@@ -1,6 +1,7 @@
 /** Lays out a task and its subtasks as the rows of a waterfall. It is pure, and browsers load it. */
 
 import { ON_CANCEL } from '../wire/checkpoint-names.js';
+import { eventOfStop } from '../wire/stops.js';
 import {
   type ChildLink,
   endsTask,
@@ -9,6 +10,7 @@ import {
   splitTarget,
   type TaskRecord,
 } from '../wire/task.js';
+import type { CallUsage } from '../wire/usage.js';
 import { isBookkeeping, isTool, isWake, labelOf } from './checkpoint-labels.js';
 import { counted, exactly, showDuration } from './format.js';
 import { withSleeps } from './sleeps.js';
@@ -17,6 +19,8 @@ import { showWaiting } from './waits.js';
 export type RunStep = Pick<Step, 'n' | 'kind' | 'at' | 'attempt' | 'checkpoint' | 'usage'> & {
   readonly from?: string | undefined;
   readonly child?: ChildLink | undefined;
+  /** See `nameOfCall`. */
+  readonly callName?: string | undefined;
   /** The error of the attempt that the step ends. */
   readonly error?: string | undefined;
 };
@@ -50,14 +54,25 @@ export interface RunRow {
   /** Absent for a subtask that the reader cannot see. */
   readonly record?: TaskRecord | undefined;
   readonly isSlow?: boolean;
+  /** The replay of its task has stopped, because it differs from this step. */
+  readonly differs?: boolean;
   /** For a fan-out, such as "198 done, 2 failed". Absent while it is folded, because its subtasks are not read then. */
   readonly subtasks?: string | undefined;
   /** How many of a task's own rows follow it. Absent if it has none. */
   readonly shown?: number | undefined;
 }
 
+/** A call of a model. One without `n` sums the calls of a subtask whose steps have not been read. */
+export interface RunCall extends Pick<CallUsage, 'model' | 'input' | 'output' | 'ms'> {
+  readonly task: Pick<TaskRecord, 'address' | 'id'>;
+  readonly n?: number;
+  readonly name: string;
+}
+
 export interface Waterfall {
   readonly rows: readonly RunRow[];
+  /** Also those without a row, the costliest first. */
+  readonly calls: readonly RunCall[];
   readonly from: number;
   readonly to: number;
 }
@@ -130,6 +145,31 @@ function wakesOf(steps: readonly RunStep[]): Map<number | undefined, RunStep> {
   return wakes;
 }
 
+const titleOfCall = ({ callName, usage }: RunStep): string =>
+  callName === undefined ? usage!.model : `${callName} (${usage!.model})`;
+
+function callsOf({ records, steps }: Run): RunCall[] {
+  const calls = [...records.values()].flatMap((task): RunCall[] => {
+    const { usage: sum } = task;
+    const own = steps.get(task.address);
+    if (own)
+      return own.flatMap(({ n, usage, callName = '' }) =>
+        usage ? { ...usage, task, n, name: callName } : [],
+      );
+    return sum?.calls
+      ? [
+          {
+            ...sum,
+            task,
+            model: Object.keys(sum.models).join(', '),
+            name: `all ${counted(sum.calls, 'call')}`,
+          },
+        ]
+      : [];
+  });
+  return calls.sort((a, b) => b.input + b.output - a.input - a.output);
+}
+
 function stepRowsOf(
   { address, depth, record, spans }: RunRow,
   steps: readonly RunStep[],
@@ -138,6 +178,7 @@ function stepRowsOf(
   const end = record?.endedAt ?? now;
   const hasAttempts = steps.filter(({ kind }) => kind === 'begin' || kind === 'interrupted').length > 1;
   const wakes = wakesOf(steps);
+  const differing = eventOfStop(record?.error ?? null);
   return steps.flatMap((step, i) => {
     const { n, kind, at, attempt, checkpoint, usage } = step;
     const row = (
@@ -154,11 +195,19 @@ function stepRowsOf(
       kind,
       name,
       note,
+      ...(n === differing && { differs: true }),
       spans: [{ phase, from: Math.max(from, record?.createdAt ?? 0), to }],
     });
     const began = at - (usage?.ms ?? checkpoint?.ms ?? 0);
     if (usage)
-      return row('model call', usage.model, 'model', began, at, counted(usage.input + usage.output, 'token'));
+      return row(
+        'model call',
+        titleOfCall(step),
+        'model',
+        began,
+        at,
+        counted(usage.input + usage.output, 'token'),
+      );
     if (isBookkeeping(step) || checkpoint?.name === ON_CANCEL || isWake(step)) return [];
     if (checkpoint?.until) {
       const wake = wakes.get(n);
@@ -212,10 +261,12 @@ function slowAmong(tasks: readonly RunRow[]): RunRow | undefined {
     : undefined;
 }
 
-/** Up to half of the places go to tasks that have failed or need an answer, and the rest to the longest rows. */
+/** Up to half of the places go to what has failed, differs or needs an answer, and the rest to the longest rows. */
 function rowsToShow(rows: readonly RunRow[], limit: number): Set<RunRow> {
   const longest = [...rows].sort((a, b) => activeTimeOf(b) - activeTimeOf(a));
-  const troubled = longest.filter(({ record }) => record?.state === 'failed' || record?.state === 'asking');
+  const troubled = longest.filter(
+    ({ record, differs }) => differs || record?.state === 'failed' || record?.state === 'asking',
+  );
   return new Set([...new Set([...troubled.slice(0, limit / 2), ...longest])].slice(0, limit));
 }
 
@@ -287,7 +338,7 @@ export function waterfallOf(run: Run, limits: Limits, now: number): Waterfall {
   const root = run.records.get(run.root)!;
   const rows = rowsFrom(taskRow(root, 0), 1);
   const to = rows.reduce((latest, { spans }) => Math.max(latest, spans.at(-1)?.to ?? 0), root.createdAt + 1);
-  return { rows, from: root.createdAt, to };
+  return { rows, calls: callsOf(run), from: root.createdAt, to };
 }
 
 export const titleOf = ({ kind, name }: RunRow): string =>

@@ -9,12 +9,14 @@ export interface NamedBudget {
   readonly owner: string;
   /** The first tenant whose task has named it. */
   readonly tenant?: string | undefined;
-  /** The limit, as a submission or a retry has last changed it. */
+  /** The limit, as a submission, a retry or an admin has last changed it. */
   readonly tokens: number;
   /** The input and output tokens of all calls that have ended. */
   readonly used: number;
   /** The estimates of the calls that run now. */
   readonly reserved: number;
+  /** It refuses new tasks, which it may do with some tokens left. Absent otherwise. */
+  readonly spent?: boolean | undefined;
   /** At most 8 by name. Further models add up under `other`. */
   readonly models: ByModel;
 }

@@ -91,3 +91,9 @@ export function nearJsonProblem(text: string): string | null {
     return `The payload looks like JSON but is not, so it went out as text: ${(error as Error).message}.`;
   }
 }
+
+/** A reviver that keeps a number that parsing would change, such as a 64-bit id. Older browsers lack `rawJSON`, and round it. */
+export function asWritten(_key: string, value: unknown, context?: { source: string }): unknown {
+  if (typeof value !== 'number' || context === undefined || context.source === `${value}`) return value;
+  return (JSON as { rawJSON?: (text: string) => unknown }).rawJSON?.(context.source) ?? value;
+}

@@ -32,3 +32,14 @@ export function stopAbove({ address, error }: TaskRecord): string {
 export function isStopAbove(message: string): boolean {
   return STOP_CODES.some((code) => message.startsWith(code + WITH_SUBTASK));
 }
+
+/** The address of the subtask with which this task has stopped. */
+export function subtaskOfStop({ message }: TaskFailure): string | undefined {
+  return isStopAbove(message) ? message.slice(WITH_SUBTASK.length) : undefined;
+}
+
+/** The number of the event from which the replay differs: the first that the message names. */
+export function eventOfStop(failure: TaskFailure | null): number | undefined {
+  const named = isStop(failure) ? /\(event (\d+)\)/.exec(failure!.message) : null;
+  return named ? Number(named[1]) : undefined;
+}

@@ -1,10 +1,10 @@
-/** `flowbus budget show`. */
+/** `flowbus budget show` and `flowbus budget set`. */
 import type { Command } from 'commander';
 import { exactly } from '../../lib/telemetry/format.js';
 import type { NamedBudget } from '../../lib/wire/budget.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
-import type { ClientOptions } from './options.js';
+import { type ClientOptions, parseCount } from './options.js';
 import type { Output } from './output.js';
 import { queryOf } from './task-steps.js';
 
@@ -14,12 +14,22 @@ sums the estimates of the running calls.
 
 Examples:
   flowbus budget show acme/2027-01 --owner desk
+  flowbus budget set acme/2027-01 --owner desk --tokens 8000000
 ${EXIT_HELP}`;
 
-async function show(name: string, options: ClientOptions, output: Output): Promise<Exit> {
+async function show(
+  method: 'GET' | 'POST',
+  name: string,
+  options: ClientOptions,
+  output: Output,
+): Promise<Exit> {
   const path = `/v1/budgets/${encodeURIComponent(name)}`;
   const client = new HttpClient(options);
-  const { budget } = await client.ask<{ budget: NamedBudget }>('GET', path, queryOf(options, ['owner']));
+  const { budget } = await client.ask<{ budget: NamedBudget }>(
+    method,
+    path,
+    queryOf(options, ['owner', 'tokens']),
+  );
   if (options.json) {
     output.line(JSON.stringify(budget));
     return Exit.ok;
@@ -41,18 +51,27 @@ async function show(name: string, options: ClientOptions, output: Output): Promi
 }
 
 export function addBudget(program: Command, output: Output, done: (exit: Exit) => void): void {
-  program
+  const budget = program
     .command('budget')
-    .summary('show a named budget')
+    .summary('show a named budget, or set its limit')
     .description('Show the budgets of tokens that tasks share by name.')
-    .addHelpText('after', EXAMPLES)
-    .command('show')
+    .addHelpText('after', EXAMPLES);
+  const add = (verb: string, method: 'GET' | 'POST'): Command =>
+    budget
+      .command(verb)
+      .argument('<name>', 'the name of the budget')
+      .option('--owner <name>', 'the agent or owner whose tasks use it (default: the caller)')
+      .addHelpText('after', EXAMPLES)
+      .action(async (name: string, _options: unknown, command: Command) => {
+        done(await show(method, name, command.optsWithGlobals<ClientOptions>(), output));
+      });
+  add('show', 'GET')
     .summary("show a budget's limit and use")
-    .description('Show the limit of a named budget, and what each model has used of it.')
-    .argument('<name>', 'the name of the budget')
-    .option('--owner <name>', 'the agent or owner whose tasks use it (default: the caller)')
-    .addHelpText('after', EXAMPLES)
-    .action(async (name: string, _options: unknown, command: Command) => {
-      done(await show(name, command.optsWithGlobals<ClientOptions>(), output));
-    });
+    .description('Show the limit of a named budget, and what each model has used of it.');
+  add('set', 'POST')
+    .summary("set a budget's limit")
+    .description(
+      'Set the limit of a named budget, until its owner submits another than before. Needs an admin of all topics.',
+    )
+    .requiredOption('--tokens <count>', 'the new limit', parseCount);
 }

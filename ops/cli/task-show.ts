@@ -2,12 +2,16 @@
 
 import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
 import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
+import { type Change, readChanges } from '../../lib/telemetry/prompt-changes.js';
 import { RunReader } from '../../lib/telemetry/run-reader.js';
+import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import { showBudget, showUsage } from '../../lib/telemetry/tokens.js';
 import { showHost, showSuspension, showTenantLimit, showWaiting } from '../../lib/telemetry/waits.js';
+import { PROMPT } from '../../lib/wire/checkpoint-names.js';
 import { sealedAddressOf } from '../../lib/wire/fork.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
 import { showLabels } from '../../lib/wire/labels.js';
+import { eventOfStop, isStopped } from '../../lib/wire/stops.js';
 import {
   fullKindOf,
   isCleanUp,
@@ -85,8 +89,10 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
   // A task may have many large steps, so only those that get a section of their own are fetched.
   for (const [i, json] of texts.entries()) {
     const step = JSON.parse(json) as JsonStep;
-    const { n, kind, from } = step;
-    const whole = kind === 'done' || n === task.question ? await withPayload(client, json) : json;
+    const { n, kind, from, checkpoint } = step;
+    const isCompared = isStopped(task) && !options.json && checkpoint?.name.startsWith(PROMPT);
+    const whole =
+      kind === 'done' || n === task.question || isCompared ? await withPayload(client, json) : json;
     texts[i] = readable(whole, contextOfStep(from, fullKindOf(step), sealedAddressOf(step, address)));
   }
   if (options.json) {
@@ -108,15 +114,22 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
   );
   if (input !== 'null') section('input', payloadIn(input));
 
+  const last = steps.at(-1);
+  // Only the last event has the whole error, and has it decrypted.
+  const failure = last?.kind === 'failed' && !hidden ? (last.data as TaskFailure) : null;
+  const differing = steps.find(({ n }) => n === eventOfStop(failure));
+  const isListed = (step: JsonStep): boolean =>
+    step.kind !== 'text' && (options.all || step.kind !== 'child') && !isBookkeeping(step);
   const timeline = steps
-    .filter((step) => step.kind !== 'text' && (options.all || step.kind !== 'child') && !isBookkeeping(step))
+    .filter((step) => step === differing || isListed(step))
     .map((step) => [
+      `${step.n}`,
       timeOf(step.at),
       isCleanUp(step) ? 'clean-up' : step.kind,
       step.from,
-      shortened(summaryOf(step, step.json)),
+      shortened(summaryOf(step, step.json)) + (step === differing ? '  <- the replay differs here' : ''),
     ]);
-  section('timeline (UTC)', tableOf([[timeOf(task.createdAt), 'asked', task.asker, ''], ...timeline]));
+  section('timeline (UTC)', tableOf([['', timeOf(task.createdAt), 'asked', task.asker, ''], ...timeline]));
   const attempt = steps.slice(steps.map(({ kind }) => kind).lastIndexOf('begin') + 1);
   const written = attempt.filter(({ kind }) => kind === 'text');
   section('text', written.map(({ gap, json }) => (gap ? MISSING_TEXT : '') + payloadIn(json)).join(''));
@@ -136,11 +149,28 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
     const command = `flowbus task answer ${escapeControl(shellWord(address))} --question ${question.n} <answer>`;
     output.notice(`flowbus: to answer: ${command}`);
   }
-  const last = steps.at(-1);
   if (last?.kind === 'done') section('result', payloadIn(last.json));
-  if (last?.kind === 'failed' && !hidden)
-    section('error', `${summaryOf(last, last.json)}\n${(last.data as TaskFailure).stack ?? ''}`);
+  if (failure) section('error', `${summaryOf(last!, last!.json)}\n${failure.stack ?? ''}`);
+  if (differing?.usage) {
+    // The steps are at hand, and decrypted.
+    const api = (async () => ({ steps, after: task.steps })) as TaskApi;
+    const changes = await readChanges(
+      { api, download: async () => new Uint8Array() },
+      address,
+      differing,
+      task.steps,
+    );
+    if (typeof changes !== 'string')
+      section(`difference from event ${differing.n}`, changes.map(showChange).join('\n'));
+    else if (changes === 'not stored')
+      output.notice('flowbus: with keepPrompts, this command also shows the text that differs');
+  }
   return Exit.ok;
+}
+
+function showChange({ place, head, removed, added, tail }: Change): string {
+  const side = (sign: string, text: string): string => `${head}${text}${tail}`.replace(/^/gm, `${sign} `);
+  return `${place}\n${side('-', removed)}\n${side('+', added)}`;
 }
 
 /** Whether the record names a question or an end that the pages so far lack. */
@@ -160,6 +190,7 @@ function fieldsOf(task: TaskRecord): string[][] {
     state,
     suspended,
     waiting: task.waiting ? showWaiting(task, Date.now()) : null,
+    'key held by': task.waiting?.holder ?? null,
     to,
     asker,
     tenant,

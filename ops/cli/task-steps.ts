@@ -3,11 +3,12 @@
 import { isUtf8 } from 'node:buffer';
 import { isOfPromise, isReuse, showCheckpoint, showCleanUp } from '../../lib/telemetry/checkpoint-labels.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
+import { withoutMarkers } from '../../lib/telemetry/stored-values.js';
 import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import { showCall } from '../../lib/telemetry/tokens.js';
 import { showWaits } from '../../lib/telemetry/waits.js';
 import { RESOLVED } from '../../lib/wire/checkpoint-names.js';
-import { memberText } from '../../lib/wire/json-text.js';
+import { asWritten, memberText } from '../../lib/wire/json-text.js';
 import {
   type ChildLink,
   isCleanUp,
@@ -62,9 +63,11 @@ function dataTextIn(json: string): string {
   return json.slice(json.indexOf(',"data":') + ',"data":'.length, -1);
 }
 
-/** The SDKs wrap a checkpoint's JSON in an object with the one field `value` or `error`. */
+/** The SDKs wrap a checkpoint's JSON in an object, as its field `value` or `error`. */
 function valueIn(json: string): string {
-  return payloadIn(json).replace(/^\{"(?:value|error)":(.*)\}$|^\{\}$/s, '$1');
+  const { data } = JSON.parse(json, asWritten);
+  if (!(data instanceof Object)) return payloadIn(json);
+  return JSON.stringify(withoutMarkers(data.error ?? data.value)) ?? '';
 }
 
 /** Describes a step for a notice or a timeline. `json` is the step before parsing. */

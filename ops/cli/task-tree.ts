@@ -30,7 +30,9 @@ export function treeOf(waterfall: Waterfall): string[][] {
       row.kind === 'task' ? (row.record?.state ?? '-') : '',
       ...timesOf(row),
       barOf(row, waterfall),
-      [row.isSlow && 'slowest', row.note].filter(Boolean).join(', '),
+      [row.isSlow && 'slowest', row.differs && 'the replay differs here', row.note]
+        .filter(Boolean)
+        .join(', '),
     ]),
   ];
 }

@@ -425,8 +425,10 @@ class Attempt(Scope):
     def number(self, kind: str, stems: list[str]) -> str:
         return self.durable.children.id_of(kind, stems) if self.durable else super().number(kind, stems)
 
-    async def submit(self, kind: str, to: str, id: str, work: Submit) -> Event:
-        return await (self.durable.children.add(kind, to, id, work) if self.durable else self.act(work()))
+    async def submit(self, kind: str, to: str, id: str, input: Content, work: Submit) -> Event:
+        return await (
+            self.durable.children.add(kind, to, id, input, work) if self.durable else self.act(work())
+        )
 
     async def store(self, step: Event, content: Content | None = None) -> Event:
         """Sends a step of the handler."""

@@ -10,11 +10,13 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any
 
 from ._actions import Action, effect_of_child, key_of_child
+from ._content import Content
 from ._errors import FlowbusError
-from ._handles import ENDS, TaskHandle, name_of_end, time_of_end
+from ._handles import ENDS, TaskHandle, input_in, name_of_end, time_of_end
 from ._idleness import Wait
 from ._line import Event
 from ._scopes import Scope, Try
+from ._sketches import Sketch, compare_inputs, sketch_of_input
 from ._stops import is_stopped
 from ._threads import R
 
@@ -55,7 +57,7 @@ class Children:
         self._durable.before_next_try(find_again)
         return id
 
-    async def add(self, kind: str, to: str, id: str, submit: Submit) -> Event:
+    async def add(self, kind: str, to: str, id: str, input: Content, submit: Submit) -> Event:
         """A child of an earlier run is found at once. A new one may have to wait long."""
         durable, history = self._durable, self._history
         key, effect = key_of_child(kind, id), effect_of_child(kind, to)
@@ -65,11 +67,20 @@ class Children:
         if id in history.children[kind]:
             return await self._attempt.change(self._find(id, history.actions[key], submit))
         with durable.idleness.count("working"):
-            await durable.guard.before_effect(effect, effect)
+            await durable.guard.before_effect(effect, effect, lambda action: self._compare(action, input))
             durable.bookkeeping.mark_rules()
             await durable.before_new(effect)
             history.answers.confirm()
             return await self._attempt.work(submit())
+
+    async def _compare(self, child: Action, input: Content) -> str:
+        """The input of a clean-up cannot be read before it is submitted."""
+        if child.subtask is None:
+            return ""
+        calls, parent = self._attempt.calls, self._attempt.parent
+        read = {"op": "read", "task": child.subtask, "input": True, "history": True, "parent": parent}
+        before = await input_in(calls.line, await calls.call(read))
+        return compare_inputs(_sketch_of(before), _sketch_of(input), "another id")
 
     async def _find(self, id: str, child: Action, submit: Submit) -> Event:
         history, failures = self._history, self._durable.failures
@@ -136,3 +147,9 @@ class Children:
             if scope.has_used:
                 await self._attempt.work(durable.store_used(scope))
             return answer
+
+
+def _sketch_of(input: Content) -> Sketch:
+    if input.encoding == "json":
+        return sketch_of_input(input.json())
+    return sketch_of_input(input.text() if input.encoding == "text" else input.payload.decode("latin-1"))

@@ -55,4 +55,4 @@ async def on_cancel(
     op |= check.given(op="onCancel", id=id, traceparent=outgoing(traceparent), parent=scope.parent)
     if op["id"] not in scope.known_ids():  # What an earlier run has submitted stays accepted.
         check_input(to, data, content)
-    await scope.submit("clean-up", _mailbox(to), id, lambda: scope.calls.ask(op, content))
+    await scope.submit("clean-up", _mailbox(to), id, content, lambda: scope.calls.ask(op, content))

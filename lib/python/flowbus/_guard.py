@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import bisect
+import contextlib
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any
 
 from ._actions import A_TOOL, Action, action_of_step, name_of_step
 from ._checkpoint_names import STATE
@@ -23,6 +24,8 @@ from ._threads import log
 
 if TYPE_CHECKING:
     from ._durable import Durable
+
+Explain = Callable[[Action], Coroutine[Any, Any, str]]
 
 PATIENCE = 2
 """How long (s) the handler's other branches get before a stop."""
@@ -61,8 +64,13 @@ class ReplayGuard:
         """An action that followed the event `n`, and that this run has not come to."""
         return next((action for action in self.unmet.values() if action.n > n and counts(action)), None)
 
-    async def before_effect(self, effect: str, what: str) -> None:
-        """The handler is about to begin a tool, a subtask or a clean-up with a new input."""
+    async def before_effect(
+        self, effect: str, what: str, compare: Explain, is_like: Callable[[Action], bool] = lambda _: False
+    ) -> None:
+        """The handler is about to begin a tool, a subtask or a clean-up with a new input.
+
+        `compare` says how it differs from that of a stored action, preferably of one that `is_like` it.
+        """
         if not any(action.effect == effect for action in self.unmet.values()):
             return
         await self._attempt.act(self._durable.order.turn(NEW))
@@ -71,9 +79,17 @@ class ReplayGuard:
             child = await self._durable.children.read(twin)
             if child and child["state"] in ("failed", "cancelled") and not is_stopped(child):
                 self.reach(twin.n)
+
+        async def explain(first: Action) -> str:
+            left, difference = self.action_behind(0, is_like) or first, ""
+            with contextlib.suppress(FlowbusError):
+                difference = await self._attempt.act(compare(left))
+            reason = f"The handler begins {what} with a new input, which could repeat an effect."
+            return f"{reason} It has not come to {left}. {difference}".rstrip()
+
         await self.hold(
             lambda: self.action_behind(0, lambda action: action.effect == effect),
-            f"The handler begins {what} with a new input, which could repeat an effect.",
+            explain,
             "Otherwise make in a step what differs between runs, such as a time or a random id.",
         )
 
@@ -99,22 +115,29 @@ class ReplayGuard:
     async def hold(
         self,
         find_open: Callable[[], Action | None],
-        reason: str,
+        reason: str | Explain,
         advice: str = "",
         *,
         may_be_late: bool = False,
     ) -> None:
-        """Gives the other branches the time to come to each open action. Otherwise it stops the task."""
+        """Gives the other branches the time to come to each open action. Otherwise it stops the task.
+
+        Views mark the first event that the text of the stop names.
+        """
         if find_open() is None:
             return
         attempt, steps = self._attempt, self._durable.steps
         for scope in steps:
             scope.held_calls += 1
         try:
-            if await attempt.act(self._wait(find_open, may_be_late, _KEEP_SLOT)) and (
-                left := await attempt.wait(self._wait(find_open, may_be_late), lambda: True)
+            if (
+                await attempt.act(self._wait(find_open, may_be_late, _KEEP_SLOT))
+                and await attempt.wait(self._wait(find_open, may_be_late), lambda: True)
+                and (left := find_open())  # The branches have gone on while this one waited for its slot.
             ):
-                raise self.diverge(f"{reason} It has not come to {left}.", advice)
+                if isinstance(reason, str):
+                    raise self.diverge(f"{reason} It has not come to {left}.", advice)
+                raise self.diverge(await reason(left), advice)
         finally:
             for scope in steps:
                 scope.held_calls -= 1

@@ -91,6 +91,21 @@ def time_of_end(record: Event) -> int:
     return int(record.get("copyOf", record)["endedAt"] or 0)
 
 
+async def input_in(line: Line, page: Event) -> Content:
+    """`page` answers a read with `input`."""
+    if "input" not in page:
+        raise FlowbusError(
+            "PAYLOAD_GONE",
+            f"The input of the task {page['task']['id']} is evicted or damaged. "
+            "Raise archiveSize to keep more.",
+        )
+    context = topic_context(page["task"]["asker"], "_" + page["task"]["to"].replace(":", ".", 1))
+    content = line.keys.decrypt(await receive(line, page["input"], timeout=None), context)
+    if content._failure is not None:
+        raise content._failure
+    return content
+
+
 def name_of_end(subtask: Event) -> str:
     """Names the end of a subtask in its parent's checkpoints. One that is run again ends a second time."""
     return f"{subtask.get('copyOf', subtask)['address'].partition('@')[0]} {time_of_end(subtask)}"
@@ -225,7 +240,7 @@ class Scope:
         return await work
 
     async def submit(
-        self, kind: str, to: str, id: str, work: Callable[[], Coroutine[Any, Any, Event]]
+        self, kind: str, to: str, id: str, input: Content, work: Callable[[], Coroutine[Any, Any, Event]]
     ) -> Event:
         """Runs the call that submits a task. A handler's is of the kind subtask or clean-up."""
         return await self.change(work())
@@ -360,16 +375,7 @@ class TaskHandle(Generic[Data]):
         page = await self._scope.calls.call(
             self._read_of(0, None) | {"input": True, "history": True, "createdAt": self._record["createdAt"]}
         )
-        if "input" not in page:
-            raise FlowbusError(
-                "PAYLOAD_GONE",
-                f"The input of the task {self.id} is evicted or damaged. Raise archiveSize to keep more.",
-            )
-        context = topic_context(page["task"]["asker"], "_" + page["task"]["to"].replace(":", ".", 1))
-        content = self._line.keys.decrypt(await receive(self._line, page["input"], timeout=None), context)
-        if content._failure is not None:
-            raise content._failure
-        return content
+        return await input_in(self._line, page)
 
     async def __aiter__(self) -> AsyncIterator[Step]:
         pushes = Subscription(self._scope.calls, self._read_of(0, None))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 from typing import Any
@@ -13,6 +14,7 @@ from ._actions import digest_of
 from ._growing_json import Items
 from ._line import Event
 from ._paid_request import PaidRequest
+from ._sketches import Part, Sketch, parts_of_fields, sketch_of
 
 _SCHEMA_PLACES = (
     "response_format",
@@ -31,6 +33,9 @@ _PREVIOUS_ID = re.compile(r"(?i)previous\w*id")
 # Providers keep adding kinds of items, so these list the items that are no replies.
 _OTHER_ROLES = ("user", "system", "developer", "tool", "function")
 _OTHER_TYPE = re.compile(r"^(input_|text$)|(?<!^model)_(input|output|result|response)$")
+_ROLES = ("system", "developer", "user", "assistant", "model", "tool")
+# A sketch has only so many messages and the last one, because each answer of a conversation stores one.
+_SKETCHED_MESSAGES = 6
 
 
 def listed(value: Any) -> list[Any]:
@@ -86,6 +91,24 @@ def _above(top: str, inner: Iterable[list[bytes]]) -> list[bytes]:
 
 def _bytes(text: str) -> bytes:
     return text.encode(errors="surrogatepass")
+
+
+def sketch_of_request(request: PaidRequest) -> Sketch:
+    """Messages are counted by role, so that a new system prompt moves no other."""
+    fields = {key: each for key, each in request.fields.items() if key not in _INCIDENTAL}
+    lists = (key for key in ("messages", "input", "contents", "prompt") if isinstance(fields.get(key), list))
+    items = fields.pop(next(lists, ""), [])
+    counts: Counter[str] = Counter()
+    messages: list[Part] = []
+    for item in items[:_SKETCHED_MESSAGES]:
+        kind = f"{item['role']} message" if field_at(item, "role") in _ROLES else "item"
+        counts[kind] += 1
+        messages.append((f"{kind} {counts[kind]}", item))
+    if len(items) > _SKETCHED_MESSAGES:
+        messages.append(("the last message", items[-1]))
+    return sketch_of(
+        [*messages, *parts_of_fields(fields), ("the API or its model", digest_of(request.place))]
+    )
 
 
 def state_of(fields: Event) -> list[str]:

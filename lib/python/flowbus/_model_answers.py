@@ -17,7 +17,7 @@ from ._content import Content
 from ._durable import Durable
 from ._errors import FlowbusError
 from ._guard import PATIENCE
-from ._identity import anchor_of, digest_of_request, shape_of, state_of
+from ._identity import anchor_of, digest_of_request, shape_of, sketch_of_request, state_of
 from ._idleness import Wait
 from ._line import Event
 from ._old_outline import outage_of, outline_of
@@ -25,6 +25,7 @@ from ._order import NEW
 from ._outcomes import Outcome, Outcomes
 from ._paid_request import PaidRequest
 from ._prompt_store import PromptStore
+from ._sketches import differences_of, show_differences
 from ._stored_answer import BROKEN, Origin, decode_answer, decode_origin, encode_answer
 from ._threads import shielded
 
@@ -120,7 +121,9 @@ class AnswerStore:
             )
         origin.position, talk.count = talk.count, talk.count + 1
 
-    async def replay(self, call: StoredCall, *, by_position: bool) -> tuple[Origin, str, bytes] | None:
+    async def replay(
+        self, call: StoredCall, request: PaidRequest, *, by_position: bool, keep_prompts: bool
+    ) -> tuple[Origin, str, bytes] | None:
         """The origin, the content type and the body. None if the call must be sent."""
         with self._durable.idleness.count("working"):
             if not self._is_loaded and self._history.answers.stored:
@@ -132,7 +135,8 @@ class AnswerStore:
             if outline and (outage := await outage_of(outline, self._durable)):
                 self._taken.discard(call.name)
                 return outage
-            await self._before_sending(call, found)
+            call.origin.sketch = sketch_of_request(request)
+            await self._before_sending(call, found, request.fields if keep_prompts else None)
         return None
 
     async def _load(self) -> None:
@@ -210,7 +214,7 @@ class AnswerStore:
         talk.has_edit |= is_edit and call.origin.name is not None
         return True
 
-    async def _before_sending(self, call: StoredCall, replaced: Outcome | None) -> None:
+    async def _before_sending(self, call: StoredCall, replaced: Outcome | None, prompt: Event | None) -> None:
         durable, outcomes, origin = self._durable, self._outcomes, call.origin
 
         def acted_on() -> Action | None:
@@ -227,8 +231,9 @@ class AnswerStore:
             )
         if outcomes.unused:
             await self._attempt.act(durable.order.turn(NEW))
-            reason = "A request to an LLM differs from one whose answer the handler has acted on."
-            await durable.guard.hold(acted_on, reason, _advice_for(call))
+            await durable.guard.hold(
+                acted_on, lambda left: self._explain(origin, prompt, left), _advice_for(call)
+            )
         durable.bookkeeping.mark_rules()
         await durable.before_new()
         outcomes.ask_again(origin)
@@ -242,6 +247,27 @@ class AnswerStore:
         call.is_open = True
         self._count_call()
         self._history.passed(Wait("worker", call.name))
+
+    async def _explain(self, origin: Origin, prompt: Event | None, left: Action) -> str:
+        """Names the stored call that is most like the request. A `prompt` is stored, for admins."""
+        durable, numbers = self._durable, self._history.answers.numbers
+
+        def differences(one: Outcome) -> list[str]:
+            return differences_of(one.origin.sketch, origin.sketch or ()) if one.origin.sketch else []
+
+        rivals = (one for one in self._outcomes.rivals_of(origin) if durable.guard.action_behind(one.n))
+        rival = min(rivals, key=lambda one: len(differences(one)))
+        if prompt is not None:
+            async with durable.turn:  # See `nameOfStoppedCall` in lib/wire/checkpoint-names.ts.
+                await self._attempt.act(self._prompts.put(f"{MODEL}unlike {int(rival.n)}", prompt))
+        what = f"LLM call {numbers.index(rival.n) + 1}" if rival.n in numbers else "an earlier call"
+        what += f" (event {int(rival.n)})"
+        if rival.origin.sketch:
+            what += f": {show_differences(differences(rival)) or 'a later message has changed'}"
+        return (
+            f"A request to an LLM differs from {what}. "
+            f"The handler has acted on that answer. It has not come to {left}."
+        )
 
     def _count_call(self) -> None:
         self._durable.idleness.replay_cost += 1

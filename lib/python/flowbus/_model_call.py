@@ -200,7 +200,11 @@ class ModelCall:
         if durable is None or answers is None or self._model is None:
             return False
         self._stored = call = answers.open(request.url, self._model, route.name)
-        if (found := await answers.replay(call, by_position=route.by_position)) is None:
+        if (
+            found := await answers.replay(
+                call, self._model, by_position=route.by_position, keep_prompts=route.keep_prompts
+            )
+        ) is None:
             if route.name is None and not durable.steps and not durable.has_read_clock:
                 warn_if_dated(self._attempt.calls, request.content)
             if durable.begins_no_step:

@@ -11,6 +11,7 @@ from urllib.parse import quote, unquote
 
 from ._line import Event
 from ._secrets import is_secret_name
+from ._sketches import Sketch
 
 BROKEN = 1
 """Stands for the status of a request that got no response."""
@@ -48,6 +49,8 @@ class Origin:
     """The `stored_error`, if the caller has got one."""
     is_aborted: bool = False
     """The caller has cancelled the call, or closed its response."""
+    sketch: Sketch | None = None
+    """Only for the error of a stop."""
     head: tuple[int, dict[str, str]] | None = None
     """Only for an answer of unknown format, whose client may need its status and headers."""
     outline: Event | None = None

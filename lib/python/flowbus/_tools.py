@@ -17,12 +17,13 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
-from ._actions import A_TOOL, digest_of, scope_of
+from ._actions import A_TOOL, Action, digest_of, scope_of
 from ._checkpoint_names import TOOL_STEP
-from ._content import Content
+from ._content import Content, dumps
 from ._durable import Durable
 from ._errors import FlowbusError
 from ._order import NEW
+from ._sketches import compare_inputs, sketch_of_input
 from ._step_run import StepRun, Tries
 from ._threads import on_line
 from ._trace import During
@@ -52,7 +53,7 @@ class Tools:
         name = self._names.get(key) or (id if id in history.checkpoints and id not in durable.names else None)
         if name is None and not self._may_be_inserted and (history.checkpoints or durable.guard.unmet):
             with durable.idleness.count("working"):
-                name = await self._find_changed(tool, id_part)
+                name = await self._find_changed(tool, input, id_part)
         name = name or key + id_part
         # The next try of the enclosing step must find the call, perhaps under another id.
         if durable.steps:
@@ -66,7 +67,7 @@ class Tools:
         forms = self.durable.attempt.calls.line.keys.digestibles(f"{step}\n{input}".encode())
         return tuple(f"{tool} {scope_of(step)}{digest_of(form)}" for form in forms)
 
-    async def _find_changed(self, tool: str, id_part: str) -> str | None:
+    async def _find_changed(self, tool: str, input: str, id_part: str) -> str | None:
         """The name of the stored step that is this call with another input. None if the call is new."""
         durable, stored = self.durable, self.durable.history.checkpoints
         start = f"{tool} {scope_of(durable.step_name)}"
@@ -79,7 +80,19 @@ class Tools:
         await durable.attempt.act(durable.order.turn(next((stored[name]["n"] for name in with_id()), NEW)))
         if len(names := with_id()) == 1:
             return names[0]
-        await durable.guard.before_effect(A_TOOL, f"the tool {tool}")
+
+        def is_like(action: Action) -> bool:
+            return (found := TOOL_STEP.fullmatch(action.key)) is not None and found["tool"] == tool
+
+        async def compare(action: Action) -> str:
+            if not is_like(action) or action.key not in stored:
+                return ""
+            result = await durable.history.content_of(stored[action.key])
+            if (before := result.json().get("input") if result.encoding == "json" else None) is None:
+                return ""
+            return compare_inputs(before, sketch_of_input(json.loads(input)), "ran in another step")
+
+        await durable.guard.before_effect(A_TOOL, f"the tool {tool}", compare, is_like)
         return None
 
 
@@ -97,6 +110,13 @@ class ToolRun(StepRun):
         self.name, self._key = await self._tools.find(self.name, self._input, self._id)
         self.scope.step = self.name
         return await super().begin()
+
+    async def succeeded(self, value: Content, **fields: object) -> Content:
+        """Stores a sketch of the input beside the result. Bytes have no room for one."""
+        if value.encoding == "json":
+            sketch = dumps(sketch_of_input(json.loads(self._input)))
+            value = Content("json", b'%s,"input":%s}' % (value.payload[:-1], sketch))
+        return await super().succeeded(value, **fields)
 
     def span(self) -> During:
         return self._durable.attempt.calls.line.tracing.tool(self._tool)

@@ -93,13 +93,15 @@ class NamedBudget:
     name: str
     owner: str
     tokens: int
-    """The limit, as a submission or a retry has last changed it."""
+    """The limit, as a submission, a retry or an admin has last changed it."""
     used: int
     """The input and output tokens of all calls that have ended."""
     reserved: int
     """The estimates of the calls that run now."""
     models: dict[str, ModelUsage]
     tenant: str | None = None
+    spent: bool = False
+    """It refuses new tasks, which it may do with some tokens left."""
 
 
 def check_tokens(option: str, value: object) -> int:

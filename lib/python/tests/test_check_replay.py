@@ -79,8 +79,8 @@ async def test_it_tells_which_deploys_would_stop_a_task_and_changes_nothing(url,
 
     deploys = [
         (refund(), "$"),
-        (refund(prompt="Judge it well."), "stops: A request to an LLM differs.* the tool pay"),
-        (refund(amount=6), "stops: The handler begins the tool pay with a new input"),
+        (refund(prompt="Judge it well."), "stops: .* differs from LLM call 1 .*message 1 .* the tool pay"),
+        (refund(amount=6), "stops: The handler begins the tool pay with a new input.* has changed"),
         (refund(first=lambda task: task.now()), "$"),
         (refund(first=lambda task: asyncio.gather(task.write("text"), task.progress(1))), "$"),
         (refund(first=audit), "unknown: The check cannot see past the step audit.* the step order"),

@@ -1,4 +1,6 @@
 /** Requests to the broker that served the page. */
+
+import { asWritten } from '../../../lib/wire/json-text.js';
 import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
 import { type Lapse, NO_ANSWER } from './old-data.js';
 
@@ -101,12 +103,6 @@ export async function ask<T>(path: string, parameters: Parameters = {}, init: Re
 export async function download(address: string, signal: AbortSignal): Promise<Uint8Array> {
   const response = await open(`payloads/${encodeURIComponent(address)}`, {}, { signal });
   return new Uint8Array(await response.arrayBuffer());
-}
-
-/** Keeps a number that parsing would change, such as a 64-bit id. Older browsers lack `rawJSON`, and round it. */
-function asWritten(_key: string, value: unknown, context?: { source: string }): unknown {
-  if (typeof value !== 'number' || context === undefined || context.source === `${value}`) return value;
-  return (JSON as { rawJSON?: (text: string) => unknown }).rawJSON?.(context.source) ?? value;
 }
 
 /** For an answer with a user's payload. `source` is the answer's text. */

@@ -5,6 +5,7 @@ import { ask } from './api.js';
 import { linkTo, usePoll } from './hooks.js';
 import { usePageState } from './page-state.js';
 import { Badge, type Tone } from './parts.js';
+import { useRecord } from './tasks.js';
 import { showAge } from './text.js';
 
 /** Milliseconds. */
@@ -29,6 +30,16 @@ export function TaskLink({ task: { id, address } }: { task: Pick<TaskRecord, 'id
     <a href={linkTo('tasks', { task: address })} title={address}>
       <bdi>{id}</bdi>
     </a>
+  );
+}
+
+/** Looks up the id and the state. */
+export function TaskAt({ address }: { address: string }) {
+  const task = useRecord(address).data?.task;
+  return (
+    <>
+      <TaskLink task={task ?? { id: address, address }} /> {task && <StateBadge state={task.state} />}
+    </>
   );
 }
 

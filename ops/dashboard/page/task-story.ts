@@ -1,6 +1,6 @@
 /** Folds the steps of a task into what its page shows. The result stays small, however many steps there are. */
 import { showBytes } from '../../../lib/telemetry/format.js';
-import type { Step, StepKind } from '../../../lib/wire/task.js';
+import { isCleanUp, type Step, type StepKind } from '../../../lib/wire/task.js';
 import { MISSING_TEXT } from '../../../lib/wire/text-cursor.js';
 
 /** A payload as the HTTP API gives it. */
@@ -32,6 +32,8 @@ export interface Story {
   readonly isTextCut: boolean;
   /** The latest question. The record says whether it is open. */
   readonly question: JsonStep | null;
+  /** It has registered a clean-up since its last fresh retry. */
+  readonly hasCleanUp: boolean;
 }
 
 export const NO_STORY: Story = {
@@ -41,6 +43,7 @@ export const NO_STORY: Story = {
   text: null,
   isTextCut: false,
   question: null,
+  hasCleanUp: false,
 };
 
 /** UTF-16 units. A browser lays out the whole text again whenever it grows. */
@@ -56,7 +59,7 @@ export function textOf({ data, payload }: JsonBody, indent = 0): string {
 }
 
 export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
-  let { n, leftOut, text, isTextCut, question } = story;
+  let { n, leftOut, text, isTextCut, question, hasCleanUp } = story;
   const all = [...story.timeline];
   for (const step of steps) {
     // A retry takes the place of the failure or cancel before it, whose message it repeats.
@@ -64,6 +67,7 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
     if (isRetry && ['failed', 'cancelled'].includes(all.at(-1)?.kind ?? '')) all.pop();
     leftOut += Math.max(0, step.n - n - (isRetry ? 2 : 1));
     n = step.n;
+    hasCleanUp = isCleanUp(step) || (hasCleanUp && !(isRetry && Object(step.data).fresh));
     if (step.kind === 'text') {
       text = { ...step, data: (text?.data ?? '') + (step.gap ? MISSING_TEXT : '') + textOf(step) };
       continue;
@@ -90,5 +94,5 @@ export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
   const old = new Set(all.filter(({ kind }) => kind === 'progress').slice(0, -MAX_PROGRESS));
   const timeline = all.filter((step) => !old.has(step)).slice(-MAX_TIMELINE);
   leftOut += all.length - timeline.length;
-  return { timeline, n, leftOut, text, isTextCut, question };
+  return { timeline, n, leftOut, text, isTextCut, question, hasCleanUp };
 }

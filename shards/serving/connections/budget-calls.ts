@@ -55,6 +55,28 @@ export async function readBudget(
   return { budget: (await askBudgets(context, { action: 'read', owner, name })).budget };
 }
 
+/** Sets the limit as a retry does, so the owner's next submission does not undo it. It creates no budget. */
+export async function limitBudget(
+  context: ConnectionContext,
+  client: TaskClient,
+  call: BudgetCall & { readonly tokens: number },
+): Promise<BudgetAnswer> {
+  const { admin } = client;
+  if (admin?.refusal('topics', 'change') !== null || admin.scope('change') !== undefined)
+    throw new FlowbusError(
+      'FORBIDDEN',
+      'Only an admin who may change all topics sets the limit of a budget. Its owner sets it with a task.',
+    );
+  const { budget } = await readBudget(context, client, call);
+  if (budget === null) return { budget };
+  const limit = { owner: budget.owner, name: budget.name, tokens: call.tokens, isRetry: true };
+  // The limit is stored even if it leaves too little for a task.
+  await askBudgets(context, { action: 'limit', ...limit }).catch((error: FlowbusError) => {
+    if (error.code !== 'BUDGET_SPENT') throw error;
+  });
+  return readBudget(context, client, call);
+}
+
 /** An admin of all topics gets all budgets, and others get their own. */
 export async function readBudgetPage(
   context: ConnectionContext,

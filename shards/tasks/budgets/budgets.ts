@@ -227,6 +227,7 @@ function shown(counter: Counter, now: number): BudgetOutcome['budget'] {
     tokens,
     used: usedOf(counter.totals),
     reserved: counter.reserved(now),
+    ...(refusalOfTask(counter.totals) && { spent: true }),
     models,
   };
 }

@@ -30,8 +30,7 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
   if (job.state === EntryState.delayed || job.state === EntryState.resting)
     return { reason: isBackingOff(job) ? 'backoff' : 'delay', until: wallTimeOf(index, job.due) };
   if (job.state === EntryState.leased) return { reason: job.consumer!.left ? 'no-worker' : 'busy' };
-  if (mailbox.waitsForKey(job))
-    return { reason: 'key', name: job.key, stopped: stoppedHolderOf(index, job.key) };
+  if (mailbox.waitsForKey(job)) return { reason: 'key', name: job.key, ...holderOf(index, job.key) };
   if (isAtLimit(job)) return forTenant;
   const shortage = isPaused ? null : mailbox.gate?.shortage;
   if (shortage && mailbox.gate!.verdictOn(job.offset) !== 'pass') return { reason: 'room', name: shortage };
@@ -47,12 +46,16 @@ export function waitingOf(index: TaskIndex, task: Task, isPaused: boolean): Wait
   };
 }
 
-/** The address of the stopped task that holds this key. Its placeholder has the offset of its `input`. */
-function stoppedHolderOf({ home: { mailbox }, byAddress }: TaskIndex, key: string): string | undefined {
+/** The task that holds this key, if a task does. The placeholder of a stopped one has the offset of its `input`. */
+function holderOf(
+  { home: { mailbox }, byAddress }: TaskIndex,
+  key: string,
+): Pick<Waiting, 'stopped' | 'holder'> {
   const holder = mailbox.holderOf(key);
-  const entry = holder?.state === EntryState.gone ? mailbox.peek(holder.offset) : null;
+  const entry = holder && mailbox.peek(holder.offset);
   const address = (entry && readMark(entry))?.task.address;
-  return address !== undefined && byAddress.get(address)?.keyHolder === holder ? address : undefined;
+  if (address === undefined) return {};
+  return byAddress.get(address)?.keyHolder === holder ? { stopped: address } : { holder: address };
 }
 
 /** Says why no worker gets a task that is due. */

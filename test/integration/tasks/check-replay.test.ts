@@ -78,8 +78,11 @@ describe('checkReplay()', function () {
     const record = JSON.stringify(task);
     const deploys: [Handler, RegExp][] = [
       [refund(), /^$/],
-      [refund({ prompt: 'Judge it well.' }), /^stops: A request to an LLM differs.* the tool pay/],
-      [refund({ amount: 6 }), /^stops: The handler begins the tool pay with a new input/],
+      [
+        refund({ prompt: 'Judge it well.' }),
+        /^stops: .* differs from LLM call 1 .*message 1 .* the tool pay/,
+      ],
+      [refund({ amount: 6 }), /^stops: The handler begins the tool pay with a new input.* has changed/],
       [async (one) => one.now().then(() => refund()(one)), /^$/],
       [
         async (one) => one.step('audit', effect('audit')).then(() => refund()(one)),

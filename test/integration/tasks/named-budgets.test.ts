@@ -1,6 +1,7 @@
 /** Budgets that tasks share by name, on one node with two shards. */
 import assert from 'node:assert/strict';
 import type { Agent, Task, TaskHandler, TaskOptions } from '../../../lib/client/index.js';
+import type { Grant } from '../../../lib/security/grant.js';
 import { Broker } from '../../chaos/broker.js';
 import { CALL_TOKENS, PaidModel } from '../../support/paid-model.js';
 import { tempDir } from '../../support/temp-dir.js';
@@ -8,6 +9,7 @@ import { until } from '../../support/until.js';
 import { untimed } from '../../support/untimed.js';
 import { closeAgents, join, startBroker } from '../broker/node.js';
 import { Command } from '../cli/run.js';
+import { call, joinWith, startSecured, tokenFor } from '../security/secured.js';
 
 /** Room for five calls, but not for the estimate of a sixth. */
 const FIVE_CALLS = 5.5 * CALL_TOKENS;
@@ -81,6 +83,7 @@ describe('A named budget', () => {
       tokens: FIVE_CALLS,
       used: 5000,
       reserved: 0,
+      spent: true,
       models,
     });
 
@@ -193,6 +196,30 @@ describe('A named budget', () => {
     await flowbus(`task run ${name} x --budget-name ${name} --budget-tokens 2000`);
     const shown = async () => JSON.parse(await flowbus(`budget show ${name} --json`));
     await until('the usage', async () => (await shown()).used === CALL_TOKENS);
+    await flowbus(`budget set ${name} --tokens 9000`);
+    await flowbus(`task run ${name} x --budget-name ${name} --budget-tokens 2000`);
+    assert.equal((await shown()).tokens, 9000);
+  });
+
+  it('lets only an admin who may change all topics set a limit, and only of a budget that exists', async () => {
+    const node = await startSecured({ shards: 1, dataDir: tempDir('set-budget') });
+    try {
+      desk = await joinWith(node, 'desk');
+      await submit(2000, { waitForWorker: true });
+      const set = async (agent: string, grant: Grant | undefined, path = `${name}?owner=desk&tokens=5`) =>
+        (await call(node, await tokenFor(agent, grant), `POST /v1/budgets/${path}`)).status;
+      assert.equal(await set('desk', undefined), 403);
+      assert.equal(await set('ops', { admin: 'read' }), 403);
+      assert.equal(await set('ops', { admin: ['_capability.one'] }), 403);
+      assert.equal(await set('ops', { admin: true }, `${name}?owner=desk&tokens=-1`), 400);
+      assert.equal(await set('ops', { admin: true }, `${name}?tokens=5`), 404);
+      assert.equal((await desk.budget(name))!.tokens, 2000);
+      assert.equal(await set('ops', { admin: true }), 200);
+      assert.equal((await desk.budget(name))!.tokens, 5);
+    } finally {
+      await closeAgents();
+      await node.stop();
+    }
   });
 
   it('refuses a bad name, a name without tokens, and a name for a subtask or a retry', async () => {

@@ -1,12 +1,16 @@
 /** The subtasks and clean-ups of a durable handler, as a replay meets them. */
 import { nameOfEnd, timeOfEnd } from '../../../wire/fork.js';
+import { Encoding } from '../../../wire/frame.js';
 import { isStopped } from '../../../wire/stops.js';
 import { canRunAgain, hasEnded, type TaskRecord } from '../../../wire/task.js';
-import { type ChildKind, effectOfChild, keyOfChild } from './actions.js';
+import { toBase64 } from '../../../wire/text.js';
+import type { EncodedPayload } from '../../payload.js';
+import { type Action, type ChildKind, effectOfChild, keyOfChild } from './actions.js';
 import type { Host } from './host.js';
 import type { OpenWait } from './idleness.js';
 import type { Run } from './run.js';
 import { Scope } from './scopes.js';
+import { compareInputs, type Sketch, sketchOfInput } from './sketches.js';
 
 /** A subtask that has failed before a manual retry. To submit it would run it again. */
 export interface FailedChild {
@@ -51,7 +55,13 @@ export class Children {
   }
 
   /** `submit` finds a subtask or a clean-up of an earlier run at once. For a new one it may have to wait long. */
-  async add<T>(kind: ChildKind, to: string, id: string, submit: () => Promise<T>): Promise<T> {
+  async add<T>(
+    kind: ChildKind,
+    to: string,
+    id: string,
+    input: EncodedPayload,
+    submit: () => Promise<T>,
+  ): Promise<T> {
     const run = this.#run;
     const { replay, idleness, guard } = run;
     const [key, effect] = [keyOfChild(kind, id), effectOfChild(kind, to)];
@@ -59,10 +69,19 @@ export class Children {
     replay.reach([key]);
     if (replay.children[kind].has(id)) return run.fetching(idleness.work(submit));
     run.noteStart(key);
-    if (guard.unmet.size > 0) await idleness.work(() => guard.beforeEffect(effect));
+    const compare = (action: Action) => this.#compare(action, input);
+    if (guard.unmet.size > 0) await idleness.work(() => guard.beforeEffect({ effect, compare }));
     await run.beforeNew(effect);
     run.bookkeeping.markRules();
     return idleness.work(submit);
+  }
+
+  /** The input of a clean-up cannot be read before it is submitted. */
+  async #compare({ subtask }: Action, { bytes, encoding }: EncodedPayload): Promise<string> {
+    const before = subtask && (await this.#attempt.readChildInput(subtask));
+    if (!before) return '';
+    const then = sketchOfPayload(before.payload, Encoding[before.encoding]);
+    return compareInputs(then, sketchOfPayload(bytes, encoding), 'another id');
   }
 
   /** The handler has the handle of a subtask. One inside a step is an action for the step's next try. */
@@ -119,4 +138,9 @@ export class Children {
       end();
     }
   }
+}
+
+function sketchOfPayload(bytes: Uint8Array, encoding: Encoding): Sketch {
+  const text = encoding === Encoding.bytes ? toBase64(bytes) : new TextDecoder().decode(bytes);
+  return sketchOfInput(encoding === Encoding.json ? JSON.parse(text) : text);
 }

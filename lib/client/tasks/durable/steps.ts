@@ -11,6 +11,7 @@ import type { Host } from './host.js';
 import { NEW } from './order.js';
 import { DRAIN_CHECK, type Run } from './run.js';
 import { Scope } from './scopes.js';
+import type { Sketch } from './sketches.js';
 import { Times } from './times.js';
 import { asUnstorable, decodeValue, encodeError, encodeValue, isUnstorable, refuseLinks } from './values.js';
 
@@ -25,6 +26,8 @@ export interface StepPlan {
   readonly timeout?: number | undefined;
   /** The end of a sleep. */
   readonly until?: number | undefined;
+  /** For a tool. A replay does not call it. */
+  readonly input?: () => Sketch;
 }
 
 /** Decodes the result of a step, or throws its error. Each caller gets a copy of its own. */
@@ -171,7 +174,7 @@ export class Steps {
         const result = await (lift === undefined ? trying : trying.finally(lift));
         if (scope.isRefused) throw scopes.refusal;
         hasReturned = true;
-        const value = encodeValue(name, result);
+        const value = encodeValue(name, result, plan.input?.());
         if (this.linkSecrets.size > 0) refuseLinks(name, value, this.linkSecrets);
         scopes.finish(scope);
         const midText = scopes.isWriting || replay.missingText.size > 0 || undefined;

@@ -6,7 +6,9 @@ import { describe, FlowbusError } from '../../../errors.js';
 import { Encoding } from '../../../wire/frame.js';
 import { fromBase64, isBytes, toBase64, utf8 } from '../../../wire/text.js';
 import { EncodedPayload, isArrayBuffer } from '../../payload.js';
+import type { TaskContent } from '../bodies.js';
 import { isSecretName } from './secrets.js';
+import type { Sketch } from './sketches.js';
 import { define, restoreThrown, storedThrown } from './stored-errors.js';
 
 const DATE = '$flowbusDate';
@@ -28,16 +30,20 @@ type Patch = [path: Path, kind: 'undefined' | '-0' | 'no prototype' | 'extra' | 
 
 const decoder = new TextDecoder();
 
-/** Throws BAD_OPTION for a value that would come back as another. */
-export function encodeValue(name: string, value: unknown): EncodedPayload {
+/** Throws BAD_OPTION for a value that would come back as another. `input` is that of a tool, and bytes have no room for it. */
+export function encodeValue(name: string, value: unknown, input?: Sketch): EncodedPayload {
   if (isBytes(value)) return new EncodedPayload(new Uint8Array(value), Encoding.bytes);
   try {
     const body = value === undefined || typeof value === 'string' ? { value } : new Copier().bodyOf(value);
-    return new EncodedPayload(utf8(JSON.stringify(body)), Encoding.json);
+    return new EncodedPayload(utf8(JSON.stringify(input ? { ...body, input } : body)), Encoding.json);
   } catch (cause) {
     const text = `The result of the step ${name} cannot be stored: ${describe(cause)}. Return plain objects, arrays, strings, finite numbers, booleans, null, dates and bytes.`;
     throw asUnstorable(new FlowbusError('BAD_OPTION', text, { cause }));
   }
+}
+
+export function sketchIn({ encoding, payload }: TaskContent): Sketch | undefined {
+  return encoding === 'json' ? JSON.parse(decoder.decode(payload)).input : undefined;
 }
 
 export function refuseLinks(name: string, { bytes }: EncodedPayload, secrets: ReadonlySet<string>): void {

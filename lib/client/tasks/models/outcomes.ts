@@ -148,13 +148,13 @@ export class Outcomes {
     );
   }
 
-  /** The first unused outcome that the request could stand for. */
-  rivalOf(now: Origin): Outcome | undefined {
-    return this.unused.values().find(({ origin }) => isRival(origin, now));
+  /** The unused outcomes that the request could stand for. */
+  rivalsOf(now: Origin): IteratorObject<Outcome, undefined> {
+    return this.unused.values().filter(({ origin }) => isRival(origin, now));
   }
 
   #readableBy(now: Origin): IteratorObject<Outcome> {
-    return this.unused.values().filter(({ origin }) => isRival(origin, now) && canRead(origin, now));
+    return this.rivalsOf(now).filter(({ origin }) => canRead(origin, now));
   }
 }
 

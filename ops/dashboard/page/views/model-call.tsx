@@ -22,14 +22,14 @@ const MAX_TEXT = 50_000;
 const MAX_PARTS = 100;
 const MAX_MESSAGES = 100;
 
-const WHY: Readonly<Record<Exclude<Absence, 'not stored'>, string>> = {
+export const WHY: Readonly<Record<Exclude<Absence, 'not stored'>, string>> = {
   hidden: 'It is hidden, because your token may not read the payloads of this task.',
   encrypted: ENCRYPTED,
   'too large': 'It is too large for this page.',
   damaged: 'It is stored in a form that this page cannot read.',
 };
 
-const sourceOf = (signal: AbortSignal): CallSource => ({
+export const sourceOf = (signal: AbortSignal): CallSource => ({
   api: taskApi(signal),
   download: (address) => download(address, signal),
 });

@@ -1,57 +1,20 @@
 /** The title of a task's page, with the buttons that change the task. */
 import { useId, useState } from 'preact/hooks';
-import { idOfRetry } from '../../../../lib/telemetry/bulk.js';
 import { showWaiting } from '../../../../lib/telemetry/waits.js';
-import { HOST_GONE_PREFIX, isStopped } from '../../../../lib/wire/stops.js';
-import { canRunAgain, hasEnded, splitTarget, type TaskRecord } from '../../../../lib/wire/task.js';
-import { hasLimit, MAX_TREE } from '../../../../lib/wire/usage.js';
+import { isStopped } from '../../../../lib/wire/stops.js';
+import { hasEnded, splitTarget, type TaskRecord } from '../../../../lib/wire/task.js';
 import { ask, brokerTime } from '../api.js';
 import { linkToList } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { ChangeButton, Dialog } from '../parts.js';
 import { StateBadge } from '../task-links.js';
-import { pathOf } from '../tasks.js';
+import { type FollowedTask, pathOf } from '../tasks.js';
+import { Causes } from './task-causes.js';
+import { RunAgain } from './task-retry.js';
 
 async function cancel({ address, id }: TaskRecord): Promise<string> {
   const { task } = await ask<{ task: TaskRecord }>(pathOf(address, '/cancel'), {}, { method: 'POST' });
   return task.state === 'cancelled' ? `Cancelled ${id}.` : `${id} had already ended as ${task.state}.`;
-}
-
-/** The parameters of a retry with twice the budget. Null unless the task has failed by a budget of its own. */
-function doubledBudgetOf({ error, budget = {} }: TaskRecord): Record<string, number> | null {
-  if (error?.cause !== 'budget' || !hasLimit(budget)) return null;
-  const { tokens, tasks } = budget;
-  return {
-    ...(tokens && { budgetTokens: 2 * tokens }),
-    ...(tasks && { budgetTasks: Math.min(2 * tasks, MAX_TREE) }),
-  };
-}
-
-async function runAgain(task: TaskRecord, elsewhere = false): Promise<string> {
-  const { address, id, steps } = task;
-  const parameters = {
-    ...doubledBudgetOf(task),
-    ...(elsewhere && { elsewhere: 'true' }),
-    id: idOfRetry(steps),
-  };
-  const { duplicate } = await ask<{ duplicate?: boolean }>(pathOf(address, '/retry'), parameters, {
-    method: 'POST',
-  });
-  return duplicate ? `${id} was already retried after this failure.` : `${id} will run again.`;
-}
-
-export function RunAgain({ task }: { task: TaskRecord }) {
-  const { change } = usePageState();
-  return (
-    <>
-      {isStopped(task) && task.error!.message.startsWith(HOST_GONE_PREFIX) && (
-        <ChangeButton onClick={() => change(() => runAgain(task, true))}>Run on another host</ChangeButton>
-      )}
-      <ChangeButton class="primary last" onClick={() => change(() => runAgain(task))}>
-        {doubledBudgetOf(task) ? 'Run again with twice the budget' : 'Run again'}
-      </ChangeButton>
-    </>
-  );
 }
 
 /** What skipping the wait would do. Null unless the task is suspended in a sleep, or in a wait with a timeout. */
@@ -88,7 +51,8 @@ async function wake({ address, id, suspended }: TaskRecord): Promise<string> {
   return `Skipped the wait of ${id}.`;
 }
 
-export function TaskHead({ task }: { task: TaskRecord }) {
+export function TaskHead({ followed }: { followed: FollowedTask }) {
+  const { task, story } = followed;
   const { change, may } = usePageState();
   const hint = useId();
   const [asked, setAsked] = useState<'cancel' | number | null>(null);
@@ -106,6 +70,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
           <bdi>{task.id}</bdi> <StateBadge state={task.state} />
         </h2>
         <p class="dim">{about.join(' · ')}</p>
+        {!task.error && <Causes task={task} />}
       </div>
       <div class="tools">
         {effect && may.changeTopics && (
@@ -118,7 +83,7 @@ export function TaskHead({ task }: { task: TaskRecord }) {
             </ChangeButton>
           </>
         )}
-        {canRunAgain(task.state) && !task.error && <RunAgain task={task} />}
+        {!task.error && <RunAgain followed={followed} />}
         {(!hasEnded(task.state) || isStopped(task)) && (
           <ChangeButton class="danger" onClick={() => setAsked('cancel')}>
             Cancel
@@ -137,7 +102,12 @@ export function TaskHead({ task }: { task: TaskRecord }) {
       )}
       {asked === 'cancel' && (
         <Dialog title={`Cancel the task ${task.id}?`} onClose={close}>
-          <p>Its subtasks are cancelled too, and all clean-ups are submitted. You can run it again later.</p>
+          <p>
+            Its subtasks are cancelled too, and all clean-ups are submitted.{' '}
+            {story.hasCleanUp
+              ? 'It has a clean-up, so you can run it again only from the start, which repeats every step.'
+              : 'You can run it again later.'}
+          </p>
           <div class="tools">
             <ChangeButton class="primary danger last" onClick={() => change(() => cancel(task)).then(close)}>
               Cancel the task

@@ -8,9 +8,10 @@ import {
   titleOf,
   type Waterfall,
 } from '../../../../lib/telemetry/run.js';
-import { Loaded, Opener, Panel } from '../parts.js';
+import { Badge, Loaded, Opener, Panel } from '../parts.js';
 import { StateBadge } from '../task-links.js';
 import { useRun } from '../tasks.js';
+import { Calls } from './task-calls.js';
 import type { ChosenStep } from './task-timeline.js';
 
 const LEGEND = {
@@ -65,6 +66,7 @@ function Row({ row, axis, onOpen, onStep, onLimit }: Handlers & { row: RunRow; a
             </button>
           )}
           <Opener name={titleOf(row)} onOpen={open} />
+          {row.differs && <Badge tone="bad">differs</Badge>}
         </div>
       </td>
       <td class="minor" title={note || undefined}>
@@ -90,7 +92,7 @@ function Row({ row, axis, onOpen, onStep, onLimit }: Handlers & { row: RunRow; a
 }
 
 function Chart({ waterfall, ...handlers }: Handlers & { waterfall: Waterfall }) {
-  const { rows, from, to } = waterfall;
+  const { rows, calls, from, to } = waterfall;
   const [slow] = rows.filter(({ isSlow }) => isSlow).sort((a, b) => a.depth - b.depth);
   const [waited, worked] = slow ? timesOf(slow) : [];
   return (
@@ -106,6 +108,14 @@ function Chart({ waterfall, ...handlers }: Handlers & { waterfall: Waterfall }) 
           {worked || '0 ms'}, waited {waited || '0 ms'}
         </p>
       )}
+      <Calls
+        calls={calls}
+        onOpen={({ task: { address }, n, name, model }) =>
+          n === undefined
+            ? handlers.onOpen(address)
+            : handlers.onStep({ address, n, title: `Model call ${name || model}` })
+        }
+      />
       <div class="waterfall">
         <table>
           <thead>

@@ -1,5 +1,6 @@
 /** The steps of one task, from its asking to its end. */
 
+import type { ComponentChildren } from 'preact';
 import {
   isBookkeeping,
   isOfPromise,
@@ -10,10 +11,12 @@ import {
 } from '../../../../lib/telemetry/checkpoint-labels.js';
 import { counted, showDuration } from '../../../../lib/telemetry/format.js';
 import { isEncryptedValue } from '../../../../lib/telemetry/model-call-reader.js';
+import { withoutMarkers } from '../../../../lib/telemetry/stored-values.js';
 import { showThrown } from '../../../../lib/telemetry/thrown.js';
 import { showCall } from '../../../../lib/telemetry/tokens.js';
 import { showWaits } from '../../../../lib/telemetry/waits.js';
 import { AWAITED } from '../../../../lib/wire/checkpoint-names.js';
+import { eventOfStop } from '../../../../lib/wire/stops.js';
 import {
   type ChildLink,
   isCleanUp,
@@ -75,12 +78,15 @@ function Thrown({ error }: { error: unknown }) {
   );
 }
 
-export function Failure({ failure: { cause, message, stack } }: { failure: TaskFailure }) {
+/** `children` stand between the message and the stack. */
+export function Failure({ failure, children }: { failure: TaskFailure; children?: ComponentChildren }) {
+  const { cause, message, stack } = failure;
   return (
     <>
       <p>
         <strong class="bad">{cause}</strong> {message}
       </p>
+      {children}
       {stack && <pre>{stack}</pre>}
     </>
   );
@@ -112,12 +118,11 @@ export function Detail({
   if (kind === 'suspended') return <p>It {showWaits((data as { waits: Wait[] }).waits)}.</p>;
   if (step.source) return <QuestionText step={step} />;
   if (isEncryptedValue(step)) return <Note>{ENCRYPTED}</Note>;
-  const { value, error } =
-    step.checkpoint === undefined || isOfPromise(step.checkpoint)
-      ? { value: data, error: undefined }
-      : (data as Record<string, unknown>);
-  if (error !== undefined && !step.payload) return <Thrown error={error} />;
-  const text = textOf({ ...step, data: value ?? data }, isWhole ? 2 : 0);
+  const isWrapped = step.checkpoint && !isOfPromise(step.checkpoint) && !step.payload && !step.encoding;
+  const { value, error } = isWrapped ? Object(withoutMarkers(data)) : { value: data, error: undefined };
+  if (error !== undefined) return <Thrown error={error} />;
+  if (value === undefined) return null;
+  const text = textOf({ ...step, data: value }, isWhole ? 2 : 0);
   const most = isWhole ? MAX_TEXT : PREVIEW;
   return (
     <pre>
@@ -134,6 +139,7 @@ export function Timeline({
   followed: FollowedTask;
   onStep(step: ChosenStep): void;
 }) {
+  const differing = eventOfStop(task.error);
   return (
     <Panel title="Timeline">
       {story.leftOut > 0 && <Note>The timeline leaves out {counted(story.leftOut, 'earlier event')}.</Note>}
@@ -147,7 +153,7 @@ export function Timeline({
           </div>
         </li>
         {story.timeline
-          .filter((step) => !isBookkeeping(step))
+          .filter((step) => !isBookkeeping(step) || step.n === differing)
           .map((step) => (
             <li key={step.n}>
               <time>
@@ -169,7 +175,8 @@ export function Timeline({
                       <bdi>{showCheckpoint(step.checkpoint, step.from)}</bdi>{' '}
                     </strong>
                   )}
-                  <bdi class="dim">{step.from}</bdi>
+                  <bdi class="dim">{step.from}</bdi> <span class="dim">· event {step.n}</span>{' '}
+                  {step.n === differing && <Badge tone="bad">differs</Badge>}
                 </p>
                 {step.usage ? (
                   <Opener

@@ -6,21 +6,26 @@ import { isEncryptedValue } from '../../../../lib/telemetry/model-call-reader.js
 import { showBudget, showUsage } from '../../../../lib/telemetry/tokens.js';
 import { showHost, showTenantLimit, showWaiting } from '../../../../lib/telemetry/waits.js';
 import { showLabels } from '../../../../lib/wire/labels.js';
-import { canRunAgain, type TaskFailure, topicOfTarget } from '../../../../lib/wire/task.js';
+import { eventOfStop } from '../../../../lib/wire/stops.js';
+import { type TaskFailure, topicOfTarget } from '../../../../lib/wire/task.js';
 import { brokerTime } from '../api.js';
 import { linkTo } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { Dialog, Facts, Loaded, Note, Panel } from '../parts.js';
-import { StateBadge, TaskLink } from '../task-links.js';
+import { StateBadge, TaskAt, TaskLink } from '../task-links.js';
 import { type JsonBody, MAX_TEXT, textOf } from '../task-story.js';
-import { type FollowedTask, useRecord, useTask } from '../tasks.js';
+import { type FollowedTask, useTask } from '../tasks.js';
 import { ENCRYPTED } from '../text.js';
 import { HiddenPayload } from '../tokens.js';
+import { BudgetOfTask } from './budgets.js';
 import { OpenQuestion } from './question.js';
-import { RunAgain, TaskHead } from './task-head.js';
+import { Causes } from './task-causes.js';
+import { TaskHead } from './task-head.js';
+import { RunAgain } from './task-retry.js';
 import { RunPanel } from './task-run.js';
 import { StatesPanel } from './task-states.js';
 import { StepDialog } from './task-step.js';
+import { Difference } from './task-stop.js';
 import { type ChosenStep, Failure, Timeline } from './task-timeline.js';
 
 function Body({ body, isHidden }: { body: JsonBody; isHidden: boolean }) {
@@ -36,15 +41,6 @@ function Body({ body, isHidden }: { body: JsonBody; isHidden: boolean }) {
   );
 }
 
-function Parent({ address }: { address: string }) {
-  const task = useRecord(address).data?.task;
-  return (
-    <>
-      <TaskLink task={task ?? { id: address, address }} /> {task && <StateBadge state={task.state} />}
-    </>
-  );
-}
-
 function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask }) {
   const when = (time: number | null): string | null =>
     time === null ? null : new Date(time).toLocaleString();
@@ -52,21 +48,21 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   const facts = {
     To: <a href={linkTo('mailboxes', { name: task.to })}>{task.to}</a>,
     Asker: task.asker,
-    Tenant: task.tenant ?? null,
+    Tenant: task.tenant ? <a href={linkTo('usage', { tenant: task.tenant })}>{task.tenant}</a> : null,
     Limit: showTenantLimit(task),
     Host: showHost(task),
     Order: task.replace?.order ?? null,
-    'Replaced by': task.replacedBy ? <Parent address={task.replacedBy} /> : null,
+    'Replaced by': task.replacedBy ? <TaskAt address={task.replacedBy} /> : null,
     'Fork of': task.forkOf ? (
       <>
-        <Parent address={task.forkOf.address} /> before event {task.forkOf.before}
+        <TaskAt address={task.forkOf.address} /> before event {task.forkOf.before}
       </>
     ) : null,
-    'Copy of': task.copyOf ? <Parent address={task.copyOf.address} /> : null,
+    'Copy of': task.copyOf ? <TaskAt address={task.copyOf.address} /> : null,
     Worker: task.worker && (
       <a href={linkTo('tasks', { worker: task.worker, subtasks: 'true' })}>{task.worker}</a>
     ),
-    Parent: task.parent && <Parent address={task.parent} />,
+    Parent: task.parent && <TaskAt address={task.parent} />,
     Conversation: task.conversation,
     'After turn': task.after === null ? 'none, it starts over' : (task.after ?? null),
     Labels: showLabels(task.labels),
@@ -91,16 +87,21 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   );
 }
 
-function FailurePanel({ followed: { task, story, hidden } }: { followed: FollowedTask }) {
+function FailurePanel({ followed, onStep }: { followed: FollowedTask; onStep(step: ChosenStep): void }) {
+  const { task, story, hidden } = followed;
+  if (!task.error) return null;
   const last = story.timeline.at(-1);
+  const failure = last?.kind === 'failed' && !hidden ? (last.data as TaskFailure) : task.error;
+  const n = eventOfStop(failure);
   return (
-    task.error && (
-      <Panel title="Failure" tools={canRunAgain(task.state) && <RunAgain task={task} />}>
-        <div class="inside">
-          <Failure failure={last?.kind === 'failed' && !hidden ? (last.data as TaskFailure) : task.error} />
-        </div>
-      </Panel>
-    )
+    <Panel title="Failure" tools={<RunAgain followed={followed} />}>
+      <div class="inside">
+        <Failure failure={failure}>
+          <Causes task={task} />
+          {n && <Difference key={task.steps} address={task.address} n={n} end={task.steps} onStep={onStep} />}
+        </Failure>
+      </div>
+    </Panel>
   );
 }
 
@@ -156,8 +157,9 @@ function Preview({
               <TaskLink task={followed.task} /> <StateBadge state={followed.task.state} />{' '}
               <bdi>{followed.task.to}</bdi> <bdi class="dim">{showWaiting(followed.task, brokerTime())}</bdi>
             </p>
+            {!followed.task.error && <Causes task={followed.task} />}
             <OpenQuestion followed={followed} />
-            <FailurePanel followed={followed} />
+            <FailurePanel followed={followed} onStep={onStep} />
             <Payloads followed={followed} />
             <Timeline followed={followed} onStep={onStep} />
           </div>
@@ -168,7 +170,7 @@ function Preview({
 }
 
 function Details({ followed }: { followed: FollowedTask }) {
-  const { address, id } = followed.task;
+  const { address, id, budget, error, waiting } = followed.task;
   const { setSubject } = usePageState();
   useEffect(() => {
     setSubject(id);
@@ -176,16 +178,20 @@ function Details({ followed }: { followed: FollowedTask }) {
   }, [id]);
   const [step, setStep] = useState<ChosenStep | null>(null);
   const [opened, setOpened] = useState<string | null>(null);
+  const budgetPanel = budget?.name !== undefined && <BudgetOfTask task={followed.task} />;
+  const isHeldByBudget = (error?.cause ?? waiting?.reason) === 'budget';
   return (
     <div class="panels">
-      <TaskHead task={followed.task} />
+      <TaskHead followed={followed} />
       <OpenQuestion followed={followed} />
-      <FailurePanel followed={followed} />
+      <FailurePanel followed={followed} onStep={setStep} />
+      {isHeldByBudget && budgetPanel}
       <RunPanel address={address} onOpen={setOpened} onStep={setStep} />
       <div class="halves">
         <div>
           <Payloads followed={followed} />
           <Summary followed={followed} />
+          {!isHeldByBudget && budgetPanel}
           {!followed.hidden && <StatesPanel task={address} />}
         </div>
         <div>

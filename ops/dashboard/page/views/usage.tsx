@@ -1,6 +1,5 @@
 /** The LLM calls of tasks by tenant and model, and the named budgets. */
-import { exactly, showDuration, showPercent } from '../../../../lib/telemetry/format.js';
-import type { BudgetPage, NamedBudget } from '../../../../lib/wire/budget.js';
+import { exactly, showDuration } from '../../../../lib/telemetry/format.js';
 import {
   sumOfPages,
   type UsageGroup,
@@ -10,9 +9,9 @@ import {
 import { ask, brokerTime } from '../api.js';
 import { linkTo, useFilter, usePoll, useSettled } from '../hooks.js';
 import { usePageState } from '../page-state.js';
-import { usePages } from '../pages.js';
-import { Badge, Choice, Loaded, Note, Panel, Search } from '../parts.js';
+import { Choice, Loaded, Note, Panel, Search } from '../parts.js';
 import { type Column, numberColumn, Table, textColumn } from '../table.js';
+import { Budgets } from './budgets.js';
 
 /** Each poll reads all tasks of the period (ms). */
 const INTERVAL = 10_000;
@@ -51,26 +50,6 @@ const FIGURES: readonly Column<UsageRow>[] = [
   numberColumn('Time', 'minor', ({ ms }) => ms, showDuration),
 ];
 
-const leftOf = ({ tokens, used }: NamedBudget): number => Math.max(0, tokens - used);
-
-const BUDGET_COLUMNS: readonly Column<NamedBudget>[] = [
-  { title: 'Budget', class: 'wide', cell: ({ name }) => name },
-  { title: 'Tenant', class: 'minor', cell: ({ tenant }) => tenant ?? '-' },
-  { title: 'Owner', class: 'minor', cell: ({ owner }) => owner },
-  { title: 'Limit', class: 'number', cell: ({ tokens }) => exactly(tokens) },
-  { title: 'Used', class: 'number minor', cell: ({ used }) => exactly(used) },
-  { title: 'Reserved', class: 'number minor', cell: ({ reserved }) => exactly(reserved) },
-  { title: 'Left', class: 'number', cell: (budget) => exactly(leftOf(budget)) },
-  {
-    title: 'State',
-    cell: (budget) => {
-      if (leftOf(budget) === 0) return <Badge tone="bad">spent</Badge>;
-      const part = leftOf(budget) / budget.tokens;
-      return <Badge tone={part < 0.1 ? 'warn' : 'good'}>{showPercent(part)} left</Badge>;
-    },
-  },
-];
-
 function Sums({ by, age, tenant }: { by: readonly UsageGroup[]; age: number; tenant: string }) {
   const polled = usePoll(async (signal) => {
     const filter = {
@@ -96,24 +75,6 @@ function Sums({ by, age, tenant }: { by: readonly UsageGroup[]; age: number; ten
         />
       )}
     </Loaded>
-  );
-}
-
-function Budgets({ tenant }: { tenant: string }) {
-  const { polled, buttons } = usePages<BudgetPage>('budgets', { tenant });
-  return (
-    <Panel title="Named budgets" tools={buttons}>
-      <Loaded polled={polled}>
-        {({ budgets }) => (
-          <Table
-            columns={BUDGET_COLUMNS}
-            rows={budgets}
-            keyOf={({ name, owner }) => `${name}\n${owner}`}
-            empty="No task has named a budget."
-          />
-        )}
-      </Loaded>
-    </Panel>
   );
 }
 

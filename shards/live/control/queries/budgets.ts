@@ -68,6 +68,7 @@ const budget = shape<NamedBudget>({
   tokens: count,
   used: count,
   reserved: count,
+  spent: orNothing(flag),
   models,
 });
 

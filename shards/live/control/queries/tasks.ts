@@ -171,6 +171,7 @@ export const waiting = shape<Waiting>({
   until: orNothing(count),
   name: orNothing(text),
   stopped: orNothing(address),
+  holder: orNothing(address),
 });
 
 export const record = shape<TaskRecord>({

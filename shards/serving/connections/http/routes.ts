@@ -24,7 +24,7 @@ import { jsonPage } from '../commands.js';
 import { routeOf } from '../route-question.js';
 import { type AuthorisedCall, answer, answerJson, type HttpCall, type RouteCall } from './answer.js';
 import type { HttpApi } from './api.js';
-import { listBudgets, showBudget } from './budgets.js';
+import { listBudgets, setBudget, showBudget } from './budgets.js';
 import { can } from './can.js';
 import { comeBackHeaders, EVENT_STREAM, RETRY_FIELD } from './event-writer.js';
 import { jobPage, jobRemoval } from './jobs.js';
@@ -132,7 +132,7 @@ export const ROUTES: readonly HttpRoute[] = [
   },
   { path: '/v1/usage', needs: 'token', GET: showUsage, cors: true },
   { path: '/v1/budgets', needs: 'token', GET: listBudgets, cors: true },
-  { path: '/v1/budgets/:name', needs: 'token', GET: showBudget, cors: true },
+  { path: '/v1/budgets/:name', needs: 'token', GET: showBudget, POST: setBudget, cors: true },
   { path: '/v1/promises/:name', needs: 'token', POST: postValue, cors: true },
   { path: '/v1/states', needs: 'token', GET: listStates, cors: true },
   {
