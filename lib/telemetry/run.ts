@@ -54,6 +54,7 @@ export interface RunRow {
   /** Absent for a subtask that the reader cannot see. */
   readonly record?: TaskRecord | undefined;
   readonly isSlow?: boolean;
+  readonly callName?: string;
   /** The replay of its task has stopped, because it differs from this step. */
   readonly differs?: boolean;
   /** For a fan-out, such as "198 done, 2 failed". Absent while it is folded, because its subtasks are not read then. */
@@ -145,9 +146,6 @@ function wakesOf(steps: readonly RunStep[]): Map<number | undefined, RunStep> {
   return wakes;
 }
 
-const titleOfCall = ({ callName, usage }: RunStep): string =>
-  callName === undefined ? usage!.model : `${callName} (${usage!.model})`;
-
 function callsOf({ records, steps }: Run): RunCall[] {
   const calls = [...records.values()].flatMap((task): RunCall[] => {
     const { usage: sum } = task;
@@ -180,7 +178,7 @@ function stepRowsOf(
   const wakes = wakesOf(steps);
   const differing = eventOfStop(record?.error ?? null);
   return steps.flatMap((step, i) => {
-    const { n, kind, at, attempt, checkpoint, usage } = step;
+    const { n, kind, at, attempt, checkpoint, usage, callName } = step;
     const row = (
       kind: RunRow['kind'],
       name: string,
@@ -195,19 +193,13 @@ function stepRowsOf(
       kind,
       name,
       note,
+      ...(callName && { callName }),
       ...(n === differing && { differs: true }),
       spans: [{ phase, from: Math.max(from, record?.createdAt ?? 0), to }],
     });
     const began = at - (usage?.ms ?? checkpoint?.ms ?? 0);
     if (usage)
-      return row(
-        'model call',
-        titleOfCall(step),
-        'model',
-        began,
-        at,
-        counted(usage.input + usage.output, 'token'),
-      );
+      return row('model call', usage.model, 'model', began, at, counted(usage.input + usage.output, 'token'));
     if (isBookkeeping(step) || checkpoint?.name === ON_CANCEL || isWake(step)) return [];
     if (checkpoint?.until) {
       const wake = wakes.get(n);
@@ -341,8 +333,8 @@ export function waterfallOf(run: Run, limits: Limits, now: number): Waterfall {
   return { rows, calls: callsOf(run), from: root.createdAt, to };
 }
 
-export const titleOf = ({ kind, name }: RunRow): string =>
-  kind === 'task' || kind === 'more' ? name : `${kind} ${name}`.trim();
+export const titleOf = ({ kind, name, callName }: RunRow): string =>
+  kind === 'task' || kind === 'more' ? name : `${callName ? `${callName}: ` : ''}${kind} ${name}`.trim();
 
 /** How long a row has waited and worked. */
 export function timesOf(row: RunRow): [waited: string, worked: string] {

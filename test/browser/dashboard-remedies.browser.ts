@@ -66,7 +66,7 @@ describe('the page of a task, and what holds it', function () {
     );
     const [named] = /event \d+/.exec(await panel(tab, 'Failure').innerText())!;
     await tab.sees(named, calls.nth(1));
-    await untilCount(tab.rows('Run', 'differs'), 1);
+    await untilCount(tab.rows('Run', 'model call').filter({ hasText: 'differs' }), 1);
     await tab.sees('{"at":"1970-01-01T00:00:00.000Z","receipt":"(3 bytes)"}', panel(tab, 'Timeline'));
     await pictures(tab, 'stop');
 
@@ -124,7 +124,7 @@ describe('the page of a task, and what holds it', function () {
     await task.result();
     const tab = await visit(task);
     await tab.sees(/Costliest:\s*invoice 61\s*9,010 tokens/);
-    assert.match(await tab.rows('Run', 'model call').first().innerText(), /model call invoice \d+ \(mini\)/);
+    assert.match(await tab.rows('Run', 'model call').first().innerText(), /invoice \d+: model call mini/);
     await pictures(tab, 'costliest');
     await tab.button('All model calls').click();
     const rows = tab.dialog.locator('tbody tr');

@@ -2,7 +2,6 @@
 import type { ComponentChild } from 'preact';
 import { HOST_GONE_PREFIX, subtaskOfStop } from '../../../../lib/wire/stops.js';
 import { splitTarget, type TaskRecord, type Waiting } from '../../../../lib/wire/task.js';
-import { hasLimit } from '../../../../lib/wire/usage.js';
 import type { Parameters } from '../api.js';
 import { linkTo } from '../hooks.js';
 import { usePageState } from '../page-state.js';
@@ -62,8 +61,9 @@ function leadsOf(task: TaskRecord, mayReadBus: boolean): ComponentChild[] {
   if (error.cause !== 'budget') return [];
   // A named budget has a panel of its own.
   return [
-    other(hasLimit(budget) ? 'It also spends from' : 'It spends from', parent),
-    task.usage?.tasks !== 0 && link('Its failed subtasks', 'tasks', { parent: address, state: 'failed' }),
+    other('It spends from', parent),
+    (budget === undefined || Boolean(task.usage?.tasks)) &&
+      link('Its failed subtasks', 'tasks', { parent: address, state: 'failed' }),
   ];
 }
 

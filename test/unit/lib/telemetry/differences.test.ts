@@ -58,7 +58,7 @@ describe('withoutMarkers', () => {
     assert.deepEqual(withoutMarkers(stored), {
       dates: ['1970-01-01T00:00:00.000Z', 'Invalid Date', '2030-01-02'],
       bytes: '(4 bytes)',
-      pause: '5 s',
+      pause: '5.0 s',
       order: { tags: ['a'] },
     });
   });
