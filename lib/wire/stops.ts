@@ -35,7 +35,7 @@ export function isStopAbove(message: string): boolean {
 
 /** The address of the subtask with which this task has stopped. */
 export function subtaskOfStop({ message }: TaskFailure): string | undefined {
-  return isStopAbove(message) ? message.slice(WITH_SUBTASK.length) : undefined;
+  return isStopAbove(message) ? message.split(WITH_SUBTASK)[1] : undefined;
 }
 
 /** The number of the event from which the replay differs: the first that the message names. */

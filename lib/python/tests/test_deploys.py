@@ -162,6 +162,30 @@ async def test_all_scenes(url, name, model_server, model):
     assert [name for name in names if name.startswith("@reused")] == ["@reused 1", "@reused 2", "@reused 3"]
 
 
+async def test_task_show_has_the_name_of_a_call_and_the_text_that_differs(url, name, model):
+    prompts = iter(["Refund 50 euros.", "Refund 500 euros."])
+    async with flowbus.connect(url) as bus:
+
+        @bus.work(name, **DURABLE)
+        async def work(task):
+            for title, text in (("greeting 1", "Hello."), (None, next(prompts))):
+                body = {"model": "m", "messages": [{"role": "user", "content": text}]}
+                client = task.http_client(httpx, name=title, keep_prompts=True)
+                await client.post(f"{model.url}/chat/completions", json=body)
+            await task.ask("Close it?")
+
+        handle = await bus.task(capability(name), wait_for_worker=True)
+        await suspended(handle, "answer")
+        await handle.answer("yes")
+        with pytest.raises(FlowbusError, match="differs from LLM call 2") as stop:
+            await handle.result()
+    assert "euros" not in str(stop.value)
+    command = ["node", CHECKOUT / "dist/ops/cli/main.js", "task", "show", handle.address, "--url", url]
+    shown = await asyncio.to_thread(subprocess.check_output, command, text=True)
+    assert "greeting 1: model call m" in shown
+    assert "- Refund 50 euros.\n  + Refund 500 euros." in shown
+
+
 async def test_a_mended_prompt_replaces_the_answer_that_has_made_the_handler_raise(
     url, name, model_server, model
 ):
