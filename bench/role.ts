@@ -167,7 +167,7 @@ export class Role<O extends Operations> {
   /** Resolves when the process is gone. */
   async end(): Promise<void> {
     this.#leaving = true;
-    // A stopped broker could only be killed, and would leave its shared memory behind.
+    // A stopped broker could only be killed, and would not end in order.
     this.release();
     if (this.#child.connected) this.#child.disconnect();
     const timer = setTimeout(() => this.#child.kill('SIGKILL'), EXIT_TIMEOUT);
