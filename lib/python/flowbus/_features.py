@@ -12,7 +12,7 @@ _FEATURES = {"state": "shared state", "usage": "sums of usage", "fork": "forks"}
 def check_broker(op: Event, welcome: Event) -> None:
     if welcome["protocol"] >= _FEATURE_PROTOCOL:
         return
-    feature = "sticky workers" if "sticky" in op else _FEATURES.get(op.get("kind", op["op"]))
+    feature = "sticky workers" if "sticky" in op else _FEATURES.get(op.get("kind") or op["op"])
     if feature is not None:
         problem = f"All nodes need release 0.6.0 for {feature}."
         raise FlowbusError("BROKER_TOO_OLD", f"{problem} Upgrade the broker first.")
