@@ -173,7 +173,9 @@ export class ArchivedTasks {
     return [...(await this.partsOf(task)), ...task.kept.map(viewOf)];
   }
 
-  partsOf({ archiveSeq }: Task): Promise<Uint8Array[]> {
+  async partsOf({ archiveSeq, kept }: Task): Promise<Uint8Array[]> {
+    // A call of the thread costs more than the rest of a retry.
+    if (kept.every((entry) => inPartsOf(entry) === null)) return [];
     return this.#archive.run('parts', archiveSeq!);
   }
 
