@@ -1,8 +1,10 @@
 /** Bulk cancels and retries over HTTP and the command line. chaos/task-runs.test.ts has trees of tasks. */
 import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { ClientRequest } from 'node:http';
 import type { Agent } from '../../../lib/client/index.js';
+import type { MailboxPage } from '../../../lib/mailbox.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { SelectionPage } from '../../../lib/wire/bulk.js';
 import type { RunningNode } from '../../../shards/primary/processes/primary.js';
@@ -115,6 +117,21 @@ describe('a bulk change', function () {
     const next = await submit('stale', 'stale', { id: 'one' });
     assert.deepEqual(await http('POST /v1/bulk/cancel', open), skipped);
     assert.equal((await next.refresh()).state, 'waiting');
+  });
+
+  it('retries a task with a large input from the archive', async () => {
+    const input = randomBytes(100_000).toString('hex');
+    const task = await asker.task({ capability: 'large' }, input, { tenant: 'large', waitForWorker: true });
+    await task.cancel();
+    await until('the archive', async () => {
+      const { body } = await call(node, await tokenFor('root', ADMIN), 'GET /v1/mailboxes');
+      return (body as unknown as MailboxPage).mailboxes.some(
+        ({ name, bytes }) => name === 'capability:large' && bytes === 0,
+      );
+    });
+    assert.match(await cli('retry --tenant large --state cancelled --yes'), /Retried 1 task\./);
+    await asker.work('large', (running) => running.text() === input);
+    assert.equal((await (await asker.tasks({ tenant: 'large' })).tasks[0].result()).json(), true);
   });
 
   it('refuses an empty filter, a state that it cannot change, a foreign cursor and a bad body', async () => {
