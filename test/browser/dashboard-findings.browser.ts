@@ -72,6 +72,7 @@ describe('the findings about a lone broker', function () {
     '--min-shards=2',
     '--mailbox-messages=20',
     '--mailbox-size=1MiB',
+    '--max-message=512KiB',
   );
 
   before(async () => {
