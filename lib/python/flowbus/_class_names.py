@@ -11,12 +11,27 @@ import typing
 from contextvars import ContextVar
 from typing import Any
 
+_PACKAGE = "flowbus"
+
 declared_classes: ContextVar[dict[str, type]] = ContextVar("declared_classes")
 """The classes of a schema by name, while one of its values is stored or restored. They may be local."""
 
 
 def name_of(kind: type) -> str:
-    return f"{kind.__module__}:{kind.__qualname__}"
+    """Our own classes are named by the package alone, so a file may move between two releases."""
+    module = _PACKAGE if _is_ours(kind.__module__) else kind.__module__
+    return f"{module}:{kind.__qualname__}"
+
+
+def _is_ours(module: str) -> bool:
+    return module.partition(".")[0] == _PACKAGE
+
+
+def _own_class(name: str) -> type | None:
+    """Release 0.5.0 has stored the module too, which may be gone. An exported class comes first."""
+    homes = sorted(filter(_is_ours, list(sys.modules)))
+    found = (getattr(sys.modules[home], name, None) for home in homes)
+    return next((each for each in found if isinstance(each, type) and _is_ours(each.__module__)), None)
 
 
 def reference_to(kind: Any) -> Any:
@@ -41,6 +56,8 @@ def class_of(reference: Any) -> Any:
     if declared := declared_classes.get({}).get(reference):
         return declared
     module, _, path = reference.partition(":")
+    if _is_ours(module):
+        return _own_class(path)
     if module.split(".")[0] not in sys.modules:
         return None
     try:

@@ -50,6 +50,22 @@ def replayed(error):
     return caught.value
 
 
+def test_a_class_of_flowbus_is_stored_by_its_public_name_which_each_release_finds():
+    budget = flowbus.Budget(tokens=5)
+    assert json.loads(encode_value("s", budget).payload)["value"]["$flowbusClass"] == "flowbus:Budget"
+    assert again(budget) == budget
+    assert json.loads(encode_error(flowbus.WorkerError()).payload)["error"]["name"] == "flowbus:WorkerError"
+
+
+def test_a_class_of_flowbus_opens_under_the_name_of_a_file_that_has_moved():
+    budget = {"$flowbusClass": "flowbus._usage:Budget", "fields": {"tokens": 5}}
+    assert opened(Content("json", json.dumps({"value": budget}).encode())) == flowbus.Budget(tokens=5)
+    for name in ("_errors:Timeout", "_handles:WorkerError", "_other_requests:RefusedRequest"):
+        with pytest.raises(Exception) as caught:
+            opened(Content("json", json.dumps({"error": {"name": f"flowbus.{name}"}}).encode()))
+        assert type(caught.value).__name__ == name.partition(":")[2]
+
+
 class Price(BaseModel, extra="allow"):
     amount: int
     dry_run: bool = Field(False, serialization_alias="dryRun")
