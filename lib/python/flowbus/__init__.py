@@ -2,7 +2,7 @@
 
 from . import sync
 from ._bus import Bus, connect
-from ._checks import Capability, Priority, Target
+from ._checks import Priority
 from ._content import Content
 from ._directory import Agent
 from ._errors import BadValue, Disconnected, FlowbusError, Suspended, Timeout
@@ -12,7 +12,7 @@ from ._quotas import Quota, QuotaTicket
 from ._replace import Replace
 from ._resolving import Resolution
 from ._schedules import Schedule, ScheduleRun
-from ._schemas import capability
+from ._schemas import Capability, Target, capability
 from ._sending import Reply, Stored
 from ._state import State, StateChange
 from ._subscription import INBOX, Subscription

@@ -17,6 +17,8 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from . import _errors
+from ._checked_values import CheckedValues
 from ._checkpoints import is_unstorable
 from ._children import Submit
 from ._consumers import Job, clipped
@@ -29,6 +31,7 @@ from ._idleness import Wait
 from ._large import receive
 from ._line import Event
 from ._pieces import PieceWindow
+from ._schemas import Schema
 from ._scopes import is_in_handler
 from ._secrets import masked
 from ._slots import Slots
@@ -45,7 +48,7 @@ _CLOCK_SLACK = 1.0
 # A job that the broker has begun may have waited this long (s) for the disk and the copy.
 _MAX_SAFE_WAIT = 8.0
 _LOSSES = ("TASK_LOST", "UNKNOWN_TASK", "CLOSED")
-_PACKAGE = os.path.dirname(__file__)
+_PACKAGE = os.path.dirname(_errors.__file__) + os.sep
 
 
 @dataclass(frozen=True)
@@ -106,6 +109,7 @@ class Attempt(Scope):
         self._deadline: asyncio.TimerHandle | None = None
         self._checking: asyncio.Task[None] | None = None
         self.durable: Durable | None = None
+        self._checked_values: CheckedValues | None = None
         if place.suspend_after is not None and self.record:
             self.durable = Durable(self, place.suspend_after, lambda: place.is_leaving(self))
         self.is_limited = "tenantConcurrency" in self.record
@@ -414,7 +418,7 @@ class Attempt(Scope):
             return await self.act(work)
         with self.durable.idleness.count("working"):
             value = await self.act(work)
-        self.durable.races.note_result()
+        self.durable.branches.note_result()
         return value
 
     async def change(self, work: Coroutine[Any, Any, R]) -> R:
@@ -450,6 +454,24 @@ class Attempt(Scope):
 
     def known_ids(self) -> Container[str]:
         return ChainMap(*self.durable.history.children.values()) if self.durable else ()
+
+    @property
+    def is_durable(self) -> bool:
+        return self.durable is not None
+
+    @property
+    def step_name(self) -> str:
+        return self.durable.step_name if self.durable else ""
+
+    async def checked(self, key: str, schema: Schema, content: Content) -> Any:
+        if self.durable is None:
+            return schema.check(content)
+        self._checked_values = self._checked_values or CheckedValues(self.durable)
+        return await self._checked_values.get(key, schema, content)
+
+    def made_link(self, secret: str) -> None:
+        if self.durable is not None:
+            self.durable.link_secrets.add(secret.encode())
 
     def made(self, child: TaskHandle, *, listens: bool) -> None:
         if self.durable is not None:
@@ -534,7 +556,7 @@ class Attempt(Scope):
 
 def failed_step(error: Exception, keys: Keyring) -> Event:
     report = traceback.TracebackException.from_exception(error)
-    while report.stack and os.path.dirname(report.stack[0].filename) == _PACKAGE:
+    while report.stack and report.stack[0].filename.startswith(_PACKAGE):
         del report.stack[0]
     message = masked(describe(error))
     # The broker keeps the start of a stack, but Python has the innermost call at the end.

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._checkpoint_names import ENDED, ENTERED, LATE, RETHROWN, RULES
 from ._checkpoints import encode_value
 from ._errors import FlowbusError
-
-if TYPE_CHECKING:
-    from ._durable import Durable
+from ._failures import Failures
+from ._history import History
+from ._host import Host
 
 
 class Bookkeeping:
-    def __init__(self, durable: Durable) -> None:
-        self._durable, self._history = durable, durable.history
+    def __init__(self, attempt: Host, history: History, failures: Failures) -> None:
+        self._attempt, self._history, self._failures = attempt, history, failures
         self._storing: set[asyncio.Task[None]] = set()
 
     @property
     def _lists(self) -> dict[str, list[Any]]:
         """By the name of a checkpoint: the items that it has yet to list."""
-        history, failures = self._history, self._durable.failures
+        history, failures = self._history, self._failures
         return {ENDED: history.ends.unstored, RETHROWN: failures.unstored, LATE: history.late.unstored}
 
     @property
@@ -31,7 +31,7 @@ class Bookkeeping:
 
     async def store(self, name: str, value: object) -> None:
         step = {"kind": "checkpoint", "checkpoint": {"name": name, "midText": True}}
-        await self._durable.attempt.store_checkpoint(step, encode_value(name, value))
+        await self._attempt.store_checkpoint(step, encode_value(name, value))
 
     async def store_quietly(self, name: str, value: object) -> None:
         """No task fails for want of room for such a checkpoint."""
@@ -40,7 +40,7 @@ class Bookkeeping:
 
     def store_soon(self, name: str, value: object) -> None:
         """The checkpoint goes before a last step that is added after this call."""
-        self.include(self._durable.attempt.calls.line.spawn(self.store_quietly(name, value)))
+        self.include(self._attempt.calls.line.spawn(self.store_quietly(name, value)))
 
     def include(self, storing: asyncio.Task[None]) -> None:
         """Nothing new begins before this has ended."""

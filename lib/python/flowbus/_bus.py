@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import functools
 import os
 import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
@@ -29,7 +30,7 @@ from ._sticky import checked_host
 from ._subscriptions import Subscriptions
 from ._task_calls import PATIENCE, TaskCalls
 from ._threads import Handler, caller_loop, log, on_line, wait
-from ._trace import installed_tracing
+from ._trace import Tracing
 from ._working import Workers
 
 # None would also come from a variable that is not set, and must not turn encryption off.
@@ -308,7 +309,7 @@ def connect(
         advice = "Check the variable that it comes from, or leave the argument out."
         raise FlowbusError("BAD_OPTION", f"encryption_key is None. {advice}")
     keys = Keyring(None if encryption_key is _NO_KEY else encryption_key)
-    tracing = installed_tracing() if open_telemetry else None
+    tracing = _installed_tracing() if open_telemetry else None
     if owner is not None:
         check.name("owner", owner)
     checked_host(host)
@@ -345,3 +346,13 @@ def _close_forgotten() -> None:
     if _open:
         with contextlib.suppress(FlowbusError, RuntimeError, KeyboardInterrupt):
             wait(close_all())
+
+
+@functools.cache
+def _installed_tracing() -> Callable[[Line], Tracing] | None:
+    """None without OpenTelemetry. Only `connect` looks for it, so `import flowbus` stays quick."""
+    try:
+        from ._spans import Spans
+    except ImportError:
+        return None
+    return Spans

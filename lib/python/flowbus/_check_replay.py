@@ -15,6 +15,7 @@ from ._dry_run import DryRun, Outcome, Verdict, unreadable
 from ._errors import FlowbusError
 from ._handles import ENDS
 from ._line import Event
+from ._schemas import Capability
 from ._stops import is_stopped
 from ._task_calls import PATIENCE
 from ._threads import on_line, wait
@@ -44,7 +45,7 @@ class ReplayReport:
 @on_line
 async def check_replay(
     bus: Bus | sync.Bus,
-    capability: str | check.Capability[Any, Any],
+    capability: str | Capability[Any, Any],
     handler: Callable[..., Any],
     *,
     stopped: bool = False,
@@ -65,7 +66,7 @@ async def check_replay(
     if not isinstance(bus, (Bus, sync.Bus)):
         check.refuse("The bus", "the result of connect()", bus)
     calls = bus._workers.calls
-    declared = capability if isinstance(capability, check.Capability) else check.Capability(capability)
+    declared = capability if isinstance(capability, Capability) else Capability(capability)
     function = calls.line.handler(handler)
     check.seconds("timeout", timeout, 0.001)
     room = asyncio.Semaphore(check.whole("concurrency", concurrency, 1, 10_000))
@@ -96,7 +97,7 @@ async def check_replay(
 
 def check_replay_sync(
     bus: Bus | sync.Bus,
-    capability: str | check.Capability[Any, Any],
+    capability: str | Capability[Any, Any],
     handler: Callable[..., Any],
     *,
     stopped: bool = False,

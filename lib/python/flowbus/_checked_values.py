@@ -11,25 +11,23 @@ import hashlib
 import re
 from collections import defaultdict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._checkpoint_names import CHECKED
 from ._class_names import declared_classes, reference_to
 from ._content import Content, dumps
 from ._errors import FlowbusError
+from ._replaying import Replay
 from ._schemas import Schema
 from ._stored_values import CLASS, tagged, untagged
-
-if TYPE_CHECKING:
-    from ._durable import Durable
 
 # A place among the ends of waits that holds up no result.
 _BEFORE_ALL = -1
 
 
 class CheckedValues:
-    def __init__(self, durable: Durable) -> None:
-        self._durable = durable
+    def __init__(self, replay: Replay) -> None:
+        self._replay = replay
         # Each function gives a copy of its own, which the handler may change.
         self._known: dict[str, Callable[[], Any]] = {}
         self._loading: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -41,13 +39,13 @@ class CheckedValues:
         try:
             async with self._loading[name]:
                 if name not in self._known:
-                    self._known[name] = await self._durable.attempt.change(self._load(name, schema, content))
+                    self._known[name] = await self._replay.attempt.change(self._load(name, schema, content))
             return self._known[name]()
         finally:
             declared_classes.reset(token)
 
     async def _load(self, name: str, schema: Schema, content: Content) -> Callable[[], Any]:
-        history = self._durable.history
+        history = self._replay.history
         if (event := history.checked.get(name)) is not None and event["n"] > history.fresh_at:
             stored = (await history.content_of(event)).json()
         elif name in history.ends.places:
@@ -61,7 +59,7 @@ class CheckedValues:
                 value = schema.check(content)
                 if _digest_of(schema, value) == stored.get("digest"):
                     return lambda: value
-            raise self._durable.guard.stop(_unstable("REPLAY_DIVERGED", schema)) from None
+            raise self._replay.guard.stop(_unstable("REPLAY_DIVERGED", schema)) from None
         # A deploy may have added a field, whose default must not change from now on.
         if _data_of(value) not in (None, stored["data"]) and _digest_of(schema, value) != stored.get(
             "digest"
@@ -74,20 +72,18 @@ class CheckedValues:
         if (data := _data_of(value)) is None or repr(data) != repr(unchanged):
             return await self._store(name, schema, content, value)
         # The ends of waits share a checkpoint, which is stored only if the handler acts or is suspended.
-        self._durable.history.ends.add(name, _BEFORE_ALL)
+        self._replay.history.ends.add(name, _BEFORE_ALL)
         return lambda: untagged(data)
 
     async def _store(self, name: str, schema: Schema, content: Content, value: Any) -> Callable[[], Any]:
         checkpoint, digest = {"name": name, "midText": True}, _digest_of(schema, value)
         if (data := _data_of(value)) is not None or value is None:
             with contextlib.suppress(FlowbusError):  # It may be too large.
-                await self._durable.store(
-                    checkpoint, Content("json", dumps({"data": data, "digest": digest}))
-                )
+                await self._replay.store(checkpoint, Content("json", dumps({"data": data, "digest": digest})))
                 return lambda: untagged(data)
         if digest != _digest_of(schema, schema.check(content)):
             raise _unstable("SCHEMA_MISMATCH", schema)
-        await self._durable.store(checkpoint, Content("json", dumps({"digest": digest})))
+        await self._replay.store(checkpoint, Content("json", dumps({"digest": digest})))
         return lambda: value
 
 

@@ -7,15 +7,10 @@ import math
 import re
 import reprlib
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, NoReturn, get_args
+from typing import Any, Literal, NoReturn, get_args
 
 from ._errors import FlowbusError
-from ._generics import Input, Result
-
-if TYPE_CHECKING:
-    from ._schemas import Schema
 
 Priority = Literal["critical", "high", "normal", "low", "background"]
 _YEAR_10000 = 253_402_300_800
@@ -106,21 +101,3 @@ def priority(value: object) -> str | None:
 def given(**fields: Any) -> dict[str, Any]:
     """The fields that are not None."""
     return {key: value for key, value in fields.items() if value is not None}
-
-
-@dataclass(frozen=True)
-class Capability(Generic[Input, Result]):
-    """As a target: any one agent that has this capability."""
-
-    name: str
-    _input: Schema | None = field(default=None, repr=False, compare=False)
-    _result: Schema | None = field(default=None, repr=False, compare=False)
-
-
-Target = str | Capability
-
-
-def target(value: object) -> Target:
-    if isinstance(value, Capability) or (isinstance(value, str) and is_name(value)):
-        return value
-    refuse("The target", "an agent's id or flowbus.capability(name)", value)

@@ -1,4 +1,4 @@
-"""The subtasks and clean-ups of a durable handler, as a replay meets them."""
+"""The subtasks and clean-ups of a replay handler, as a replay meets them."""
 
 from __future__ import annotations
 
@@ -7,28 +7,26 @@ import itertools
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._actions import Action, effect_of_child, key_of_child
 from ._content import Content
-from ._errors import FlowbusError
 from ._handles import ENDS, TaskHandle, input_in, name_of_end, time_of_end
+from ._host import read_child
 from ._idleness import Wait
 from ._line import Event
+from ._replaying import Replay
 from ._scopes import Scope, Try
 from ._sketches import Sketch, compare_inputs, sketch_of_input
 from ._stops import is_stopped
 from ._threads import R
 
-if TYPE_CHECKING:
-    from ._durable import Durable
-
 Submit = Callable[[], Coroutine[Any, Any, Event]]
 
 
 class Children:
-    def __init__(self, durable: Durable) -> None:
-        self._durable, self._history, self._attempt = durable, durable.history, durable.attempt
+    def __init__(self, replay: Replay) -> None:
+        self._replay, self._history, self._attempt = replay, replay.history, replay.attempt
         # Both by the stem of an id: the next counts, and those that a step's next try takes again.
         self._counts: defaultdict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
         self._free: defaultdict[str, list[int]] = defaultdict(list)
@@ -54,22 +52,22 @@ class Children:
             if id not in self._in_steps or self._in_steps[id].state not in ("failed", "cancelled"):
                 free.append(count)
 
-        self._durable.before_next_try(find_again)
+        self._replay.before_next_try(find_again)
         return id
 
     async def add(self, kind: str, to: str, id: str, input: Content, submit: Submit) -> Event:
         """A child of an earlier run is found at once. A new one may have to wait long."""
-        durable, history = self._durable, self._history
+        replay, history = self._replay, self._history
         key, effect = key_of_child(kind, id), effect_of_child(kind, to)
-        durable.check_caller("task.subtask()" if kind == "subtask" else "task.on_cancel()")
-        durable.begin(key, is_new=id not in history.children[kind])
+        replay.check_caller("task.subtask()" if kind == "subtask" else "task.on_cancel()")
+        replay.begin(key, is_new=id not in history.children[kind])
         history.reach([key])
         if id in history.children[kind]:
             return await self._attempt.change(self._find(id, history.actions[key], submit))
-        with durable.idleness.count("working"):
-            await durable.guard.before_effect(effect, effect, lambda action: self._compare(action, input))
-            durable.bookkeeping.mark_rules()
-            await durable.before_new(effect)
+        with replay.idleness.count("working"):
+            await replay.guard.before_effect(effect, effect, lambda action: self._compare(action, input))
+            replay.bookkeeping.mark_rules()
+            await replay.before_new(effect)
             history.answers.confirm()
             return await self._attempt.work(submit())
 
@@ -83,9 +81,9 @@ class Children:
         return compare_inputs(_sketch_of(before), _sketch_of(input), "another id")
 
     async def _find(self, id: str, child: Action, submit: Submit) -> Event:
-        history, failures = self._history, self._durable.failures
+        history, failures = self._history, self._replay.failures
         is_retried = child.subtask and history.fresh_at < child.n < history.retried_at
-        record = await self.read(child) if is_retried else None
+        record = await read_child(self._attempt, child.subtask) if is_retried else None
         if record and record["state"] == "failed" and not is_stopped(record):
             # The parent stores no failure of a subtask, so that has the place of the last action before it.
             n = max([child.n, *(one.n for one in history.actions.values() if one.at < time_of_end(record))])
@@ -95,57 +93,44 @@ class Children:
                 return {"task": record}
         return await submit()
 
-    async def read(self, child: Action) -> Event | None:
-        """The record of a subtask, unless it is gone."""
-        op: Event = {
-            "op": "read",
-            "task": child.subtask,
-            "after": 0,
-            "only": [],
-            "parent": self._attempt.parent,
-        }
-        with contextlib.suppress(FlowbusError):
-            return dict((await self._attempt.act(self._attempt.calls.call(op)))["task"])
-        return None
-
     def note_handle(self, child: TaskHandle, *, listens: bool) -> None:
         """A subtask inside a step is an action for the step's next try."""
-        durable, key = self._durable, key_of_child("subtask", child.id)
-        durable.idleness.replay_cost += 1
+        replay, key = self._replay, key_of_child("subtask", child.id)
+        replay.idleness.replay_cost += 1
         if listens:
-            durable.idleness.listening[child] = 0
-        if durable.steps:
+            replay.idleness.listening[child] = 0
+        if replay.steps:
             self._in_steps[child.id], effect = child, effect_of_child("subtask", child._record["to"])
-            action = Action(key, durable.order.between(), time.time() * 1000, effect, child.address)
+            action = Action(key, replay.order.between(), time.time() * 1000, effect, child.address)
             self._history.late.apply_own(self._history.actions.setdefault(key, action))
 
     async def before_wait(self, child: TaskHandle) -> None:
         """The first wait for a subtask that has failed decides whether it runs again."""
         if child.id in self._failed:
             n, submit = self._failed.pop(child.id)
-            if not await self._durable.failures.raises_again(n):
-                with self._durable.idleness.count("working"):
-                    await self._durable.before_new()
+            if not await self._replay.failures.raises_again(n):
+                with self._replay.idleness.count("working"):
+                    await self._replay.before_new()
                     child._see((await self._attempt.work(submit()))["task"])
                 child._listen()
 
     async def wait(self, child: TaskHandle, result: Coroutine[Any, Any, R]) -> R:
-        durable, wait = self._durable, Wait("subtask", child.address, child=child)
-        with durable.fetching() if child.state in ENDS else contextlib.nullcontext():
-            value = await durable.idleness.wait(wait, result)
+        replay, wait = self._replay, Wait("subtask", child.address, child=child)
+        with replay.fetching() if child.state in ENDS else contextlib.nullcontext():
+            value = await replay.idleness.wait(wait, result)
         if child.state == "failed" and (began := self._history.children["subtask"].get(child.id)):
-            durable.failures.raised_again(began)
-        await durable.ended(wait, name_of_end(child._record), time_of_end(child._record))
+            replay.failures.raised_again(began)
+        await replay.ended(wait, name_of_end(child._record), time_of_end(child._record))
         return value
 
     async def answer(self, child: TaskHandle, question: int, on_question: Callable[[], Awaitable[R]]) -> R:
-        durable = self._durable
-        durable.idleness.listening[child] = question
-        with durable.idleness.count("answering"):
-            with (scope := Scope(None)).entered(Try(durable)):
+        replay = self._replay
+        replay.idleness.listening[child] = question
+        with replay.idleness.count("answering"):
+            with (scope := Scope(None)).entered(Try(replay)):
                 answer = await on_question()
             if scope.has_used:
-                await self._attempt.work(durable.store_used(scope))
+                await self._attempt.work(replay.store_used(scope))
             return answer
 
 

@@ -9,7 +9,7 @@ from ._asking import Asker, _mailbox, _text, task_fields
 from ._checkpoint_names import ON_CANCEL
 from ._errors import FlowbusError
 from ._generics import NO_DATA, Input
-from ._schemas import check_input, encode_input
+from ._schemas import Capability, check_input, encode_input
 from ._threads import on_line
 from ._trace import outgoing
 
@@ -17,7 +17,7 @@ from ._trace import outgoing
 @on_line
 async def on_cancel(
     self: Asker,
-    to: str | check.Capability[Input],
+    to: str | Capability[Input],
     data: Input = NO_DATA,
     *,
     id: str | None = None,

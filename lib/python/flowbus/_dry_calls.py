@@ -7,19 +7,18 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
+from typing import NoReturn, Protocol
 
 from ._actions import key_of_child
 from ._content import Content
+from ._durable import Durable
 from ._handles import ENDS
 from ._history import BUS
 from ._line import Event
 from ._stops import is_stopped
 from ._task_calls import PATIENCE, TaskCalls
-
-if TYPE_CHECKING:
-    from ._dry_run import DryRun
+from ._threads import R
 
 _PARKED = {
     "question": "a new question",
@@ -28,8 +27,18 @@ _PARKED = {
 }
 
 
+class Parking(Protocol):
+    """What the calls use of their `DryRun`."""
+
+    replay: Durable
+
+    async def park(self, what: str | None) -> NoReturn: ...
+
+    async def reading(self, read: Awaitable[R]) -> R: ...
+
+
 class DryCalls(TaskCalls):
-    def __init__(self, real: TaskCalls, stored: Event, run: DryRun) -> None:
+    def __init__(self, real: TaskCalls, stored: Event, run: Parking) -> None:
         super().__init__(real.line)
         self._real, self._run = real, run
         # A running task goes on meanwhile, but the dry run sees no event behind this one.

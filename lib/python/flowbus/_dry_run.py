@@ -15,7 +15,6 @@ from typing import Any, Literal, NoReturn, cast
 from ._actions import name_of_step
 from ._attempt import Attempt, Workplace
 from ._bypasses import watch_for_bypasses
-from ._checks import Capability
 from ._consumers import Job
 from ._content import Content
 from ._dry_calls import DryCalls
@@ -25,6 +24,7 @@ from ._guard import PATIENCE
 from ._handles import Step
 from ._line import Event
 from ._pieces import PieceWindow
+from ._schemas import Capability
 from ._slots import Slots
 from ._step_run import StepRun
 from ._stops import STOP_PREFIX, is_stop
@@ -109,7 +109,7 @@ class DryRun(Attempt):
 
     async def _handle(self, _: Attempt, content: Content) -> None:
         task = _DryTask(self, content)
-        self.replay.idleness.after_turn = self._handler.after_turn
+        self.replay.after_turn = self._handler.after_turn
         watch_for_bypasses(self)
         if content._failure is not None:
             return self._judge(unreadable(content._failure))

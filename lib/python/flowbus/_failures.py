@@ -11,21 +11,20 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from ._actions import Action
-from ._guard import PATIENCE
+from ._guard import PATIENCE, ReplayGuard
+from ._idleness import Idleness
+from ._old_events import OldEvents
 from ._order import NEW
-
-if TYPE_CHECKING:
-    from ._durable import Durable
+from ._run import Run
 
 # The other branches get no further if they take no result for this long (s). They may run in threads.
 _STUCK_AFTER = 0.1
 
 
 class Failures:
-    def __init__(self, durable: Durable) -> None:
+    def __init__(self, run: Run, old: OldEvents, guard: ReplayGuard, idleness: Idleness) -> None:
         self.failed_at = 0
         """The number of the last event that has ended an attempt, other than by a crash."""
         self.stopped_run = 0
@@ -36,7 +35,7 @@ class Failures:
         """The errors that this run has raised again, until `RETHROWN` lists them."""
         self.later_runs: defaultdict[float, set[int]] = defaultdict(set)
         """By the number of an error: the runs that have raised it again."""
-        self._durable, self._guard = durable, durable.guard
+        self._run, self._old, self._guard, self._idleness = run, old, guard, idleness
         # The errors after which this run could take another path than an earlier one.
         self._forks: set[float] = set()
         self._withheld: dict[asyncio.Future[bool], tuple[float, Callable[[], object]]] = {}
@@ -71,7 +70,7 @@ class Failures:
         comes later than it did.
         """
         # The retries of release 0.4.0 could leave the path behind an error.
-        if n > self._durable.history.old.last:
+        if n > self._old.last:
             self._forks.add(n)
         later = (self._guard.runs[run]["n"] for run in self.later_runs.get(n, ()) if run >= 0)
         is_settled = not is_of_earlier_try and max(later, default=0) > self.failed_at
@@ -79,7 +78,7 @@ class Failures:
         stands = stands or await self._stands(n, is_of_earlier_try, lambda: self.dependent_of(n))
         if stands:
             self.raised_again(n)
-        if not stands or (not forks and self._durable.order.last <= n):
+        if not stands or (not forks and self._run.order.last <= n):
             self._forks.discard(n)
         return stands
 
@@ -92,12 +91,12 @@ class Failures:
             return True
         if find_open() is None:
             return False
-        attempt = self._durable.attempt
+        attempt = self._run.attempt
         self._withheld[verdict := attempt.calls.line.loop.create_future()] = (n, find_open)
         if self._deciding is None or self._deciding.done():
             self._deciding = attempt.calls.line.spawn(self._decide())
         try:
-            with self._durable.idleness.count("working"):
+            with self._idleness.count("working"):
                 await attempt.act(asyncio.wait([verdict]))
             return bool(verdict.result())
         finally:
@@ -109,11 +108,11 @@ class Failures:
 
     async def _decide(self) -> None:
         """When the other branches get no further, the earliest error stands."""
-        withheld, unmet, order = self._withheld, self._guard.unmet, self._durable.order
+        withheld, unmet, order = self._withheld, self._guard.unmet, self._run.order
         while withheld:
             before, began = (len(unmet), order.last), time.monotonic()
             await asyncio.sleep(_STUCK_AFTER)
-            if self._durable.attempt.ended is not None:
+            if self._run.attempt.ended is not None:
                 return
             await order.turn(NEW)
             free = [verdict for verdict, (_, find_open) in withheld.items() if find_open() is None]

@@ -11,19 +11,18 @@ import bisect
 import contextlib
 import time
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._actions import A_TOOL, Action, action_of_step, name_of_step
 from ._checkpoint_names import STATE
 from ._errors import FlowbusError
-from ._idleness import HOP
+from ._host import read_child
 from ._line import Event
+from ._old_events import OldEvents
 from ._order import NEW
+from ._run import HOP, Run
 from ._stops import is_stopped
 from ._threads import log
-
-if TYPE_CHECKING:
-    from ._durable import Durable
 
 Explain = Callable[[Action], Coroutine[Any, Any, str]]
 
@@ -37,14 +36,15 @@ _ROLL_BACK = "If the code has changed, deploy the earlier code, and retry the ta
 
 
 class ReplayGuard:
-    def __init__(self, durable: Durable) -> None:
+    def __init__(self, run: Run, old: OldEvents, is_withholding: Callable[[], bool]) -> None:
         self.runs: list[Event] = []
         """The events with which the runs began. The last is this run's, unless that is the first."""
         self.unmet: dict[float, Action] = {}
         """The actions that this run has not come to, by the numbers of their events."""
         self.unmet_late: dict[float, Action] = {}
         """Those of them, and the answers of models, that the handler has begun after a timer of its own."""
-        self._durable, self._attempt = durable, durable.attempt
+        self._run, self._attempt = run, run.attempt
+        self._old, self._is_withholding = old, is_withholding
 
     def reach(self, n: float) -> None:
         self.unmet.pop(n, None)
@@ -73,10 +73,10 @@ class ReplayGuard:
         """
         if not any(action.effect == effect for action in self.unmet.values()):
             return
-        await self._attempt.act(self._durable.order.turn(NEW))
+        await self._attempt.act(self._run.order.turn(NEW))
         # A deploy may be meant to give a subtask that has failed a better input.
         for twin in [action for action in self.unmet.values() if action.effect == effect and action.subtask]:
-            child = await self._durable.children.read(twin)
+            child = await read_child(self._attempt, twin.subtask)
             if child and child["state"] in ("failed", "cancelled") and not is_stopped(child):
                 self.reach(twin.n)
 
@@ -126,7 +126,7 @@ class ReplayGuard:
         """
         if find_open() is None:
             return
-        attempt, steps = self._attempt, self._durable.steps
+        attempt, steps = self._attempt, self._run.steps
         for scope in steps:
             scope.held_calls += 1
         try:
@@ -146,14 +146,14 @@ class ReplayGuard:
         self, find_open: Callable[[], Action | None], may_be_late: bool, limit: float = 0
     ) -> Action | None:
         """Returns the action that is still open after `limit`, or else when the patience is over."""
-        durable, began, extra = self._durable, time.monotonic(), 0.0
+        began, extra = time.monotonic(), 0.0
         while (action := find_open()) is not None:
             waited = time.monotonic() - began
-            if durable.failures.is_withholding:  # The actions behind an error cannot come meanwhile.
+            if self._is_withholding():  # The actions behind an error cannot come meanwhile.
                 extra = max(extra, waited)
-            if any(scope.waits + scope.held_calls == 0 for scope in durable.running):
+            if any(scope.waits + scope.held_calls == 0 for scope in self._run.running):
                 extra = max(extra, min(waited, _MOST_STEP_PATIENCE))
-            if durable.history.old.is_old_task:  # Release 0.4.0 has not noted which actions were late.
+            if self._old.is_old_task:  # Release 0.4.0 has not noted which actions were late.
                 extra = max(extra, min(self.took_until(action.n, action.at), _MOST_STEP_PATIENCE))
             if late := action if may_be_late else next(iter(self.unmet_late.values()), None):
                 extra = max(extra, self.took_until(late.n, late.at))

@@ -11,11 +11,10 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Container, Coroutine, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
 from . import _checks as check
 from . import _sharing
-from ._checked_values import CheckedValues
 from ._content import Content, decode, encode
 from ._encryption import full_kind, step_context, topic_context
 from ._errors import FlowbusError
@@ -28,9 +27,6 @@ from ._schemas import Schema
 from ._task_calls import TaskCalls
 from ._threads import Blocking, Handler, blocking, log, on_line, wait
 from ._usage import Budget, CallUsage, TaskUsage, budget_field, parse
-
-if TYPE_CHECKING:
-    from ._durable import Durable
 
 R = TypeVar("R")
 TaskState = Literal["waiting", "working", "asking", "done", "failed", "cancelled"]
@@ -182,9 +178,6 @@ class WorkerError(Exception):
 class Scope:
     """For whom a handle acts. This one is the agent itself. For a subtask, it is the parent's attempt."""
 
-    durable: Durable | None = None
-    _checked_values: CheckedValues | None = None
-
     def __init__(self, calls: TaskCalls) -> None:
         self.calls = calls
         self.parent: Event | None = None
@@ -213,7 +206,16 @@ class Scope:
             return {}
         if not is_chosen:
             return {"digest": None}
-        return {"inStep": self.durable.steps[-1].step} if self.durable and self.durable.steps else {}
+        return {"inStep": self.step_name} if self.step_name else {}
+
+    @property
+    def is_durable(self) -> bool:
+        return False
+
+    @property
+    def step_name(self) -> str:
+        """The step of a durable handler in which the caller runs, or an empty text."""
+        return ""
 
     def known_ids(self) -> Container[str]:
         """The children that the earlier runs of a durable task have submitted."""
@@ -221,10 +223,10 @@ class Scope:
 
     async def checked(self, key: str, schema: Schema, content: Content) -> Any:
         """See `Schema.check` and `CheckedValues.get`."""
-        if self.durable is None:
-            return schema.check(content)
-        self._checked_values = self._checked_values or CheckedValues(self.durable)
-        return await self._checked_values.get(key, schema, content)
+        return schema.check(content)
+
+    def made_link(self, secret: str) -> None:
+        """Gets the secret of each new link."""
 
     def made(self, child: TaskHandle, *, listens: bool) -> None:
         """Gets each new handle."""
@@ -573,7 +575,7 @@ class TaskHandle(Generic[Data]):
             page = await self._take(await self._scope.calls.follow(self._read_of(0, "done"), lambda _: True))
             last = self._last if _is_complete(page) else None
         # A durable parent stores the value within its wait, or its branches could replay in another order.
-        if self._schema is not None and self._scope.durable is not None and last.kind == "done":
+        if self._schema is not None and self._scope.is_durable and last.kind == "done":
             with contextlib.suppress(FlowbusError):
                 await self._checked(self._schema, last)
         return last

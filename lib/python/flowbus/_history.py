@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._actions import (
     QUESTION,
@@ -41,16 +41,17 @@ from ._checkpoint_names import (
     TIMED_OUT,
     USED,
 )
+from ._failures import Failures
+from ._guard import ReplayGuard
 from ._handles import Step, step_of
-from ._idleness import HOP, Wait
+from ._host import Host
+from ._idleness import Wait
 from ._late_actions import LateActions
 from ._line import Event
 from ._old_events import OldEvents
+from ._run import HOP
 from ._stops import is_stop
 from ._wait_ends import WaitEnds
-
-if TYPE_CHECKING:
-    from ._durable import Durable
 
 BUS = "flowbus"
 # How long (s) a new question waits for the handler to ask the open one again.
@@ -76,7 +77,7 @@ class StoredQuestion:
 
 
 class History:
-    def __init__(self, durable: Durable) -> None:
+    def __init__(self, attempt: Host, old: OldEvents, guard: ReplayGuard, failures: Failures) -> None:
         self.checkpoints: dict[str, Event] = {}
         """Those of the steps that no call of this run has had."""
         self.actions: dict[str, Action] = {}
@@ -95,7 +96,7 @@ class History:
         self.children: dict[str, dict[str, int]] = {"subtask": {}, "clean-up": {}}
         """The numbers of their steps, by their ids."""
         self.answers = AnswerLog()
-        self.late, self.old = LateActions(), OldEvents()
+        self.late, self.old = LateActions(), old
         self.ends = WaitEnds()
         self.prompts: list[Event] = []
         """The checkpoints of `keep_prompts`, until `PromptStore` has read them."""
@@ -107,7 +108,7 @@ class History:
         """The number of the last event that shows that the handler has acted."""
         self.is_behind = False
         """Text and progress are dropped meanwhile."""
-        self._attempt, self._guard, self._failures = durable.attempt, durable.guard, durable.failures
+        self._attempt, self._guard, self._failures = attempt, guard, failures
         self._questions: list[StoredQuestion] = []
         # The keys of the actions of an `on_question`, or of a branch that a step has left behind.
         self._never_replayed: list[str] = []

@@ -13,25 +13,24 @@ import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from . import _checks as check
+from ._branches import Branches
 from ._content import dumps
 from ._errors import FlowbusError
 from ._handles import ENDS, TaskHandle
 from ._line import Event
+from ._run import HOP, Run
 from ._threads import R
-
-if TYPE_CHECKING:
-    from ._durable import Durable
 
 # A long replay costs more. So the handler stays longer (s) for each checkpoint and subtask, up to a limit.
 _EXTRA_PER_CHECKPOINT = 0.05
 _MOST_EXTRA = 60.0
-# A handler whose wait has ended needs this long (s) to begin its next step, because it has another thread.
-HOP = 0.02
 # The pause (s) while a subtask's result or question is on its way to the handler.
 _NEWS_PAUSE = 0.05
+# A branch that has had a result makes its next call within this time (s), also on a busy machine.
+_BETWEEN_CALLS = 2
 _MOST_WAITS = 256
 _MARGIN = 4096
 
@@ -50,7 +49,8 @@ class Wait:
 class Idleness:
     def __init__(
         self,
-        durable: Durable,
+        run: Run,
+        branches: Branches,
         suspend_after: float,
         is_leaving: Callable[[], bool],
         before_suspension: Callable[[], None],
@@ -61,10 +61,9 @@ class Idleness:
         """The subtasks with `on_question`, each with the number of the last question that it has had."""
         self.is_leaving = is_leaving
         self._before_suspension = before_suspension
-        self._durable, self._suspend_after = durable, suspend_after
-        self._attempt, self._line = durable.attempt, durable.attempt.calls.line
-        self.after_turn: Callable[[Callable[[], object]], object] = self._line.loop.call_soon
-        """See `Handler.after_turn`."""
+        self._run, self._branches, self._suspend_after = run, branches, suspend_after
+        self._attempt, self._line = run.attempt, run.attempt.calls.line
+        self._branches_until = 0.0
         self._waits: set[Wait] = set()
         self.counts: Counter[str] = Counter()
         self._timer: asyncio.TimerHandle | None = None
@@ -77,13 +76,13 @@ class Idleness:
 
         A loop over a subtask's steps cannot be resumed in its middle, so it prevents a suspension.
         """
-        steps = self._durable.steps[-1:] if what == "working" else []
+        steps = self._run.steps[-1:] if what == "working" else []
         for scope in steps:
             scope.working += 1
         self.counts[what] += 1
         self.changed()
         try:
-            with self._durable.races.call_of_branch():
+            with self._branches.call_of_branch():
                 yield
         finally:
             for scope in steps:
@@ -97,13 +96,13 @@ class Idleness:
             await asyncio.wait([self._resting])
 
     async def wait(self, what: Wait, work: Coroutine[Any, Any, R]) -> R:
-        steps = self._durable.steps
+        steps = self._run.steps
         for scope in steps:
             scope.waits += 1
         self._waits.add(what)
         self.changed()
         try:
-            with self._durable.races.call_of_branch():
+            with self._branches.call_of_branch():
                 value = await self._attempt.act(work)
         finally:
             for scope in steps:
@@ -113,7 +112,7 @@ class Idleness:
         # The wait for a slot is work. Otherwise the task could be suspended with news that nobody has seen.
         with self.count("working"):
             await self.get_slot()
-        self._durable.races.note_result()
+        self._branches.note_result()
         return value
 
     def changed(self) -> None:
@@ -131,11 +130,21 @@ class Idleness:
     def is_waiting(self) -> bool:
         return bool(self._waits)
 
+    def has_other_work(self, *, own_count: int) -> bool:
+        has_any = self.counts["working"] > own_count or self.is_waiting
+        if has_any:
+            self._branches_until = time.monotonic() + _BETWEEN_CALLS
+        return has_any
+
+    def has_branches(self, *, own_count: int) -> bool:
+        """The other branches may all be between two calls, on the handler's thread."""
+        return self.has_other_work(own_count=own_count) or time.monotonic() < self._branches_until
+
     @property
     def _is_idle(self) -> bool:
         if not self._waits and not (self.counts["following"] and self.is_leaving()):
             return False
-        if self.counts["working"] > sum(scope.waits > 0 for scope in self._durable.running):
+        if self.counts["working"] > sum(scope.waits > 0 for scope in self._run.running):
             return False
         return not self.counts["answering"] or any(wait.kind == "answer" for wait in self._waits)
 
@@ -159,7 +168,7 @@ class Idleness:
             if timer is not None and not timer.cancelled():
                 self._timer = self._line.loop.call_later(HOP, self._suspend)
 
-        self.after_turn(go_on)
+        self._run.after_turn(go_on)
 
     async def _lend_slot(self, end: asyncio.Event) -> None:
         with contextlib.suppress(FlowbusError):

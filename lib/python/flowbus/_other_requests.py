@@ -11,10 +11,10 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from ._attempt import Attempt
 from ._checkpoints import as_unstorable
 from ._durable import Durable
 from ._errors import FlowbusError
+from ._host import Host
 from ._logins import credential_in
 from ._model_call import MOST_ANSWER, MOST_REFUSAL, ModelCall
 from ._refusals import Reply, refusal_for
@@ -74,7 +74,7 @@ def _input_of(request: Any) -> list[object]:
     return [url.scheme, url.netloc.decode(), url.path, query, hashlib.sha256(body).hexdigest()]
 
 
-async def _storable(call: ModelCall, request: Any, attempt: Attempt) -> bytes:
+async def _storable(call: ModelCall, request: Any, attempt: Host) -> bytes:
     """A line of JSON with the status and the headers, and then the body."""
     try:
         status, all_headers = await call.head()

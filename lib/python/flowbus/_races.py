@@ -9,49 +9,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
-import dataclasses
-import time
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
+from ._branches import Branches
 from ._errors import FlowbusError
-from ._idleness import HOP
-from ._late_actions import LateAction
+from ._guard import ReplayGuard
+from ._idleness import Idleness
+from ._late_actions import LateAction, LateActions
 from ._order import NEW
+from ._run import HOP, Run
 from ._scopes import Scope
-
-if TYPE_CHECKING:
-    from ._durable import Durable
-
-# Silence for this long (s) makes an action late at once. After a stall, a timer overtakes the ticks.
-_STALL = 0.1
-
-
-@dataclasses.dataclass
-class _Branch:
-    """The code behind one step's result up to the next, with the tasks and threads that it has started."""
-
-    active_at: float = dataclasses.field(default_factory=time.monotonic)
-    """When it got its last result."""
-    calls: int = 0
-    """The open calls that it has made right after a result."""
-
-
-_branch = contextvars.ContextVar[_Branch | None]("flowbus_branch", default=None)
-
-
-def begin_branch() -> None:
-    """The handler calls this when it has the result of a step."""
-    _branch.set(_Branch())
 
 
 class _Barriers:
     """Holds back the results that late actions have overtaken, until the handler begins those again."""
 
-    def __init__(self, durable: Durable, late: list[LateAction]) -> None:
+    def __init__(self, run: Run, guard: ReplayGuard, late: list[LateAction]) -> None:
         """A call, a failed step or `now` counts as an action too."""
-        self._guard, self._attempt = durable.guard, durable.attempt
+        self._guard, self._attempt = guard, run.attempt
         # The earliest comes last.
         self._barriers = sorted(late, key=lambda each: -each.place)
         self._passing: asyncio.Task[None] | None = None
@@ -84,88 +58,47 @@ class _Barriers:
 
 
 class Races:
-    def __init__(self, durable: Durable) -> None:
+    def __init__(
+        self, run: Run, branches: Branches, idleness: Idleness, guard: ReplayGuard, late: LateActions
+    ) -> None:
         self.has_cancelled = False
         """The handler has cancelled a call, and has begun no action since."""
-        self._durable, self._guard, self._attempt = durable, durable.guard, durable.attempt
+        self._run, self._attempt, self._branches = run, run.attempt, branches
+        self._idleness, self._guard, self._late = idleness, guard, late
         # For the late actions outside steps, and for those in each running step that has some.
-        self._barriers = _Barriers(durable, [])
+        self._barriers = _Barriers(run, guard, [])
         self._inner_barriers: dict[Scope, _Barriers] = {}
-        self._first_branch = _Branch()
-        self._ticks_left = 0
-        self._active_at = 0.0
-        """When the handler got its last result, or began the last action that followed from it."""
-
-    def note_result(self) -> None:
-        """The handler gets a result, on which it may act."""
-        if self._ticks_left == 0:
-            self._tick()
-        self._ticks_left = 2
-        self._active_at = self._own_branch.active_at = time.monotonic()
-
-    @property
-    def _own_branch(self) -> _Branch:
-        return _branch.get() or self._first_branch
-
-    @contextlib.contextmanager
-    def call_of_branch(self) -> Iterator[None]:
-        branch = self._own_branch
-        counts = time.monotonic() - branch.active_at < _STALL
-        branch.calls += counts
-        try:
-            yield
-        finally:
-            branch.calls -= counts
-
-    @property
-    def is_prompt(self) -> bool:
-        """Whether a result has woken the caller. If it leaves a call open, only its own results count."""
-        branch, now = self._own_branch, time.monotonic()
-        has_left_call = branch.calls > 0 and now - branch.active_at >= _STALL
-        return self._ticks_left > 0 and now - self._active_at < _STALL and not has_left_call
-
-    def _tick(self) -> None:
-        """A clock alone would also count the time for which the handler computes."""
-
-        def count() -> None:
-            self._ticks_left -= 1
-            if self._ticks_left > 0:
-                self._tick()
-
-        def wait_for_handler() -> None:
-            if self._attempt.ended is None:
-                self._durable.idleness.after_turn(count)
-
-        self._attempt.calls.line.loop.call_later(HOP, wait_for_handler)
 
     def note_start(self, key: str, *, is_new: bool) -> None:
         """The handler begins an action, or calls a model."""
-        durable = self._durable
-        if durable.is_left_behind:
+        run = self._run
+        if run.is_left_behind:
             return
         has_cancelled, self.has_cancelled = self.has_cancelled, False
-        scope = next(reversed(durable.around), None)
+        scope = next(reversed(run.around), None)
         if scope and scope.step is None:  # `on_question` is never replayed.
             return
-        is_alone = scope.working + scope.waits == 0 if scope else not durable.has_other_work(own_count=0)
-        is_prompt = self.is_prompt
+        is_alone = (
+            scope.working + scope.waits == 0 if scope else not self._idleness.has_other_work(own_count=0)
+        )
+        is_prompt = self._branches.is_prompt
         if is_new and (has_cancelled or not (is_alone or is_prompt)):
-            durable.history.late.add(key, durable.order.furthest, scope.step if scope else None)
+            self._late.add(key, run.order.furthest, scope.step if scope else None)
         elif is_alone:
-            self.note_result()
+            self._branches.note_result()
         elif is_prompt:
-            self._active_at = time.monotonic()
+            self._branches.note_prompt_action()
 
     def restore(self, late: list[LateAction]) -> None:
         """Takes the late actions that earlier runs have begun outside steps."""
-        self._barriers = _Barriers(self._durable, late)
+        self._barriers = _Barriers(self._run, self._guard, late)
         self._guard.unmet.update(self._guard.unmet_late)
-        self._first_branch = _Branch()
+        self._branches.start()
 
     def expect_in(self, scope: Scope) -> None:
         """A try of this step begins."""
-        if late := self._durable.history.late.in_step(scope.step or ""):
-            self._inner_barriers[scope] = _Barriers(self._durable, late)
+        if late := self._late.in_step(scope.step or ""):
+            self._inner_barriers[scope] = _Barriers(self._run, self._guard, late)
 
     def lift_in(self, scope: Scope) -> None:
         """The try has ended."""
@@ -175,7 +108,7 @@ class Races:
     @property
     def _barriers_in_steps(self) -> list[_Barriers]:
         inner = self._inner_barriers
-        return [inner[scope] for scope in self._durable.steps if scope in inner] if inner else []
+        return [inner[scope] for scope in self._run.steps if scope in inner] if inner else []
 
     def holds(self, place: float) -> bool:
         """Whether the caller's result with this place must wait for `let_pass`."""
@@ -194,11 +127,13 @@ class Races:
 
         It runs only once the handler is blocked, which shows that the handler awaits it.
         """
-        durable = self._durable
-        with durable.idleness.count("working"):
-            await self._attempt.act(durable.order.turn(NEW))
+        run = self._run
+        with self._idleness.count("working"):
+            await self._attempt.act(run.order.turn(NEW))
             is_overtaken = self.holds(NEW)
             await self.let_pass(NEW)
         while is_overtaken:
             await self._attempt.act(asyncio.sleep(HOP))
-            is_overtaken = not durable.steps and (self._ticks_left > 0 or durable.has_other_work(own_count=0))
+            is_overtaken = not run.steps and (
+                self._branches.has_new_result or self._idleness.has_other_work(own_count=0)
+            )

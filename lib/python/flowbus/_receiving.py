@@ -13,6 +13,7 @@ from . import _checks as check
 from ._consumers import MAX_PREFETCH
 from ._errors import FlowbusError
 from ._line import Event, Line
+from ._schemas import Capability
 from ._subscription import INBOX, Inbox, Plan, Subscription
 from ._subscriptions import Subscriptions
 from ._threads import P, log, on_line
@@ -25,7 +26,7 @@ _PATTERN = re.compile(rf"(?!_(?!event\.)){_LEVEL}(?:\.{_LEVEL}){{0,15}}")
 
 def _plan(
     self: Receiving,
-    source: str | check.Capability | Inbox,
+    source: str | Capability | Inbox,
     handler: Callable[[Any], object] | None = None,
     *,
     concurrency: int = 1,
@@ -63,7 +64,7 @@ def _plan(
     """
     concurrency = check.whole("concurrency", concurrency, 1, MAX_PREFETCH)
     name: Event | None = None
-    if isinstance(source, check.Capability):
+    if isinstance(source, Capability):
         name = {"capability": source.name}
     elif source is INBOX:
         name = {"mailbox": True} if mailbox else None

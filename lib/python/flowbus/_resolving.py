@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from . import _checks as check
 from ._asking import Asker, submit, target_field
 from ._content import encode
+from ._schemas import Target
 from ._task_calls import PATIENCE
 from ._threads import on_line
 
@@ -28,7 +29,7 @@ class Resolution:
 @on_line
 async def resolve(
     self: Asker,
-    to: check.Target,
+    to: Target,
     name: str,
     data: object,
     *,

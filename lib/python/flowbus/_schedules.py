@@ -15,7 +15,7 @@ from ._generics import NO_DATA, Input
 from ._handles import BlockingTaskHandle, Scope, TaskHandle
 from ._line import Event
 from ._replace import Replace
-from ._schemas import encode_input
+from ._schemas import Capability, Target, encode_input
 from ._task_calls import PATIENCE
 from ._threads import Blocking, blocking, blocking_as, on_line
 from ._trace import outgoing
@@ -128,7 +128,7 @@ async def _call(scope: Scope, action: str, name: str, fields: Event, content: Co
 async def schedule(
     self: Asker,
     name: str,
-    to: str | check.Capability[Input],
+    to: str | Capability[Input],
     data: Input = NO_DATA,
     *,
     cron: str | None = None,
@@ -197,7 +197,7 @@ async def schedule(
 
 @on_line
 async def schedules(
-    self: Asker, *, name: str | None = None, to: check.Target | None = None, tenant: str | None = None
+    self: Asker, *, name: str | None = None, to: Target | None = None, tenant: str | None = None
 ) -> list[Schedule]:
     """The schedules of this agent or its owner, sorted by name. All filters must match."""
     scope = self._scope
@@ -213,7 +213,7 @@ async def schedules(
 
 
 @on_line
-async def unschedule(self: Asker, name: str, to: check.Target) -> None:
+async def unschedule(self: Asker, name: str, to: Target) -> None:
     """Removes a schedule of this agent, if it exists. An open run goes on."""
 
     async def remove(target: Event) -> object:

@@ -1,4 +1,4 @@
-"""`capability`, and the checks of the input and the result that it declares. Only they need pydantic."""
+"""Capabilities as targets, and the checks of the input and the result that one declares with pydantic."""
 
 from __future__ import annotations
 
@@ -6,10 +6,9 @@ import contextlib
 import dataclasses
 import functools
 from collections.abc import Iterator
-from typing import Any, overload
+from typing import Any, Generic, overload
 
 from . import _checks as check
-from ._checks import Capability
 from ._class_names import name_of
 from ._content import Content, dump_of, dumps, encode
 from ._errors import FlowbusError
@@ -99,6 +98,24 @@ class Schema:
             return None
 
 
+@dataclasses.dataclass(frozen=True)
+class Capability(Generic[Input, Result]):
+    """As a target: any one agent that has this capability."""
+
+    name: str
+    _input: Schema | None = dataclasses.field(default=None, repr=False, compare=False)
+    _result: Schema | None = dataclasses.field(default=None, repr=False, compare=False)
+
+
+Target = str | Capability
+
+
+def checked_target(value: object) -> Target:
+    if isinstance(value, Capability) or (isinstance(value, str) and check.is_name(value)):
+        return value
+    check.refuse("The target", "an agent's id or flowbus.capability(name)", value)
+
+
 def _classes_in(node: object) -> Iterator[type]:
     if isinstance(node, dict) and isinstance(node.get("cls"), type):
         yield node["cls"]
@@ -143,14 +160,14 @@ def encode_result(schema: Schema, result: object) -> Content:
     return content
 
 
-def encode_input(to: check.Target, data: object, *, checks: bool = True) -> Content:
+def encode_input(to: Target, data: object, *, checks: bool = True) -> Content:
     content = to._input.encode(data) if isinstance(to, Capability) and to._input else encode(data)
     if checks:
         check_input(to, data, content)
     return content
 
 
-def check_input(to: check.Target, data: object, content: Content) -> None:
+def check_input(to: Target, data: object, content: Content) -> None:
     """Checks the payload as it will arrive, because JSON may change it. Raises SCHEMA_MISMATCH."""
     if isinstance(to, Capability) and to._input is not None:
         to._input.check_unchanged(data, to._input.check(content))

@@ -21,6 +21,7 @@ from ._large import call_with, receive
 from ._line import Event, Line
 from ._messages import Message
 from ._names import generated_id
+from ._schemas import Target, checked_target
 from ._subscriptions import Subscriptions
 from ._threads import on_line
 from ._trace import address_of, outgoing
@@ -92,7 +93,7 @@ class Sending:
     @on_line
     async def send(
         self,
-        to: check.Target,
+        to: Target,
         data: object,
         *,
         assured: bool = False,
@@ -106,7 +107,7 @@ class Sending:
         timeout: float | None = None,
     ) -> Stored | None:
         """Sends `data` to one agent, or to one with a capability. The options are those of `publish`."""
-        to, content, limit = check.target(to), encode(data), _limit(timeout)
+        to, content, limit = checked_target(to), encode(data), _limit(timeout)
         op = {"op": "send"} | _fields(key, ttl, priority, headers, traceparent) | _storing(assured, id, delay)
         operation = "send" if isinstance(to, str) else "sendTo"  # Both SDKs give a span the same name.
         with self._line.tracing.sending(operation, address_of(to), op, traceparent):
@@ -140,7 +141,7 @@ class Sending:
     @on_line
     async def request(
         self,
-        to: check.Target,
+        to: Target,
         data: object,
         *,
         timeout: float = 5.0,
@@ -152,13 +153,13 @@ class Sending:
 
         Raises UNKNOWN_AGENT, TIMEOUT, DISCONNECTED, or HANDLER_FAILED with the error of its handler.
         """
-        line, to, content = self._line, check.target(to), encode(data)
+        line, to, content = self._line, checked_target(to), encode(data)
         op = {"op": "request", **_fields(None, None, priority, headers, traceparent)}
         deadline = line.loop.time() + check.seconds("timeout", timeout, 0.001, 86_400)
         with line.tracing.sending("request", address_of(to), op, traceparent):
             return await self._request(to, op, content, deadline)
 
-    async def _request(self, to: check.Target, op: Event, content: Content, deadline: float) -> Reply:
+    async def _request(self, to: Target, op: Event, content: Content, deadline: float) -> Reply:
         line = self._line
         while True:
             try:
@@ -176,7 +177,7 @@ class Sending:
                     raise
             await asyncio.sleep(0.1)
 
-    async def _send_to_one(self, to: check.Target, op: Event, content: Content, timeout: float) -> Event:
+    async def _send_to_one(self, to: Target, op: Event, content: Content, timeout: float) -> Event:
         """For a capability, it prefers agents that are not busy, and then those with few open requests."""
         deadline = self._line.loop.time() + timeout
         if isinstance(to, str):

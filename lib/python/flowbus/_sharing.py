@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import secrets
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from . import _checks as check
 from ._content import encode
@@ -12,10 +12,15 @@ from ._errors import FlowbusError
 from ._line import Event
 from ._task_calls import PATIENCE, TaskCalls
 
-if TYPE_CHECKING:
-    from ._handles import Scope
-
 _MAX_TTL = 30 * 86_400
+
+
+class Sharer(Protocol):
+    """What `share` uses of a `Scope`."""
+
+    calls: TaskCalls
+
+    def made_link(self, secret: str) -> None: ...
 
 
 def target(record: Event, parent: Event | None = None) -> Event:
@@ -26,7 +31,7 @@ def target(record: Event, parent: Event | None = None) -> Event:
 
 
 async def share(
-    scope: Scope, task: Event, answer: bool, question: object, ttl: float | None, origin: str | None
+    scope: Sharer, task: Event, answer: bool, question: object, ttl: float | None, origin: str | None
 ) -> str:
     calls = scope.calls
     if not isinstance(answer, bool):
@@ -43,8 +48,7 @@ async def share(
     secret = secrets.token_hex(16)
     op = check.given(op="share", secret=secret, answer=answer or None, ttl=millis, **task)
     made = await calls.call(op, content, patience=PATIENCE)
-    if scope.durable:
-        scope.durable.link_secrets.add(secret.encode())
+    scope.made_link(secret)
     return f"{(origin or calls.line.http_url).rstrip('/')}{made['path']}"
 
 

@@ -13,24 +13,22 @@ import time
 import traceback
 from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
+from typing import cast
 
 from opentelemetry import context, trace
 from opentelemetry.trace import Span, SpanContext, SpanKind
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from ._checks import given as without_none
+from ._consumers import Job
+from ._content import Content
 from ._errors import FlowbusError, describe
+from ._line import Event, Line
+from ._messages import Message
 from ._secrets import masked
+from ._task import Task
 from ._threads import log
 from ._trace import NO_SPAN, During, EndCall, Tracing, traceparent
-
-if TYPE_CHECKING:
-    from ._consumers import Job
-    from ._content import Content
-    from ._line import Event, Line
-    from ._messages import Message
-    from ._task import Task
 
 # The names that the SDKs, the command line and the JSON protocol give to an agent without one.
 _GENERATED_NAME = re.compile(
@@ -74,13 +72,14 @@ class Spans(Tracing):
     def sending(self, operation: str, topic: str, op: Event, given: str | None) -> During:
         return self._produce(operation, topic, op) if given is None and _has_provider() else NO_SPAN
 
-    def handling(self, pattern: str, group: str | None, message: Message) -> During:
+    def handling(self, pattern: str, group: str | None, message: Content) -> During:
         if not _has_provider():
             return NO_SPAN
+        message = cast(Message, message)
         return self._consume(pattern, group, message._event, message, message._job)
 
-    def working(self, topic: str, task: Task) -> During:
-        return self._work(topic, task) if _has_provider() else NO_SPAN
+    def working(self, topic: str, task: Content) -> During:
+        return self._work(topic, cast(Task, task)) if _has_provider() else NO_SPAN
 
     def step(self, name: str) -> During:
         return self._inner("step", {"flowbus.step.name": name})

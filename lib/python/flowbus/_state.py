@@ -16,6 +16,7 @@ from ._encryption import entry_context
 from ._errors import FlowbusError
 from ._handles import BlockingTaskHandle, TaskHandle
 from ._line import Event
+from ._schemas import Target
 from ._state_lines import AskerLine, LineToTask, Operation, StateLine
 from ._threads import Blocking, blocking, on_line, wait
 
@@ -216,7 +217,7 @@ class BlockingState(Blocking[State]):
 
 def state(
     self: Asker,
-    to: check.Target | TaskHandle[Any] | BlockingTaskHandle[Any],
+    to: Target | TaskHandle[Any] | BlockingTaskHandle[Any],
     name: str,
     *,
     tenant: str | None = None,

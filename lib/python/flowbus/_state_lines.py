@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from . import _checks as check
 from ._actions import digest_of
 from ._asking import submit, target_field
 from ._attempt import Attempt
@@ -19,6 +18,7 @@ from ._durable import Durable
 from ._errors import FlowbusError
 from ._handles import Scope
 from ._line import Event
+from ._schemas import Target
 from ._state_names import name_of_call
 from ._step_call import run_step
 from ._step_run import StepRun
@@ -92,7 +92,7 @@ async def _forget_soon(calls: TaskCalls) -> None:
 
 
 class AskerLine(StateLine):
-    def __init__(self, scope: Scope, to: check.Target, tenant: str | None) -> None:
+    def __init__(self, scope: Scope, to: Target, tenant: str | None) -> None:
         super().__init__(scope, {"to": target_field(to), "tenant": tenant})
         self._to = to
 
@@ -117,12 +117,12 @@ def _patience_for(op: Event) -> float:
 class AttemptLine(StateLine):
     def __init__(self, attempt: Attempt, new_run: Callable[[Durable, str], StepRun]) -> None:
         super().__init__(attempt, {"parent": attempt.parent})
-        self._record, self._new_run = attempt.record, new_run
+        self._attempt, self._record, self._new_run = attempt, attempt.record, new_run
 
     @property
     def _durable(self) -> Durable | None:
         """None unless a replay repeats the caller. An `on_question` is never replayed."""
-        durable = self.scope.durable
+        durable = self._attempt.durable
         return (
             None if durable is None or any(scope.step is None for scope in durable.around[-1:]) else durable
         )

@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from ._branches import begin_branch
 from ._checkpoints import encode_value
 from ._errors import FlowbusError
-from ._races import begin_branch
 from ._step_run import StepRun
 from ._threads import line_loop, wait
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ._actions import action_of_step, is_tool_in, name_of_step
 from ._checkpoint_names import NOW
@@ -17,12 +17,11 @@ from ._idleness import Wait
 from ._line import Event
 from ._order import NEW
 from ._repeating import backoff, jittered
-from ._scopes import Scope, Try
+from ._replaying import Replay
+from ._run import StepState
+from ._scopes import Try
 from ._threads import on_line, shielded
 from ._trace import During
-
-if TYPE_CHECKING:
-    from ._durable import Durable
 
 _LONGEST_BACKOFF = 30.0
 # A step that waits for its next try looks this often (s) whether its worker drains.
@@ -38,21 +37,16 @@ class Tries(NamedTuple):
 _ONCE = Tries(1, 0, None)
 
 
-class StepRun:
+class StepRun(StepState):
     """One call of `Task.step`. Call `close` on the line's loop in any case."""
 
-    def __init__(self, durable: Durable, name: str, tries: Tries = _ONCE) -> None:
+    def __init__(self, durable: Replay, name: str, tries: Tries = _ONCE) -> None:
+        super().__init__(name)
         self._durable, self.name = durable, name
         self._tries, self._backoff, self.timeout = tries
         self._try = Try(durable)
         self._began = time.monotonic()
         self._working = contextlib.ExitStack()
-        self._closed = asyncio.Event()
-        self._result: Content | None = None
-        # The number of the checkpoint, if `_result` is an error.
-        self._failed_at: float | None = None
-        self._stored_at = 0.0
-        self.scope = Scope(name)
 
     @on_line
     async def begin(self) -> Content | None:

@@ -10,23 +10,22 @@ import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from . import _checks as check
-from ._consumers import Consumer, Job
+from ._consumers import Consumer, Consumers, Job
 from ._content import Content, decode
+from ._directory import Directory
 from ._errors import FlowbusError, describe
 from ._large import is_large, receive, skip
 from ._line import Event, Line
 from ._messages import BlockingMessage, Message, refuse_request
 from ._repeating import is_outage
 from ._replay import Seen
+from ._schemas import Capability
 from ._secrets import masked
 from ._threads import Blocking, Handler, blocking, blocking_as, is_interactive, log, on_line, wait
 from ._trace import address_of, traceparent
-
-if TYPE_CHECKING:
-    from ._subscriptions import Subscriptions
 
 # The connection must go on reading its pongs and answers, so a slow reader cannot hold the publishers.
 # Its oldest live messages are dropped beyond this many bytes.
@@ -48,7 +47,7 @@ INBOX = Inbox.INBOX
 class Plan:
     """The checked arguments of `Bus.subscribe`."""
 
-    source: str | check.Capability | Inbox
+    source: str | Capability | Inbox
     handler: Handler | None
     concurrency: int
     max_waiting: float
@@ -95,10 +94,21 @@ class Arrival:
             skip(self._line, self.event)
 
 
+class Owner(Protocol):
+    """What a subscription uses of the `Subscriptions` of its bus."""
+
+    line: Line
+    consumers: Consumers
+    directory: Directory
+    all: list[Subscription]
+
+    def stop_live(self, subscription: Subscription) -> None: ...
+
+
 class Subscription:
     """What `Bus.subscribe` returns. Without a handler, read it with `async for` or `next`."""
 
-    def __init__(self, owner: Subscriptions, plan: Plan, on_failed: Callable[[FlowbusError], object]) -> None:
+    def __init__(self, owner: Owner, plan: Plan, on_failed: Callable[[FlowbusError], object]) -> None:
         self.missed = 0
         """The live messages that this bus has received and lost, mostly because the reader was too slow."""
         self._owner, self._line, self._plan = owner, owner.line, plan
@@ -118,7 +128,7 @@ class Subscription:
     async def _start(self) -> None:
         plan, owner = self._plan, self._owner
         try:
-            if isinstance(plan.source, check.Capability):
+            if isinstance(plan.source, Capability):
                 self._has_claim = await owner.directory.claim(plan.source.name)
             if plan.mailbox is not None and self._ended is None:
                 self._consumer = owner.consumers.consume(
@@ -283,7 +293,7 @@ class Subscription:
         self._owner.all.remove(self)
         if self._consumer is not None:
             self._consumer.leave()
-        if self._has_claim and isinstance(self._plan.source, check.Capability):
+        if self._has_claim and isinstance(self._plan.source, Capability):
             await self._owner.directory.disclaim(self._plan.source.name)
 
     def _fail(self, error: FlowbusError) -> None:

@@ -10,13 +10,11 @@ import asyncio
 import datetime
 import math
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
 
 from ._actions import digest_of
 from ._checkpoint_names import NOW
-
-if TYPE_CHECKING:
-    from ._durable import Durable
+from ._replaying import Replay
 
 # Calls count as apart from this distance on, and as together up to this one (s).
 _APART = 0.1
@@ -26,8 +24,11 @@ _MOST_PAUSES = 20
 
 
 class Times:
-    def __init__(self, durable: Durable) -> None:
-        self._durable = durable
+    def __init__(
+        self, replay: Replay, keep: Callable[[str, datetime.datetime], Awaitable[datetime.datetime]]
+    ) -> None:
+        """`keep` stores a time under a name, or gives the one that an earlier run has stored."""
+        self._replay, self._keep = replay, keep
         # By the name of a call: when the previous one got its time.
         self._previous_at: dict[str, float] = {}
         # The names of the calls that must not come yet.
@@ -36,18 +37,18 @@ class Times:
 
     async def read(self, now: datetime.datetime) -> datetime.datetime:
         """Calls are counted in each step by itself, because a replay skips finished steps."""
-        durable, late = self._durable, self._durable.history.late
-        stem = NOW + digest_of(durable.step_name)
-        count = durable.count(stem)
+        replay, late = self._replay, self._replay.history.late
+        stem = NOW + digest_of(replay.step_name)
+        count = replay.count(stem)
         name, following = f"{stem}-{count}", f"{stem}-{count + 1}"
         if name in self._not_due:
-            raise durable.guard.diverge(
+            raise replay.guard.diverge(
                 "Parallel branches call task.now() together, but an earlier run made these calls one after "
                 "the other.",
                 "In a branch, read the clock in a step with a name of its own.",
             )
         waited = time.monotonic() - self._previous_at.pop(name, math.inf)
-        if name not in durable.history.known and waited >= _APART and not durable.races.is_prompt:
+        if name not in replay.history.known and waited >= _APART and not replay.branches.is_prompt:
             late.add_apart(name)
         if following in late.apart:
             late.apart.remove(following)
@@ -55,9 +56,9 @@ class Times:
             self._pauses += 1
             # The pause holds back all results, because the next call could follow from any of them.
             try:
-                await durable.attempt.change(asyncio.sleep(_TOGETHER if self._pauses <= _MOST_PAUSES else 0))
+                await replay.attempt.change(asyncio.sleep(_TOGETHER if self._pauses <= _MOST_PAUSES else 0))
             finally:
                 self._not_due.remove(following)
-        stored = await durable.step(name, lambda: asyncio.sleep(0, now))
+        stored = await self._keep(name, now)
         self._previous_at[following] = time.monotonic()
         return stored

@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import re
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ._checks import Target, refuse
-
-if TYPE_CHECKING:
-    from ._line import Event, Line
-    from ._messages import Message
-    from ._task import Task
+from ._checks import refuse
+from ._content import Content
+from ._schemas import Target
 
 During = contextlib.AbstractContextManager[object]
 """A span that lasts as long as its `with` block."""
@@ -44,14 +40,14 @@ def address_of(to: Target) -> str:
 class Tracing:
     """The places where a bus can record a span. This class records none, and `_spans.Spans` records all."""
 
-    def sending(self, operation: str, topic: str, op: Event, given: str | None) -> During:
+    def sending(self, operation: str, topic: str, op: dict[str, Any], given: str | None) -> During:
         """Puts the id of its span into `op`, unless the caller has `given` a traceparent."""
         return NO_SPAN
 
-    def handling(self, pattern: str, group: str | None, message: Message) -> During:
+    def handling(self, pattern: str, group: str | None, message: Content) -> During:
         return NO_SPAN
 
-    def working(self, topic: str, task: Task) -> During:
+    def working(self, topic: str, task: Content) -> During:
         """Covers one run of a task's handler."""
         return NO_SPAN
 
@@ -64,13 +60,3 @@ class Tracing:
     def model_call(self, model: str, format: str = "", place: str = "") -> EndCall | None:
         """`place` is the host and the path of the request."""
         return None
-
-
-@functools.cache
-def installed_tracing() -> Callable[[Line], Tracing] | None:
-    """None without OpenTelemetry. Only `connect` looks for it, so `import flowbus` stays quick."""
-    try:
-        from ._spans import Spans
-    except ImportError:
-        return None
-    return Spans

@@ -14,6 +14,7 @@ from ._content import Content
 from ._errors import FlowbusError
 from ._handles import Scope, TaskHandle, TaskState
 from ._line import Event
+from ._schemas import Target, checked_target
 from ._threads import log, on_line
 
 H = TypeVar("H")
@@ -86,7 +87,7 @@ class ReadTurn(NamedTuple):
 @on_line
 async def turns(
     self: Asker,
-    to: check.Target,
+    to: Target,
     conversation: str,
     *,
     tenant: str | EllipsisType | None = ...,
@@ -116,7 +117,7 @@ async def turns(
             raise FlowbusError("BAD_OPTION", f"{problem} Pass the option tenant.")
         return (await latest(scope, filters | target | {"turns": True}, limit))[0]
 
-    read = await read_listed(scope, await look_up(to or check.target(to), find))
+    read = await read_listed(scope, await look_up(to or checked_target(to), find))
     asked = (AskedTurn(input.data, result and result.data, task) for _, task, input, result in read)
     return Turns(asked, read.gaps)
 

@@ -11,6 +11,7 @@ from . import _checks as check
 from ._asking import Asker, look_up
 from ._errors import FlowbusError
 from ._line import Event
+from ._schemas import Target
 from ._task_calls import TaskCalls
 from ._threads import on_line
 from ._usage import UsageRow
@@ -31,7 +32,7 @@ async def usage(
     since: datetime | float | None = None,
     until: datetime | float | None = None,
     tenant: str | None = None,
-    to: check.Target | None = None,
+    to: Target | None = None,
     all: bool = False,
 ) -> list[UsageRow]:
     """Sums the model calls of this agent's open and archived tasks, and of their subtasks.

@@ -22,7 +22,7 @@ from ._errors import FlowbusError
 from ._generics import Input, Result
 from ._line import Event
 from ._pieces import PieceWindow
-from ._schemas import encode_result
+from ._schemas import Capability, encode_result
 from ._slots import Slots
 from ._sticky import Sticky, sticky_options
 from ._task import BlockingTask, Task
@@ -119,7 +119,7 @@ def work(
 @overload
 def work(
     self: HasWorkers,
-    capability: check.Capability[Input, Result],
+    capability: Capability[Input, Result],
     *,
     concurrency: int = 1,
     timeout: float | None = ...,
@@ -135,7 +135,7 @@ def work(
 
 def work(
     self: HasWorkers,
-    capability: str | check.Capability | None = None,
+    capability: str | Capability | None = None,
     *,
     concurrency: int = 1,
     timeout: float | None = 3600.0,
@@ -176,7 +176,7 @@ def work(
         check.refuse(
             "The capability", 'a name, as in @bus.work("ocr"), or left out, as in @bus.work()', capability
         )
-    declared = capability if isinstance(capability, check.Capability) else check.Capability("")
+    declared = capability if isinstance(capability, Capability) else Capability("")
     capability = declared.name or capability
     name = "" if capability is None else check.text("The capability", capability, 64)
     if any(letter.isspace() for letter in name):
@@ -228,7 +228,7 @@ class _Worker:
         self,
         owner: Workers,
         name: str,
-        declared: check.Capability,
+        declared: Capability,
         handler: Handler,
         concurrency: int,
         timeout: float,
@@ -271,7 +271,7 @@ class _Worker:
 
     def change(
         self,
-        declared: check.Capability,
+        declared: Capability,
         handler: Handler,
         concurrency: int,
         timeout: float,
@@ -370,7 +370,7 @@ class _Worker:
                     _refuse(attempt, error, self._line.keys)
                 raise
         if attempt.durable is not None:
-            attempt.durable.idleness.after_turn = self._handler.after_turn
+            attempt.durable.after_turn = self._handler.after_turn
         traceparent.set(task.traceparent)
         watch_for_bypasses(attempt)
         try:

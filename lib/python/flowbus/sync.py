@@ -7,12 +7,13 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _bus
-from ._checks import Capability, Priority, Target
+from ._checks import Priority
 from ._generics import Result
 from ._handles import BlockingTaskHandle as TaskHandle
 from ._messages import BlockingMessage as Message
 from ._quotas import Quota, QuotaTicket
 from ._schedules import BlockingSchedule as Schedule
+from ._schemas import Capability, Target
 from ._signals import at_first_signal
 from ._state import BlockingState as State
 from ._subscription import BlockingSubscription as Subscription
