@@ -29,8 +29,8 @@ class Bookkeeping:
     def is_due(self) -> bool:
         return bool(self._storing) or any(self._lists.values())
 
-    async def store(self, name: str, value: object) -> None:
-        step = {"kind": "checkpoint", "checkpoint": {"name": name, "midText": True}}
+    async def store(self, name: str, value: object, **fields: object) -> None:
+        step = {"kind": "checkpoint", "checkpoint": {"name": name, "midText": True}, **fields}
         await self._attempt.store_checkpoint(step, encode_value(name, value))
 
     async def store_quietly(self, name: str, value: object) -> None:

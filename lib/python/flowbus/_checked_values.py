@@ -20,9 +20,7 @@ from ._errors import FlowbusError
 from ._replaying import Replay
 from ._schemas import Schema
 from ._stored_values import CLASS, tagged, untagged
-
-# A place among the ends of waits that holds up no result.
-_BEFORE_ALL = -1
+from ._wait_ends import BEFORE_ALL
 
 
 class CheckedValues:
@@ -72,7 +70,7 @@ class CheckedValues:
         if (data := _data_of(value)) is None or repr(data) != repr(unchanged):
             return await self._store(name, schema, content, value)
         # The ends of waits share a checkpoint, which is stored only if the handler acts or is suspended.
-        self._replay.history.ends.add(name, _BEFORE_ALL)
+        self._replay.history.ends.add(name, BEFORE_ALL)
         return lambda: untagged(data)
 
     async def _store(self, name: str, schema: Schema, content: Content, value: Any) -> Callable[[], Any]:

@@ -28,7 +28,10 @@ TEXT = "@text"
 REWRITE = "@rewrite"
 """Takes the text back. Readers of text get it as a `begin`, and the worker writes again what still holds."""
 ENDED = "@ended"
-"""Lists waits that have ended beside other work, in their order, and values that a schema left unchanged."""
+"""Lists waits that have ended beside other work, in their order.
+
+Also names the values that a schema left unchanged, and the usage that the handler has added outside steps.
+"""
 ENTERED = "@entered"
 """Names a running step that is about to ask, or to begin a step or a subtask. A replay may begin it again."""
 TURNS = "@earlier "

@@ -9,13 +9,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from typing import Any
 
 from ._attempt import Attempt
+from ._checkpoint_names import ENDED
 from ._errors import FlowbusError
 from ._idleness import Wait
 from ._line import Event
 from ._quotas import Grant, Quota, QuotaTicket
 from ._reservations import Reservations
+from ._scopes import is_in_handler
 from ._step_run import DRAIN_CHECK
 from ._threads import log
+from ._wait_ends import BEFORE_ALL
 
 # A wait for a quota or a named budget keeps the task's slot for this long (s). Most end at once.
 _KEEP_SLOT = 0.1
@@ -56,6 +59,19 @@ class Spending:
         except FlowbusError as error:
             if attempt.ended is None:
                 log.warning("The usage of %s is not counted. %s", attempt, error)
+
+    async def send_once(self, usage: Event) -> None:
+        """For the handler's own usage. A replay repeats calls outside steps, so a checkpoint names each."""
+        durable = self._attempt.durable
+        if durable is None or durable.around or durable.is_left_behind or not is_in_handler.get():
+            return await self.send_usage(usage)
+        stem = f"usage {usage['model']} {usage['input']} {usage['output']}"
+        if (name := f"{stem}-{durable.count(stem)}") not in durable.history.ends.places:
+            try:
+                await durable.bookkeeping.store(ENDED, [[name, BEFORE_ALL]], usage=usage)
+            except FlowbusError:  # A task without room for the checkpoint must still count the call.
+                if self._attempt.ended is None:
+                    await self.send_usage(usage)
 
     @property
     def _is_named(self) -> bool:

@@ -280,7 +280,7 @@ class Task(Content[Data]):
         """Counts the tokens of a call that bypasses `http_client`.
 
         `cached` is a part of `input`, and `reasoning` a part of `output`. `ms` is the time of the call.
-        It counts each time it runs. So in a durable handler, call it inside the step that has paid.
+        A replay that reports the same tokens again adds nothing.
         """
         usage = {
             "model": check.text("model", model, 2048),
@@ -295,7 +295,7 @@ class Task(Content[Data]):
             end_span(usage, None, None)
         if not self.stopped:
             with self._spending.working():
-                await self._spending.report(self._spending.send_usage(usage))
+                await self._spending.report(self._spending.send_once(usage))
 
     @on_line
     async def check_budget(self) -> None:

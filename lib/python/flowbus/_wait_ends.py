@@ -1,5 +1,7 @@
 """The places of answers, sleeps and subtasks among the checkpoints, if they ended beside other work."""
 
+BEFORE_ALL = -1
+"""A place among the ends of waits that holds up no result."""
 # A task has fewer waits than this. So the places of those between two checkpoints are fractions.
 _MOST_ENDS = 2**16
 

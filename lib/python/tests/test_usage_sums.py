@@ -29,3 +29,19 @@ async def test_usage_adds_up_its_pages(url, name):
         assert await bus.usage(by=[], since=time.time() + 60) == [UsageRow(0, 0, 0, 0, tokens=0)]
         with pytest.raises(FlowbusError, match="by"):
             await bus.usage(by="price")
+
+
+async def test_usage_outside_steps_counts_once_in_all_replays(url, name):
+    async def work(task):
+        for _ in range(task.attempt + 1):
+            await task.add_usage("m", input=10, ms=task.attempt)
+        await task.step("inner", lambda: task.add_usage("m", input=10))
+        await task.sleep("pause", 0.05)
+        if task.attempt == 1:
+            raise RuntimeError("Once more.")
+
+    async with flowbus.connect(url, agent_id=name) as bus:
+        bus.work(name, durable=True, suspend_after=0)(work)
+        task = await bus.task(capability(name), "", retry=2)
+        await task.result()
+        assert (task.record.usage.calls, task.record.usage.input) == (4, 40)

@@ -98,6 +98,20 @@ describe('The usage of many tasks', () => {
     assert.deepEqual(await callsOf(many), expected);
   });
 
+  it('counts what a durable handler adds outside steps once in all replays', async () => {
+    const agent = await join(broker.url, 'replaying');
+    const handler = async (task: RunningTask): Promise<void> => {
+      for (let n = 0; n <= task.attempt; n++) void task.addUsage({ model: 'm', input: 10, ms: task.attempt });
+      await task.step('inner', () => task.addUsage({ model: 'm', input: 10 }));
+      await task.sleep('pause', 50);
+      if (task.attempt === 1) throw new Error('Once more.');
+    };
+    agent.on('error', () => {});
+    await agent.work('replays', handler, { durable: true, suspendAfter: 0 });
+    await (await agent.task({ capability: 'replays' }, '', { retry: { base: 10 } })).result();
+    assert.deepEqual(await callsOf(agent, { by: ['model'] }), ['m 4']);
+  });
+
   it('refuses bad options', async () => {
     for (const options of [
       { by: ['price'] },

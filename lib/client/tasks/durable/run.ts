@@ -56,7 +56,7 @@ export class Run {
         [RETHROWN, this.failures.unstored],
         [LATE, this.replay.late.unstored],
       ],
-      (checkpoint, value) => this.store(checkpoint, value),
+      (checkpoint, value, usage) => this.store(checkpoint, value, usage),
     );
     this.idleness = new Idleness(attempt, this.scopes, {
       suspendAfter,

@@ -3,6 +3,8 @@
 /** Names a wait, and the checkpoint that the handler had got last before its end. */
 export type WaitEnd = readonly [wait: string, after: number];
 
+/** A place among the ends of waits that holds up no result. */
+export const BEFORE_ALL = -1;
 /** A task has fewer waits than this. So the places of those between two checkpoints are fractions. */
 const MAX_ENDS = 2 ** 16;
 

@@ -1,12 +1,14 @@
 /** The usage, the budget and the quota tickets of one attempt. */
 import type { FlowbusError } from '../../../errors.js';
 import type { ReadCall } from '../../../wire/calls/tasks.js';
+import { ENDED } from '../../../wire/checkpoint-names.js';
 import type { Quota } from '../../../wire/quota.js';
 import type { TaskRecord } from '../../../wire/task.js';
 import { type CallUsage, type Reservation, tokensLeft } from '../../../wire/usage.js';
 import { onAbort } from '../../aborting.js';
 import type { QuotaTicket, Ticket } from '../../quotas.js';
 import type { Attempt, WorkParts } from '../attempt.js';
+import { BEFORE_ALL } from '../durable/wait-ends.js';
 import { NamedReservations } from './named-reservations.js';
 import { Reservations } from './reservations.js';
 
@@ -57,6 +59,22 @@ export class Spending {
     if (!this.#attempt.isRunning) return this.#addLate(usage);
     const report = (error: FlowbusError): void => this.#attempt.report(error);
     this.#counted = this.#attempt.writer.add({ kind: 'usage', usage }).then(() => undefined, report);
+    await this.#counted;
+  }
+
+  /** Like `add`, for the handler's own usage. A replay repeats the calls outside steps, so a checkpoint names each. */
+  async addOnce(usage: CallUsage): Promise<void> {
+    const { durable, isRunning } = this.#attempt;
+    if (durable === null || !isRunning) return this.add(usage);
+    const { scopes, replay } = durable;
+    if (scopes.around.length > 0 || scopes.isLeftBehind) return this.add(usage);
+    const stem = `usage ${usage.model} ${usage.input} ${usage.output}`;
+    const name = `${stem}-${scopes.count(stem)}`;
+    if (replay.ends.places.has(name)) return;
+    this.#counted = durable.bookkeeping
+      .store(ENDED, [[name, BEFORE_ALL]], usage)
+      // A task without room for the checkpoint must still count the call.
+      .catch(() => (this.#attempt.isRunning ? this.add(usage) : undefined));
     await this.#counted;
   }
 
