@@ -19,6 +19,7 @@ from typing import Any, Literal
 
 from . import _errors
 from ._checked_values import CheckedValues
+from ._checkpoint_names import ON_CANCEL
 from ._checkpoints import is_unstorable
 from ._children import Submit
 from ._consumers import Job, clipped
@@ -27,6 +28,7 @@ from ._durable import Durable
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
 from ._handles import ENDS, Scope, Step, TaskHandle, step_of
+from ._history import BUS
 from ._idleness import Wait
 from ._large import receive
 from ._line import Event
@@ -151,6 +153,8 @@ class Attempt(Scope):
             if self.durable is not None:
                 is_in_handler.set(True)
                 await self.act(self.durable.load())
+            elif self._line.keys.is_rotating and self.record.get("steps", 0) > 1:
+                await self._load_child_ids()
             value = await self._place.handle(self, content)
             last, result = {"kind": "done"}, encode(value) if self.record else None
             used = self.durable.last_note_used if self.durable else 0
@@ -425,6 +429,20 @@ class Attempt(Scope):
         """Like `work`, for a call that a replay repeats."""
         with self.durable.fetching() if self.durable else contextlib.nullcontext():
             return await self.work(work)
+
+    async def _load_child_ids(self) -> None:
+        """An earlier attempt may have made the ids of its children with another key."""
+        after = 0
+        while after < self.record["steps"]:
+            op = {"op": "read", **(self.parent or {}), "after": after, "only": ["child", "checkpoint"]}
+            page = await self.act(self.calls.call(op))
+            after = page["after"]
+            for event in page["steps"]:
+                if event["kind"] == "child" or (event["checkpoint"]["name"], event["from"]) == (
+                    ON_CANCEL,
+                    BUS,
+                ):
+                    self._earlier_children.add(event["data"]["id"])
 
     def number(self, kind: str, stems: list[str]) -> str:
         return self.durable.children.id_of(kind, stems) if self.durable else super().number(kind, stems)

@@ -48,6 +48,7 @@ class Keyring:
         self._keys = {_mac(key, b"flowbus key id")[:4]: key for key in keys}
         self._id = None if sends_plain else next(iter(self._keys))
         self.encrypts = not sends_plain
+        self.is_rotating = len(keys) > 1
         self._count = 0
         if keys:
             _cipher(keys[0], b"")  # A missing library shall fail `connect`, not the first message.

@@ -186,6 +186,7 @@ class Scope:
         self.priority: str | None = None
         """The default for its tasks. None leaves it to the connection."""
         self._children: dict[str, int] = {}
+        self._earlier_children: set[str] = set()
 
     def new_id(self, mailbox: str, content: Content, kind: str = "subtask") -> str:
         """Each attempt of a parent makes the same ids, and so finds the children of the one before."""
@@ -198,7 +199,8 @@ class Scope:
     def number(self, kind: str, stems: list[str]) -> str:
         """Tells apart the children with one target and payload. Each key of the bus gives a stem."""
         count = self._children[stems[0]] = self._children.get(stems[0], 0) + 1
-        return f"{stems[0]}-{count}"
+        ids = [f"{stem}-{count}" for stem in stems]
+        return next(filter(self._earlier_children.__contains__, ids), ids[0])
 
     def naming(self, *, is_chosen: bool) -> Event:
         """The fields by which the broker judges the id of a child, see shards/tasks/subtasks/child-ids.ts."""

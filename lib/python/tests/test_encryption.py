@@ -270,3 +270,27 @@ async def test_typescript_asks_python_while_the_key_changes(url, name, run_types
             return value
 
         assert await run_typescript(TYPESCRIPT_CLIENT, url, name, OLD, NEW).exit_code() == 0
+
+
+async def test_a_plain_handler_finds_its_subtask_after_a_rotation(url, name):
+    child, runs = flowbus.capability(f"{name}-child"), []
+
+    async def parent(task):
+        await (await task.subtask(child, "x")).result()
+
+    async def failing(task):
+        await parent(task)
+        raise RuntimeError("Once more.")
+
+    async with flowbus.connect(url, encryption_key=[OLD, NEW]) as asker:
+        asker.work(f"{name}-child")(lambda task: runs.append(task.id))
+        async with flowbus.connect(url, encryption_key=OLD) as old:
+            old.work(name)(failing)
+            task = await asker.task(flowbus.capability(name), "")
+            with pytest.raises(flowbus.FlowbusError, match="Once more"):
+                await task.result()
+        async with flowbus.connect(url, encryption_key=[NEW, OLD]) as new:
+            new.work(name)(parent)
+            await task.retry()
+            await task.result()
+    assert len(runs) == 1

@@ -607,6 +607,26 @@ describe('A durable task', function () {
       assert.equal(await textOf(task), '1,yes');
     });
 
+    it('finds them after that rotation as a plain handler too', async () => {
+      const [oldKey, newKey] = [randomBytes(32), randomBytes(32)];
+      const child = { capability: `child-${serial}` };
+      asker = await agent({ encryptionKey: [oldKey, newKey] });
+      await asker.work(child.capability, () => calls.push('child'));
+      const handler = async (task: RunningTask) => {
+        await textOf(task.subtask(child, 'x'));
+        throw new Error('Once more.');
+      };
+      const plain = { durable: false, suspendAfter: undefined };
+      const old = await work(handler, plain, { encryptionKey: oldKey });
+      const task = await submit({ retry: { maxAttempts: 1 } });
+      await assert.rejects(task.result());
+      await old.close();
+      const again = (task: RunningTask) => textOf(task.subtask(child, 'x'));
+      await work(again, plain, { encryptionKey: [newKey, oldKey] });
+      await task.retry();
+      assert.equal(await textOf(task), '1');
+    });
+
     it('leaves a draining worker at once, and so does one between two steps', async () => {
       let finish: ((value?: unknown) => void) | undefined;
       const handler = async (task: RunningTask) => {
