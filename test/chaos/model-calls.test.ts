@@ -331,6 +331,20 @@ describe('A model call', function () {
         assert.ok(vision.input < 2000 && vision.output > 0);
       });
 
+      it('asks OpenAI for the counts of a stream, and hides their event', async () => {
+        const { usage } = await run(async (task) => {
+          const fetch = task.fetchWith({
+            fetch: (_, init) => globalThis.fetch(`${model.url}/${CHAT}`, init),
+          });
+          const body = JSON.stringify({ model: 'm', stream: true });
+          const response = await fetch(`https://api.openai.com/v1/${CHAT}`, { method: 'POST', body });
+          seen.push(await response.text());
+        }, mode);
+        assert.deepEqual([usage!.tokens, usage!.estimated], [120, 0]);
+        assert.match(seen[0], /final .*\}\n\ndata: \[DONE\]\n\n$/s);
+        assert.doesNotMatch(seen[0], /prompt_tokens/);
+      });
+
       it('stops at the budget, and goes on after a retry with a larger one', async () => {
         await work(async (task) => {
           for (let turn = 0; turn < 3; turn++) {

@@ -30,6 +30,7 @@ from ._secrets import masked
 from ._spending import Spending
 from ._stored_answer import BROKEN, head_of
 from ._stored_errors import restored_error, stored_error
+from ._stream_usage import asking_for_usage, without_usage_event
 from ._threads import log
 from ._trace import EndCall
 
@@ -74,6 +75,8 @@ class ModelCall:
         self._answers = route.answers if self._model else None
         # A replay skips a finished step, so only outside steps must the caller never see an unstored answer.
         self._must_store = bool(self._answers and self._attempt.durable and not self._attempt.durable.around)
+        # It is sent in the place of the caller's request.
+        self._asking = self._model and asking_for_usage(request, self._model)
         self._stored: StoredCall | None = None
         # What the caller may have read of an answer that is to be stored.
         self._given = bytearray()
@@ -255,7 +258,7 @@ class ModelCall:
                     url, tracing = self._request.url, self._attempt.calls.line.tracing
                     self._end_span = tracing.model_call(model.model, model.format, url.host + url.path)
                 began = time.monotonic()
-                response = await route.network.send(self._request, stream=True)
+                response = await route.network.send(self._asking or self._request, stream=True)
                 held.push_async_callback(response.aclose)
                 if not response.is_success and (model or (ticket and response.status_code == 429)):
                     refusal: Reply | None = await _read_refusal(response)
@@ -296,8 +299,9 @@ class ModelCall:
         timer = None if holds_head else asyncio.get_running_loop().call_later(patience, begin)
         body, given, has_ended, fits = bytearray(), 0, False, True
         self._heard_at = time.monotonic()
+        parts = response.aiter_bytes()
         try:
-            async for part in response.aiter_bytes():
+            async for part in without_usage_event(parts, answer.counts.read) if self._asking else parts:
                 answer.feed(part, MOST_ANSWER)
                 if answer.is_refused and self._head is None:
                     self._unread, self._given = bytearray(), bytearray()

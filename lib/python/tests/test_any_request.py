@@ -357,3 +357,28 @@ def test_a_newer_api_streams_its_text_and_has_exact_counts(path, events):
 async def test_a_handler_adds_cached_and_reasoning_tokens_of_its_own(run):
     record, _ = await run(lambda task: task.add_usage("own", input=9, output=5, cached=4, reasoning=2))
     assert record.usage.models == {"own": flowbus.ModelUsage(1, 9, 5, 0, cached=4, reasoning=2)}
+
+
+@pytest.mark.parametrize(("host", "is_counted"), [("api.openai.com", True), ("gateway.example", False)])
+async def test_only_openai_is_asked_for_the_counts_of_a_stream(url, name, host, is_counted):
+    text = b'data: {"choices":[{"index":0,"delta":{"content":"Hi"},"finish_reason":"stop"}]}\n\n'
+    counts = b'data: {"choices":[],"usage":{"prompt_tokens":70,"completion_tokens":900}}\n\n'
+    end = b"data: [DONE]\n\n"
+
+    def serve(request):
+        assert int(request.headers["content-length"]) == len(request.content)
+        is_asked = json.loads(request.content).get("stream_options") == {"include_usage": True}
+        return httpx.Response(200, headers=EVENTS, content=text + counts * is_asked + end)
+
+    async def work(task):
+        client = task.http_client(httpx, transport=httpx.MockTransport(serve))
+        return (
+            await client.post(f"https://{host}/v1/chat/completions", json=CHAT | {"stream": True})
+        ).content
+
+    async with flowbus.connect(url) as bus:
+        bus.work(name, **DURABLE)(work)
+        handle = await bus.task(capability(name))
+        assert (await handle.result()).data == text + end
+        usage = handle.record.usage
+        assert (usage.output == 900, usage.estimated == 0) == (is_counted, is_counted)
