@@ -38,7 +38,7 @@ import {
 
 /** The files of shards/serving/connections/http/ that name the parameters of these routes. */
 const PARSERS =
-  'tasks task-query task-deletion sharing share-links schedules budgets promises state publish request payloads query'.split(
+  'tasks task-query task-bulk task-deletion sharing share-links schedules budgets promises state publish request payloads query'.split(
     ' ',
   );
 const WAIT = 30_000;
@@ -281,6 +281,8 @@ describe('docs/openapi.yaml', function () {
     assert.equal((await call('submitTask', 402, { ...options, budgetTokens: 7 }, {})).code, 'BUDGET_SPENT');
     assert.equal((await call('listBudgets', 200, { tenant: 'acme' })).budgets[0].used, 7);
     assert.equal((await call('getUsage', 200, { tenant: 'acme', by: 'tenant' })).usage[0].tokens, 7);
+    await call('setBudget', 200, { name: 'acme/2027-01', tokens: 200 });
+    await call('setBudget', 404, { name: 'acme/2027-02', tokens: 200 });
     await call('getBudget', 404, { name: 'acme/2027-02' });
   });
 

@@ -66,10 +66,16 @@ const HTTP: Record<string, Allowed | readonly [Allowed, string]> = {
   'POST /v1/tasks/:task/fork': [ADMIN, '?before=1'],
   'GET /v1/tasks/:task': READERS,
   'DELETE /v1/tasks/:task': [ADMIN, '?dryRun=true'],
+  // Rights decide only which tasks these select or change.
+  'GET /v1/bulk/cancel': ALL,
+  'POST /v1/bulk/cancel': ALL,
+  'GET /v1/bulk/retry': ALL,
+  'POST /v1/bulk/retry': ALL,
   // Without an admin right, both have only what is the caller's own.
   'GET /v1/usage': ALL,
   'GET /v1/budgets': ALL,
   'GET /v1/budgets/:name': [READERS, '?owner=owner'],
+  'POST /v1/budgets/:name': [ADMIN, '?owner=owner&tokens=1'],
   'POST /v1/promises/:name': [['resolve', 'admin'], '?capability=echo'],
   'GET /v1/states': [ASKERS, '?capability=echo'],
   'GET /v1/states/:name': [ASKERS, '?capability=echo'],
