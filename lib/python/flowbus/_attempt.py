@@ -1,4 +1,4 @@
-"""One attempt at a task: it waits for a slot, begins, runs the handler, and sends the last step.
+"""One attempt at a task: it waits for a slot, begins, runs the handler, and sends the last event.
 
 A plain job takes the same way, and ends with an ack or a nack. All of it runs on the line's loop.
 """
@@ -27,7 +27,7 @@ from ._content import Content, encode
 from ._durable import Durable
 from ._encryption import Keyring, topic_context
 from ._errors import FlowbusError, describe
-from ._handles import ENDS, Scope, Step, TaskHandle, step_of
+from ._handles import ENDS, Scope, Step, TaskHandle, open_event
 from ._history import BUS
 from ._idleness import Wait
 from ._large import receive
@@ -37,7 +37,7 @@ from ._schemas import Schema
 from ._scopes import is_in_handler
 from ._secrets import masked
 from ._slots import Slots
-from ._steps import StepWriter
+from ._steps import EventWriter
 from ._stops import STOP_PREFIX, is_stopped, stop_above
 from ._task_calls import LONGEST_READ, TaskCalls
 from ._tenant_place import TenantPlace
@@ -45,7 +45,7 @@ from ._threads import R, log, shielded
 
 # A handler that was stopped has this long (s) to clean up. Then the worker no longer waits for it.
 _GRACE = 2.0
-# A smaller difference between two clocks (s) may be just the time that the broker took to store a step.
+# A smaller difference between two clocks (s) may be just the time that the broker took to store an event.
 _CLOCK_SLACK = 1.0
 # A job that the broker has begun may have waited this long (s) for the disk and the copy.
 _MAX_SAFE_WAIT = 8.0
@@ -84,7 +84,7 @@ class Attempt(Scope):
         """Whether the payload came encrypted."""
         self.open_children: dict[str, str] = {}
         """The mailbox of each child that may be open, by its address."""
-        self.writer = StepWriter(
+        self.writer = EventWriter(
             place.calls, place.pieces, self.parent or {}, self._refused, self.waiting_for_room
         )
         self.ended: FlowbusError | None = None
@@ -96,7 +96,7 @@ class Attempt(Scope):
         self._is_stopping = False
         """A subtask has stopped. Only the running steps go on, until the task stops too."""
         self.on_end: Callable[[Event | None], Coroutine[Any, Any, None]] | None = None
-        """Gets the last step, which waits for it."""
+        """Gets the last event, which waits for it."""
         self._ending: asyncio.Task[None] | None = None
         self.stage: Literal["loading", "queued", "beginning", "running", "ended"] = "loading"
         self._place, self._line, self._delivery = place, place.calls.line, job.event
@@ -161,7 +161,7 @@ class Attempt(Scope):
             if self.last_note is not None or used:
                 last["lastNote"] = max(self.last_note or 0, used)
         except Exception as error:
-            last, thrown = failed_step(error, self._line.keys), error
+            last, thrown = failure_event(error, self._line.keys), error
             if is_unstorable(error):
                 last |= {"final": True}
             if self.durable is not None:
@@ -189,7 +189,7 @@ class Attempt(Scope):
             self._watch_deadline(deadline and deadline - self.record["startedAt"], self._came_at)
         elif self.record:
             # For an attempt that the broker has begun, this only asks whether it still runs.
-            answer = await self.writer.step({"kind": "begin"} | ({"durable": True} if self.durable else {}))
+            answer = await self.writer.send({"kind": "begin"} | ({"durable": True} if self.durable else {}))
             self.record = answer["task"]
             self._watch_deadline(answer.get("timeLeft"), self._line.loop.time())
         if self.durable is not None:
@@ -223,17 +223,17 @@ class Attempt(Scope):
             self._deadline = self._line.loop.call_at(since + left_ms / 1000, self.stop, passed)
 
     async def _settle(self, last: Event | None, result: Content | None = None) -> bool:
-        """Sends the last step, if there is one, and lets go of the job. Returns whether it was taken."""
+        """Sends the last event, if there is one, and lets go of the job. Returns whether it was taken."""
         job, is_taken = self.job, last is not None
         if last is not None and self._ending is not None:
             await asyncio.wait([self._ending])
         if last is not None and self.record:
             try:
-                await self.writer.step(last, result)
+                await self.writer.send(last, result)
             except FlowbusError as error:
                 self._refused(error)
                 if last["kind"] == "done" and error.code not in _LOSSES:
-                    return await self._settle(failed_step(error, self._line.keys))
+                    return await self._settle(failure_event(error, self._line.keys))
                 is_taken = False
         elif last is not None and last["kind"] == "done":
             job.ack()
@@ -259,7 +259,7 @@ class Attempt(Scope):
 
     def fail(self, error: Exception, reason: FlowbusError) -> None:
         """Stops the handler, and fails the task even if the asker has set `retry`."""
-        self.stop(reason, failed_step(error, self._line.keys) | {"final": True})
+        self.stop(reason, failure_event(error, self._line.keys) | {"final": True})
 
     def give_back(self) -> None:
         self.stop(FlowbusError("TASK_LOST", "The worker has given the task back."))
@@ -312,10 +312,10 @@ class Attempt(Scope):
             if self._pauses == 0:
                 self._run_clock()
 
-    async def store_checkpoint(self, step: Event, content: Content) -> Event:
+    async def store_checkpoint(self, event: Event, content: Content) -> Event:
         """The timeout counts anew from its end. The wait, as in a failover, is not the handler's time."""
         with self.without_clock():
-            answer = await self.writer.step(step, content)
+            answer = await self.writer.send(event, content)
             self._time_left = self._place.timeout
         return answer
 
@@ -452,23 +452,23 @@ class Attempt(Scope):
             self.durable.children.add(kind, to, id, input, work) if self.durable else self.act(work())
         )
 
-    async def store(self, step: Event, content: Content | None = None) -> Event:
-        """Sends a step of the handler."""
+    async def store(self, event: Event, content: Content | None = None) -> Event:
+        """Sends an event of the handler."""
 
         async def send() -> Event:
-            # A step that is given up halfway would lose the text before it.
-            return await shielded(self.writer.step(step, content))
+            # An event that is given up halfway would lose the text before it.
+            return await shielded(self.writer.send(event, content))
 
         return await self.work(send())
 
     async def read(self, kind: str, after: int, until: float) -> Event:
-        """A page of the task's steps of one kind. It waits for one until that time of the wall clock."""
+        """A page of the task's events of one kind. It waits for one until that time of the wall clock."""
         wait = min(max(until - time.time(), 0), LONGEST_READ)
         op = {**(self.parent or {}), **self.wait_fields, "after": after, "only": [kind]}
         return await self.calls.read(op, wait)
 
     async def content_of(self, event: Event) -> Step:
-        return await self.change(step_of(self._line, self.record["address"], event))
+        return await self.change(open_event(self._line, self.record["address"], event))
 
     def known_ids(self) -> Container[str]:
         return ChainMap(*self.durable.history.children.values()) if self.durable else ()
@@ -516,7 +516,7 @@ class Attempt(Scope):
         return await self.durable.children.wait(child, work)
 
     async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R:
-        """Lends the slot during the wait. A parent follows a child's steps without one, to their end."""
+        """Lends the slot during the wait. A parent follows a child's events without one, to their end."""
         tenant_place = self._tenant_place
         with self.without_clock():
             with self._without_slot():
@@ -572,7 +572,7 @@ class Attempt(Scope):
         return f"the task {self.record['id']}{address}"
 
 
-def failed_step(error: Exception, keys: Keyring) -> Event:
+def failure_event(error: Exception, keys: Keyring) -> Event:
     report = traceback.TracebackException.from_exception(error)
     while report.stack and report.stack[0].filename.startswith(_PACKAGE):
         del report.stack[0]

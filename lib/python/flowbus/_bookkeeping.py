@@ -30,8 +30,8 @@ class Bookkeeping:
         return bool(self._storing) or any(self._lists.values())
 
     async def store(self, name: str, value: object, **fields: object) -> None:
-        step = {"kind": "checkpoint", "checkpoint": {"name": name, "midText": True}, **fields}
-        await self._attempt.store_checkpoint(step, encode_value(name, value))
+        event = {"kind": "checkpoint", "checkpoint": {"name": name, "midText": True}, **fields}
+        await self._attempt.store_checkpoint(event, encode_value(name, value))
 
     async def store_quietly(self, name: str, value: object) -> None:
         """No task fails for want of room for such a checkpoint."""
@@ -39,7 +39,7 @@ class Bookkeeping:
             await self.store(name, value)
 
     def store_soon(self, name: str, value: object) -> None:
-        """The checkpoint goes before a last step that is added after this call."""
+        """The checkpoint goes before a last event that is added after this call."""
         self.include(self._attempt.calls.line.spawn(self.store_quietly(name, value)))
 
     def include(self, storing: asyncio.Task[None]) -> None:

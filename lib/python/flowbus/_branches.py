@@ -90,6 +90,6 @@ class Branches:
 
         def wait_for_handler() -> None:
             if self._attempt.ended is None:
-                self._run.after_turn(count)
+                self._run.after_cycle(count)
 
         self._attempt.calls.line.loop.call_later(HOP, wait_for_handler)

@@ -32,7 +32,7 @@ class Agent:
 class Directory:
     def __init__(self, line: Line) -> None:
         self._line = line
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._is_busy = False
         # A hello cannot say that the agent is busy.
         line.on_connect.append(lambda: self._is_busy and line.send({"op": "update", "busy": True}))
@@ -61,7 +61,7 @@ class Directory:
 
     async def claim(self, capability: str, offer: Event | None = None) -> bool:
         """Adds a capability and its offer. Returns whether it is new. "" stands for the own mailbox."""
-        async with self._turn:
+        async with self._lock:
             has = self._line.hello["capabilities"]
             is_new = capability not in ("", *has)
             if is_new or offer:
@@ -71,7 +71,7 @@ class Directory:
 
     async def disclaim(self, capability: str) -> None:
         """The record ends with the connection. So this needs none, and a drain does not wait for one."""
-        async with self._turn:
+        async with self._lock:
             hello = self._line.hello
             hello["capabilities"] = [each for each in hello["capabilities"] if each != capability]
             hello.get("offers", {}).pop(capability, None)
@@ -86,7 +86,7 @@ class Directory:
 
     async def update(self, changes: Event, capabilities: Callable[[list[str]], list[str]] = list) -> None:
         """Updates take turns, so that each one sees the capabilities that the one before has left."""
-        async with self._turn:
+        async with self._lock:
             await self._change(changes, capabilities(self._line.hello["capabilities"]))
 
     async def _change(self, changes: Event, wanted: list[str]) -> None:

@@ -48,7 +48,7 @@ class DryCalls(TaskCalls):
         kinds = ["retry", "begin"] if is_stopped(stored) else ["resumed"]
         # These events would precede the next run.
         self._added = [fields | {"kind": kind, "n": n} for n, kind in enumerate(kinds, stored["steps"] + 1)]
-        self._last_step = self._last_stored + len(kinds)
+        self._last_event = self._last_stored + len(kinds)
         running = {
             "state": "working",
             "error": None,
@@ -56,7 +56,7 @@ class DryCalls(TaskCalls):
             "deadlineAt": None,
             "updatedAt": fields["at"],
         }
-        self.record: Event = stored | running | {"attempts": attempts, "steps": self._last_step}
+        self.record: Event = stored | running | {"attempts": attempts, "steps": self._last_event}
         self.has_waited = False
         """Whether the handler has come to a wait for an answer, a note or a subtask."""
 
@@ -77,9 +77,9 @@ class DryCalls(TaskCalls):
             await self._run.park(_PARKED.get(op.get("kind") or op["op"], "a change of its links"))
         is_own = op["task"] == self.record["address"]
         if op["op"] == "step":
-            self._last_step += 1
+            self._last_event += 1
             return (
-                {"task": self.record, "n": self._last_step} if is_own else await self._record_of(op["task"])
+                {"task": self.record, "n": self._last_event} if is_own else await self._record_of(op["task"])
             )
         page = await (self._read_own(op) if is_own else self._read(op))
         if each is not None:
@@ -112,11 +112,11 @@ class DryCalls(TaskCalls):
         page: Event = await self._read(op) if after < last else {"steps": [], "after": last}
         if page["after"] < last:
             return page | {"task": self.record}
-        steps = [event for event in page["steps"] if event["n"] <= last]
-        steps += [
+        events = [event for event in page["steps"] if event["n"] <= last]
+        events += [
             event for event in self._added if event["n"] > after and event["kind"] in op.get("only", ())
         ]
-        return {"task": self.record, "steps": steps, "after": self.record["steps"]}
+        return {"task": self.record, "steps": events, "after": self.record["steps"]}
 
     async def _read(self, op: Event) -> Event:
         names = ("task", "createdAt", "after", "only", "input", "history")

@@ -109,7 +109,7 @@ class DryRun(Attempt):
 
     async def _handle(self, _: Attempt, content: Content) -> None:
         task = _DryTask(self, content)
-        self.replay.after_turn = self._handler.after_turn
+        self.replay.after_cycle = self._handler.after_cycle
         watch_for_bypasses(self)
         if content._failure is not None:
             return self._judge(unreadable(content._failure))

@@ -132,12 +132,12 @@ def topic_context(sender: str, topic: str) -> str:
     return f"{sender} {'_reply' if topic.startswith('_reply.') else topic}"
 
 
-def full_kind(step: dict[str, Any]) -> str:
+def full_kind(event: dict[str, Any]) -> str:
     """The kind as encryption covers it. So one checkpoint cannot pass as another."""
-    return f"checkpoint {step['checkpoint']['name']}" if "checkpoint" in step else str(step["kind"])
+    return f"checkpoint {event['checkpoint']['name']}" if "checkpoint" in event else str(event["kind"])
 
 
-def step_context(sender: str, kind: str, address: str) -> str:
+def event_context(sender: str, kind: str, address: str) -> str:
     if kind.startswith(f"checkpoint {RESOLVED}"):
         return value_context(sender, short_name_in(kind.partition(" ")[2]), address.partition("@")[2])
     return f"{sender} {kind} {address}"

@@ -114,7 +114,7 @@ class Failures:
             await asyncio.sleep(_STUCK_AFTER)
             if self._run.attempt.ended is not None:
                 return
-            await order.turn(NEW)
+            await order.until_due(NEW)
             free = [verdict for verdict, (_, find_open) in withheld.items() if find_open() is None]
             is_stuck = bool(withheld) and not free and before == (len(unmet), order.last)
             if is_stuck and self._patience > 0:

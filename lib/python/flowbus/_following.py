@@ -1,4 +1,4 @@
-"""The parts of a loop over a task's steps: the broker's pushes, and the rule that gives text once."""
+"""The parts of a loop over a task's events: the broker's pushes, and the rule that gives text once."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from ._task_calls import TaskCalls
 
 # With this many bytes waiting, the read ends. It begins again when the loop has caught up.
 _MOST_WAITING = 256 * 1024
-# About the memory of a step besides its payload.
-_STEP_OVERHEAD = 256
+# About the memory of an event besides its payload.
+_EVENT_OVERHEAD = 256
 # A piece counts for less. Each read brings all unstored pieces again, so those alone must not end it.
 _PIECE_OVERHEAD = 32
 
@@ -42,7 +42,7 @@ class Subscription:
         return pushes
 
     def need_stored_text(self) -> None:
-        """The loop ignores pieces from now on, so a new read must tell the home that it waits for steps."""
+        """The loop ignores pieces from now on, so a new read must tell the home that it waits for events."""
         self._read["patient"] = False
         self.close()
         self._reading = None
@@ -55,12 +55,12 @@ class Subscription:
         """Returns whether the read should stay open."""
         was_awaited = self._wake_loop()
         self._waiting.append(push)
-        steps = push.get("steps", [push])
+        events = push.get("steps", [push])
         self._read["after"] = push.get("after", self._read["after"])
-        overhead = _STEP_OVERHEAD if "steps" in push else _PIECE_OVERHEAD
-        self._bytes += sum(len(str(step["data"])) + overhead for step in steps)
+        overhead = _EVENT_OVERHEAD if "steps" in push else _PIECE_OVERHEAD
+        self._bytes += sum(len(str(event["data"])) + overhead for event in events)
         # If nobody waits at a heartbeat, the loop may be abandoned. `next` opens the read again.
-        return self._bytes < _MOST_WAITING and (was_awaited or bool(steps))
+        return self._bytes < _MOST_WAITING and (was_awaited or bool(events))
 
     def _ended(self, reading: asyncio.Task[Event]) -> None:
         if not reading.cancelled():
@@ -80,9 +80,9 @@ class TextCursor:
     def __init__(self) -> None:
         self._given = self._stored = self._after = 0
 
-    def step(self, event: Event, size: int) -> int:
-        """Call this for every step. Returns how many of its `size` plain bytes the loop has already."""
-        # Each worker counts from 0. Its first step may be among those that were dropped.
+    def event(self, event: Event, size: int) -> int:
+        """Call this for every event. Returns how many of its `size` plain bytes the loop has already."""
+        # Each worker counts from 0. Its first event may be among those that were dropped.
         if event["kind"] in ("begin", "resumed") or event["n"] != self._after + 1:
             self._given = self._stored = 0
         self._after = event["n"]
@@ -92,7 +92,7 @@ class TextCursor:
         return self._advance(self._stored, size)
 
     def piece(self, event: Event, size: int) -> int:
-        """Like `step`. A piece behind a hole counts as known: it comes again after the step that fills it."""
+        """Like `event`. A piece behind a hole counts as known: it comes again once an event fills that."""
         return size if event["textEnd"] - size > self._given else self._advance(event["textEnd"], size)
 
     def _advance(self, end: int, size: int) -> int:

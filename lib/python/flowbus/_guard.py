@@ -73,7 +73,7 @@ class ReplayGuard:
         """
         if not any(action.effect == effect for action in self.unmet.values()):
             return
-        await self._attempt.act(self._run.order.turn(NEW))
+        await self._attempt.act(self._run.order.until_due(NEW))
         # A deploy may be meant to give a subtask that has failed a better input.
         for twin in [action for action in self.unmet.values() if action.effect == effect and action.subtask]:
             child = await read_child(self._attempt, twin.subtask)

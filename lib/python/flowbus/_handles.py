@@ -16,7 +16,7 @@ from typing import Any, Generic, Literal, TypeVar
 from . import _checks as check
 from . import _sharing
 from ._content import Content, decode, encode
-from ._encryption import full_kind, step_context, topic_context
+from ._encryption import event_context, full_kind, topic_context
 from ._errors import FlowbusError
 from ._following import Subscription, TextCursor
 from ._generics import Data
@@ -155,7 +155,7 @@ class Step(Content[Data]):
         return f"<{super().__repr__()} {self._n} {self.kind}>"
 
 
-async def step_of(line: Line, address: str, event: Event) -> Step:
+async def open_event(line: Line, address: str, event: Event) -> Step:
     """Any loop may call this. Only a large payload needs the line's. Raises CANNOT_DECRYPT."""
     content = await on_line(receive)(line, event, timeout=None) if is_large(event) else decode(event)
     if event["kind"] in _FAILURES and isinstance(failure := content.data, dict):
@@ -165,7 +165,7 @@ async def step_of(line: Line, address: str, event: Event) -> Step:
         return Step(event, Content("json", data=failure | texts))
     if "origin" in event:  # The encryption of a copy covers the address of the task that has made it.
         address = f"{event['origin']}@{address.partition('@')[2]}"
-    content = line.keys.decrypt(content, step_context(event["from"], full_kind(event), address))
+    content = line.keys.decrypt(content, event_context(event["from"], full_kind(event), address))
     if content._failure is not None:
         raise content._failure
     return Step(event, content)
@@ -292,14 +292,14 @@ class TaskHandle(Generic[Data]):
         self._is_superseded = "superseded" in record
         scope.saw(record)
         self._on_question = on_question
-        # The handle keeps the last step, because a record whose end was read is evicted first.
+        # The handle keeps the last event, because a record whose end was read is evicted first.
         self._last: Step | None = None
         # The question that a loop gave last, and whether it was still open.
         self._shown: tuple[int, bool] | None = None
         # The last question that the caller has read. It stays, so that a second answer cannot hit the next.
         self._last_read: int | None = None
         self._thrown: Exception | None = None
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._listening: asyncio.Task[None] | None = None
         scope.made(self, listens=on_question is not None)
         self._listen()
@@ -363,7 +363,7 @@ class TaskHandle(Generic[Data]):
                 "Get the result with result(allow_unread=True), and submit those notes as a new task.",
             )
         if self._schema is not None:
-            last = copy.copy(last)  # A loop gets the step unchecked.
+            last = copy.copy(last)  # A loop gets the event unchecked.
             last._checked = await self._checked(self._schema, last)
         return last
 
@@ -400,15 +400,15 @@ class TaskHandle(Generic[Data]):
                     is_piece = push["op"] == "piece"
                     page = page if is_piece else push
                     assert page is not None
-                    for event in [_as_step(push, page)] if is_piece else push["steps"]:
+                    for event in [_as_event(push, page)] if is_piece else push["steps"]:
                         last = self._last
                         is_kept = last is not None and last._n == event["n"] and not is_piece
-                        step = last if last and is_kept else await step_of(self._line, self.address, event)
+                        step = last if last and is_kept else await open_event(self._line, self.address, event)
                         size = len(step.payload) if step.kind == "text" else 0
                         known = (
                             (cursor.piece(event, size) if is_live else size)
                             if is_piece
-                            else cursor.step(event, size)
+                            else cursor.event(event, size)
                         )
                         if known == size > 0 and (is_live or is_piece):
                             continue
@@ -435,7 +435,7 @@ class TaskHandle(Generic[Data]):
             n = page["task"]["question"]
             if event := next((each for each in page["steps"] if each["n"] == n), None):
                 self._last_read, self._shown = n, None
-                return await step_of(self._line, self.address, event)
+                return await open_event(self._line, self.address, event)
             if n in (None, expected):
                 return None
             expected = n  # Answered questions have filled the page.
@@ -455,17 +455,17 @@ class TaskHandle(Generic[Data]):
         elif self._shown is not None:
             (question, is_open), self._shown = self._shown, None
         if is_open:
-            await self._step("answer", content, question=question or self._last_read)
+            await self._send("answer", content, question=question or self._last_read)
 
     @on_line
     async def send(self, data: object) -> None:
         """Stores a note for the worker, in order. Raises TASK_ENDED. `result` tells of unread notes."""
-        await self._step("note", encode(data))
+        await self._send("note", encode(data))
 
     @on_line
     async def cancel(self) -> None:
         """Cancels the task and its subtasks. A task that has ended stays as it is."""
-        await self._step("cancelled")
+        await self._send("cancelled")
 
     @on_line
     async def retry(
@@ -483,7 +483,7 @@ class TaskHandle(Generic[Data]):
         With `elsewhere`, any host may take a sticky task whose own host has no worker.
         `budget` replaces the limits that it names. What the task has used so far still counts.
         """
-        await self._step(
+        await self._send(
             "retry",
             fresh=bool(fresh) or None,
             failedSteps=bool(failed_steps) or None,
@@ -588,21 +588,21 @@ class TaskHandle(Generic[Data]):
         return read | self._pin | self._scope.wait_fields
 
     async def _read(self, after: int) -> None:
-        """Reads the record, and the last step if it lies behind `after`."""
+        """Reads the record, and the last event if it lies behind `after`."""
         await self._take(await self._scope.calls.call(self._read_of(after, "done")))
 
     async def _take(self, page: Event) -> Event:
         self._see(page["task"])
         is_kept = self._last is not None and self._last._n == page["task"]["steps"]
         if page["steps"] and _is_complete(page) and not is_kept:
-            self._last = await step_of(self._line, self.address, page["steps"][-1])
+            self._last = await open_event(self._line, self.address, page["steps"][-1])
         return page
 
-    async def _step(self, kind: str, content: Content | None = None, **fields: object) -> None:
+    async def _send(self, kind: str, content: Content | None = None, **fields: object) -> None:
         token, parent = secrets.token_hex(8), self._scope.parent
         op = check.given(op="step", task=self.address, kind=kind, token=token, parent=parent, **fields)
-        async with self._turn:
-            # A step goes to the newest task at the address, whose question may have the same number.
+        async with self._lock:
+            # An event goes to the newest task at the address, whose question may have the same number.
             if kind == "answer" and self._pin:
                 newest = await self._scope.calls.call({"op": "read", "task": self.address, "only": ["done"]})
                 self._is_superseded |= newest["task"]["createdAt"] != self._pin["createdAt"]
@@ -653,7 +653,7 @@ class TaskHandle(Generic[Data]):
     async def _reply(self, on_question: Handler, question: Event) -> None:
         self._last_read = question["n"]
         try:
-            step = await step_of(self._line, self.address, question)
+            step = await open_event(self._line, self.address, question)
             if (answer := await self._scope.answer(self, step.n, lambda: on_question(step))) is not None:
                 await self.answer(answer, question=question["n"])
         except Exception as error:
@@ -668,11 +668,11 @@ class TaskHandle(Generic[Data]):
                     await self.cancel()
 
 
-def _as_step(piece: Event, page: Event) -> Event:
-    """A piece has no number, and takes that of the latest step."""
+def _as_event(piece: Event, page: Event) -> Event:
+    """A piece has no number, and takes that of the latest event."""
     record = page["task"]
-    step = {"n": page["after"], "kind": "text", "from": record["worker"], "attempt": record["attempts"]}
-    return piece | step | {"at": time.time() * 1000}
+    event = {"n": page["after"], "kind": "text", "from": record["worker"], "attempt": record["attempts"]}
+    return piece | event | {"at": time.time() * 1000}
 
 
 def _is_complete(page: Event) -> bool:

@@ -43,7 +43,7 @@ from ._checkpoint_names import (
 )
 from ._failures import Failures
 from ._guard import ReplayGuard
-from ._handles import Step, step_of
+from ._handles import Step, open_event
 from ._host import Host
 from ._idleness import Wait
 from ._late_actions import LateActions
@@ -72,7 +72,7 @@ _KINDS = [
 
 @dataclass
 class StoredQuestion:
-    step: Step
+    event: Step
     answer: Event | None = None
 
 
@@ -94,7 +94,7 @@ class History:
         self.missing_text: dict[str, str] = {}
         """By step: the text of those that ended after the catch-up point, until it is written again."""
         self.children: dict[str, dict[str, int]] = {"subtask": {}, "clean-up": {}}
-        """The numbers of their steps, by their ids."""
+        """The numbers of their events, by their ids."""
         self.answers = AnswerLog()
         self.late, self.old = LateActions(), old
         self.ends = WaitEnds()
@@ -121,7 +121,7 @@ class History:
         return bool(self._guard.runs) and self._guard.runs[-1]["kind"] == "resumed"
 
     async def content_of(self, event: Event) -> Step:
-        return await step_of(self._attempt.calls.line, self._attempt.record["address"], event)
+        return await open_event(self._attempt.calls.line, self._attempt.record["address"], event)
 
     async def _value_of(self, event: Event) -> Any:
         return (await self.content_of(event)).json()["value"]
@@ -149,7 +149,7 @@ class History:
                 if event["kind"] not in ("answer", "child"):
                     text = None
                 self._apply(name, event)
-        unanswered = [each.step.n for each in self._questions if not each.answer]
+        unanswered = [each.event.n for each in self._questions if not each.answer]
         self.drop_answers([n for n in unanswered if n != record["question"]])
         self.reach(self._never_replayed)
         self.is_behind = bool(self._catch_up_points)
@@ -347,8 +347,8 @@ class History:
     def take_question(self, payload: bytes) -> StoredQuestion | None:
         """The first such question that no call has had. It is answered, or was open when this run began."""
         for at, each in enumerate(self._questions):
-            if each.step.payload == payload:
-                self._guard.reach(each.step.n)
+            if each.event.payload == payload:
+                self._guard.reach(each.event.n)
                 return self._questions.pop(at)
         return None
 
@@ -364,7 +364,7 @@ class History:
     def drop_answers(self, numbers: Sequence[int]) -> None:
         for n in numbers:
             self._guard.reach(n)
-        self._questions = [each for each in self._questions if each.step.n not in numbers]
+        self._questions = [each for each in self._questions if each.event.n not in numbers]
 
     def passed(self, wait: Wait) -> None:
         """The handler has got past a wait. Results come in order, so it has had all earlier ones."""

@@ -10,14 +10,14 @@ from ._content import Content
 from ._errors import FlowbusError
 from ._handles import Step
 from ._line import Event
-from ._steps import StepWriter
+from ._steps import EventWriter
 from ._task_calls import TaskCalls
 from ._threads import R
 
 
 class Host(Protocol):
     calls: TaskCalls
-    writer: StepWriter
+    writer: EventWriter
     record: Event
     parent: Event | None
     broker_ahead: float
@@ -32,7 +32,7 @@ class Host(Protocol):
 
     async def wait(self, work: Coroutine[Any, Any, R], is_over: Callable[[], bool]) -> R: ...
 
-    async def store_checkpoint(self, step: Event, content: Content) -> Event: ...
+    async def store_checkpoint(self, event: Event, content: Content) -> Event: ...
 
     async def content_of(self, event: Event) -> Step: ...
 

@@ -74,7 +74,7 @@ class Idleness:
     def count(self, what: Literal["working", "answering", "following"]) -> Iterator[None]:
         """A running `on_question` is work, unless it has passed its question up.
 
-        A loop over a subtask's steps cannot be resumed in its middle, so it prevents a suspension.
+        A loop over a subtask's events cannot be resumed in its middle, so it prevents a suspension.
         """
         steps = self._run.steps[-1:] if what == "working" else []
         for scope in steps:
@@ -151,16 +151,16 @@ class Idleness:
     def _rest(self) -> None:
         is_in_step = self.counts["working"] > 0
         if self.is_leaving() and not is_in_step:
-            return self._suspend_after_turn()
+            return self._suspend_after_cycle()
         if self._resting is None or self._end_rest.is_set():
             self._end_rest = asyncio.Event()
             self._resting = self._line.spawn(self._lend_slot(self._end_rest))
         if is_in_step:
             return
         delay = self._suspend_after + min(_EXTRA_PER_CHECKPOINT * self.replay_cost, _MOST_EXTRA)
-        self._timer = self._line.loop.call_later(delay, self._suspend_after_turn)
+        self._timer = self._line.loop.call_later(delay, self._suspend_after_cycle)
 
-    def _suspend_after_turn(self) -> None:
+    def _suspend_after_cycle(self) -> None:
         """A branch on a blocked loop only seems idle. Nothing would wake the task for it."""
         timer = self._timer
 
@@ -168,7 +168,7 @@ class Idleness:
             if timer is not None and not timer.cancelled():
                 self._timer = self._line.loop.call_later(HOP, self._suspend)
 
-        self._run.after_turn(go_on)
+        self._run.after_cycle(go_on)
 
     async def _lend_slot(self, end: asyncio.Event) -> None:
         with contextlib.suppress(FlowbusError):

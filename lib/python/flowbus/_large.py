@@ -9,7 +9,7 @@ import zlib
 
 from ._checkpoint_names import short_name_of
 from ._content import Content, decode, encode, message_of
-from ._encryption import entry_context, full_kind, step_context, topic_context, value_context
+from ._encryption import entry_context, event_context, full_kind, topic_context, value_context
 from ._errors import FlowbusError
 from ._line import CALL_TIMEOUT, Event, Line
 from ._names import needs_digest
@@ -17,7 +17,7 @@ from ._repeating import is_worth_repeating
 
 # Room in a message for the ref and the encoding, and for the fields of a put.
 _SPARE = 128
-# The payload of a task or a step travels with its call up to this size.
+# The payload of a task or an event travels with its call up to this size.
 _MOST_CARRIED = 1 << 20
 
 
@@ -58,7 +58,7 @@ async def call_with(
 def _context(sender: str, op: Event) -> str:
     """Where the receiver will find the payload of `op`. It cannot be decrypted anywhere else."""
     if op["op"] == "step":
-        return step_context(sender, full_kind(op), op["task"])
+        return event_context(sender, full_kind(op), op["task"])
     if op["op"] == "state":
         return entry_context(op["name"], op["key"])
     if topic := op.get("topic") or op.get("replyTo"):
@@ -71,12 +71,12 @@ def _context(sender: str, op: Event) -> str:
 
 
 def _carry(line: Line, op: Event, content: Content, timeout: float | None) -> asyncio.Future[Event]:
-    payload, name, step = content.payload, secrets.token_hex(8), _part_size(line)
+    payload, name, stride = content.payload, secrets.token_hex(8), _part_size(line)
     put = {"op": "put", "upload": name}
     first = {**put, "size": len(payload)}
     puts = [
-        message_of(put if at else first, Content(content.encoding, payload[at : at + step]))
-        for at in range(0, len(payload), step)
+        message_of(put if at else first, Content(content.encoding, payload[at : at + stride]))
+        for at in range(0, len(payload), stride)
     ]
     return line.start({**op, "upload": name}, timeout=timeout, ahead=puts)
 
@@ -94,22 +94,22 @@ async def _upload(line: Line, content: Content, timeout: float) -> str:
     deadline = line.loop.time() + timeout
     put = {"op": "put", "upload": name}
     await line.start({**put, "size": len(payload), "encoding": content.encoding}, timeout=timeout)
-    step = _part_size(line)
-    for first in range(0, len(payload), 16 * step):
+    stride = _part_size(line)
+    for first in range(0, len(payload), 16 * stride):
         left = deadline - line.loop.time()
-        starts = range(first, min(first + 16 * step, len(payload)), step)
-        parts = (Content(content.encoding, payload[at : at + step]) for at in starts)
+        starts = range(first, min(first + 16 * stride, len(payload)), stride)
+        parts = (Content(content.encoding, payload[at : at + stride]) for at in starts)
         await asyncio.gather(*(line.start(put, timeout=left, bound=True, content=part) for part in parts))
     return name
 
 
 def is_large(event: Event) -> bool:
-    """Whether only `receive` gives the content of a message, reply or step. Otherwise `decode` does too."""
+    """Whether only `receive` gives the content of a message, reply or event. Otherwise `decode` does too."""
     return "payload" in event or "error" in event
 
 
 async def receive(line: Line, event: Event, *, timeout: float | None = CALL_TIMEOUT) -> Content:
-    """The content of a message, reply or step. It fetches a large payload, and raises for a damaged one."""
+    """The content of a message, reply or event. It fetches a large payload, and raises for a damaged one."""
     if "error" in event:
         raise FlowbusError(event["error"], "The broker could not unpack the payload. Check its sender.")
     if "payload" not in event:

@@ -176,7 +176,7 @@ class AnswerStore:
             if (other := find_other()) is None:
                 return None
             # If the outcome belongs to another request, that request takes it before this wait ends.
-            await self._attempt.act(durable.order.turn(other.n))
+            await self._attempt.act(durable.order.until_due(other.n))
             if other is find_other():
                 found = other
                 if other is not outcomes.equal_to(names, now) and other.n in log.numbers:
@@ -230,7 +230,7 @@ class AnswerStore:
                 lambda: durable.failures.dependent_of(failed[-1]), reason, may_be_late=True
             )
         if outcomes.unused:
-            await self._attempt.act(durable.order.turn(NEW))
+            await self._attempt.act(durable.order.until_due(NEW))
             await durable.guard.hold(
                 acted_on, lambda left: self._explain(origin, prompt, left), _advice_for(call)
             )
@@ -258,7 +258,7 @@ class AnswerStore:
         rivals = (one for one in self._outcomes.rivals_of(origin) if durable.guard.action_behind(one.n))
         rival = min(rivals, key=lambda one: len(differences(one)))
         if prompt is not None:
-            async with durable.turn:  # See `nameOfStoppedCall` in lib/wire/checkpoint-names.ts.
+            async with durable.text_lock:  # See `nameOfStoppedCall` in lib/wire/checkpoint-names.ts.
                 await self._attempt.act(self._prompts.put(f"{MODEL}unlike {int(rival.n)}", prompt))
         what = f"LLM call {numbers.index(rival.n) + 1}" if rival.n in numbers else "an earlier call"
         what += f" (event {int(rival.n)})"
@@ -278,7 +278,7 @@ class AnswerStore:
         self._outcomes.gave(outcome, call.origin)
         self._count_call()
         # No late action holds it back, because the handler may have begun one while it read the stream.
-        await self._attempt.work(self._durable.order.turn(outcome.n, is_slow=True))
+        await self._attempt.work(self._durable.order.until_due(outcome.n, is_slow=True))
         kind, body = decode_answer(outcome.value)
         if not origin.status:
             self._history.answers.replayed(outcome.name)
@@ -323,7 +323,7 @@ class AnswerStore:
         origin.is_shared = self._outcomes.is_shared(origin)
         answer, is_small = (kind, body, origin), len(body) < _MOST_SYNC_COMPRESSION
         value = encode_answer(*answer) if is_small else await asyncio.to_thread(encode_answer, *answer)
-        async with self._durable.turn:
+        async with self._durable.text_lock:
             if prompt is not None:
                 await self._prompts.put(call.name, prompt)
             n = await self._durable.store(checkpoint | {"midText": True}, Content("bytes", value), **fields)

@@ -16,7 +16,7 @@ class Notes:
         self._attempt = attempt
         self._unread: list[Event] = []
         self._after = 0
-        """The step up to which the notes were read."""
+        """The event up to which the notes were read."""
         self._takes = 0
         attempt.last_note = 0
 
@@ -42,7 +42,7 @@ class Notes:
                     await durable.idleness.wait(what, self._read_until(until))
             is_new = name not in durable.history.checkpoints
             if is_new:
-                await attempt.work(durable.order.turn(NEW))
+                await attempt.work(durable.order.until_due(NEW))
                 durable.history.passed(Wait("note", n=self._range()[0]))
             after, last = await durable.step(name, self._find)
             if is_new:

@@ -26,19 +26,19 @@ _GAP_PAUSE = 0.05
 _MOST_GAP_PAUSES = 40
 # A thread, or the client of a model, gets this long (s) to take in a result before the next one goes out.
 _SLOW_PAUSE = 0.02
-# A call or a result needs some turns of the line's loop on its way from or to the handler.
-_LINE_TURNS = 4
+# A call or a result needs some cycles of the line's loop on its way from or to the handler.
+_LINE_CYCLES = 4
 
 
 class Order:
-    def __init__(self, after_turn: Callable[[Callable[[], object]], object]) -> None:
+    def __init__(self, after_cycle: Callable[[Callable[[], object]], object]) -> None:
         self.last = 0.0
         """The place of the last result that the handler has got."""
         self.furthest = 0.0
         """The highest of those places so far. A later run may have inserted a step before earlier ones."""
         self.stored: list[float] = []
         """The places of all stored results, ascending."""
-        self._after_turn = after_turn
+        self._after_cycle = after_cycle
         self._waiting: list[tuple[float, int, bool, asyncio.Future[None]]] = []
         self._arrivals = itertools.count()
         self._fetches = self._gap_pauses = 0
@@ -46,7 +46,7 @@ class Order:
         self._changed = asyncio.Event()
         self._handing: asyncio.Task[None] | None = None
 
-    async def turn(self, place: float, *, is_slow: bool = False) -> None:
+    async def until_due(self, place: float, *, is_slow: bool = False) -> None:
         """Returns when the result with this place may go to the handler."""
         is_thread, loop = is_from_user_thread(), asyncio.get_running_loop()
         is_slow = (is_slow or is_thread) and place != NEW
@@ -104,14 +104,14 @@ class Order:
         return may_pause and at < len(self.stored) and self.stored[at] < self._waiting[0][0]
 
     async def _until_quiet(self) -> None:
-        """Returns when the handler has had a turn in which it has asked for nothing."""
+        """Returns when the handler has had a cycle in which it has asked for nothing."""
         while True:
             self._changed.clear()
             has_run = asyncio.Event()
-            await _line_turns()
-            self._after_turn(has_run.set)
+            await _line_cycles()
+            self._after_cycle(has_run.set)
             await has_run.wait()
-            await _line_turns()
+            await _line_cycles()
             if self._fetches:
                 await self._changed.wait()
             elif not self._changed.is_set():
@@ -123,6 +123,6 @@ class Order:
         return self._changed.is_set()
 
 
-async def _line_turns() -> None:
-    for _ in range(_LINE_TURNS):
+async def _line_cycles() -> None:
+    for _ in range(_LINE_CYCLES):
         await asyncio.sleep(0)

@@ -7,7 +7,7 @@ from websockets.protocol import State
 
 
 class Outbox:
-    """Sends all messages of one turn of the loop in one write, so the broker stores them with one flush.
+    """Sends all messages of one cycle of the loop in one write, so the broker stores them with one flush.
 
     The windows of `Calls` bound what waits in the transport.
     """

@@ -28,7 +28,7 @@ class PieceWindow:
         self._sent = self._confirmed = 0
 
     def when_open(self, send: Callable[[], object]) -> None:
-        """Calls `send` once a piece may go, but not in this turn of the loop."""
+        """Calls `send` once a piece may go, but not in this cycle of the loop."""
         if not self._waiting:
             self._calls.line.loop.call_soon(self._send_waiting)
         self._waiting[send] = None

@@ -31,7 +31,7 @@ class PromptStore:
         self._size = 0
 
     async def put(self, answer: str, request: Event) -> None:
-        """Call this within `Durable.turn`. No task fails because its prompt cannot be stored."""
+        """Call this within `Durable.text_lock`. No task fails because its prompt cannot be stored."""
         await self._load()
         parts: dict[str, str] = {}
 

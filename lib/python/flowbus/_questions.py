@@ -23,7 +23,7 @@ from ._line import Event
 class Questions:
     def __init__(self, attempt: Attempt) -> None:
         self._attempt = attempt
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         # A new question takes the place of one that an earlier run has left open.
         self._has_asked = False
         # The questions that are open or wait for their turn.
@@ -35,13 +35,13 @@ class Questions:
         durable = self._attempt.durable
         stored = await _find(durable, question) if durable else None
         if stored is not None and stored.answer is not None:
-            n, answer = stored.step.n, stored.answer
+            n, answer = stored.event.n, stored.answer
             self._note_in_scopes(n)
         else:
             self._unanswered.append(question.payload)
             try:
                 await self._refuse_unclear_links()
-                async with self._turn:
+                async with self._lock:
                     n, answer = await self._pose(question, stored, timeout)
             finally:
                 self._unanswered.remove(question.payload)
@@ -90,7 +90,7 @@ class Questions:
         attempt, durable = self._attempt, self._attempt.durable
         is_first, self._has_asked = not self._has_asked, True
         if stored is not None and is_first:
-            n, until = stored.step.n, stored.step.at - attempt.broker_ahead + timeout
+            n, until = stored.event.n, stored.event.at - attempt.broker_ahead + timeout
         else:
             if durable is not None:
                 durable.history.is_behind = False

@@ -129,7 +129,7 @@ class Races:
         """
         run = self._run
         with self._idleness.count("working"):
-            await self._attempt.act(run.order.turn(NEW))
+            await self._attempt.act(run.order.until_due(NEW))
             is_overtaken = self.holds(NEW)
             await self.let_pass(NEW)
         while is_overtaken:

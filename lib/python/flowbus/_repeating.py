@@ -32,7 +32,7 @@ def backoff(failures: int, first: float, longest: float) -> float:
 
 
 def jittered(pause: float, least: float = 0.5) -> float:
-    """Between the share `least` of `pause` and all of it, so that callers do not all return together."""
+    """Between the fraction `least` of `pause` and all of it, so that callers do not all return together."""
     return pause * random.uniform(least, 1)
 
 

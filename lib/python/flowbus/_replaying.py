@@ -53,7 +53,7 @@ class Replay(Run):
         self.has_called_model = self.has_model_text = False
         """Both outside steps. Another attempt may send another request, and so write other text."""
         # Text can overtake a checkpoint in the writer, which would make its `midText` wrong.
-        self.turn = asyncio.Lock()
+        self.text_lock = asyncio.Lock()
         self._text = RunText()
         self._is_first_run = True
         self._has_raised = False
@@ -95,10 +95,10 @@ class Replay(Run):
         is_inside = any(scope.step for scope in (self.around if caller_loop() else self.running))
         return (self._has_raised or self.idleness.is_leaving()) and not is_inside
 
-    async def result_turn(self, place: float, among_late: float | None = None) -> None:
+    async def until_result_due(self, place: float, among_late: float | None = None) -> None:
         """Returns when the result with this place may go to the handler. The caller counts as working."""
         await self.races.let_pass(place if among_late is None else among_late)
-        await self.attempt.act(self.order.turn(place))
+        await self.attempt.act(self.order.until_due(place))
         self.branches.note_result()
 
     async def ended(self, wait: Wait, key: str, at: float) -> None:
@@ -110,7 +110,7 @@ class Replay(Run):
         ends, late, name = self.history.ends, self.history.late, f"{wait.kind} {key}"
         if not self.steps and (not self._is_first_run or self.idleness.has_branches(own_count=0)):
             with self.idleness.count("working"):
-                await self.result_turn(ends.places.get(name, UNPLACED + at), late.place_of_wait(name))
+                await self.until_result_due(ends.places.get(name, UNPLACED + at), late.place_of_wait(name))
                 if name not in ends.places and self.idleness.has_branches(own_count=1):
                     ends.add(name, self.order.last)
         elif self.steps:
@@ -121,7 +121,7 @@ class Replay(Run):
     async def stored(self, n: int, *, is_slow: bool = False) -> None:
         """A new checkpoint is safe. On its way to the handler's thread, its result must not be overtaken."""
         if self.idleness.has_other_work(own_count=1):
-            await self.attempt.work(self.order.turn(n, is_slow=is_slow))
+            await self.attempt.work(self.order.until_due(n, is_slow=is_slow))
         else:
             self.order.note(n)
 
@@ -132,7 +132,7 @@ class Replay(Run):
         take the place of what has followed a stored error.
         """
         if not self._is_first_run or self.steps:
-            await self.result_turn(NEW)
+            await self.until_result_due(NEW)
         if action is not None:
             reason = f"After a caught error, the handler takes another path, to {action}."
             await self.guard.hold(self.failures.action_behind_fork, reason)
@@ -151,7 +151,7 @@ class Replay(Run):
 
     async def write(self, text: str, finished: Scope | None = None) -> None:
         """Writes the text of a step that runs, or that of the step `finished`, which does not."""
-        async with self.turn:
+        async with self.text_lock:
             writer, texts = self.attempt.writer, []
             text = await writer.write(text)
             self.writing.update(steps := self.steps)
@@ -179,11 +179,11 @@ class Replay(Run):
                 text.remove_taken_back()
             return read_without(cuts) if cuts else None
 
-        step = {"kind": "checkpoint", "checkpoint": {"name": REWRITE, "ms": 0, "midText": True}}
+        event = {"kind": "checkpoint", "checkpoint": {"name": REWRITE, "ms": 0, "midText": True}}
         # A task without room for this checkpoint has none for the step's either.
         with contextlib.suppress(FlowbusError):
-            async with self.turn:
-                await shielded(writer.rewrite(step, encode_value(REWRITE, True), begin))
+            async with self.text_lock:
+                await shielded(writer.rewrite(event, encode_value(REWRITE, True), begin))
 
     def _before_suspension(self) -> None:
         self.bookkeeping.mark_rules()
@@ -209,7 +209,7 @@ class Replay(Run):
         if "threw" in checkpoint:
             self.bookkeeping.mark_rules()
         await self.bookkeeping.until_stored()
-        async with self.turn:
+        async with self.text_lock:
             if "threw" not in checkpoint:
                 self.unfinished.discard(scope)
                 self.writing.discard(scope)
@@ -227,11 +227,11 @@ class Replay(Run):
         await self.bookkeeping.store(USED, used | {"actions": list(dict.fromkeys(scope.actions))})
 
     async def store(self, checkpoint: Event, value: Content, **fields: object) -> int:
-        """Returns the step's number. Call this inside `Attempt.work`. See `Attempt.store` for the shield."""
-        step = {"kind": "checkpoint", "checkpoint": checkpoint, **fields}
+        """Returns the event's number. Call this inside `Attempt.work`. See `Attempt.store` for the shield."""
+        event = {"kind": "checkpoint", "checkpoint": checkpoint, **fields}
         if checkpoint["name"].startswith(AWAITED):  # The broker reads it.
             value = Unencrypted(value.encoding, value.payload)
-        return int((await shielded(self.attempt.store_checkpoint(step, value)))["n"])
+        return int((await shielded(self.attempt.store_checkpoint(event, value)))["n"])
 
 
 def _texts_of(scopes: Iterable[Scope]) -> list[StepText]:

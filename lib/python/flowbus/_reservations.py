@@ -16,13 +16,13 @@ class Reservations:
         # The last read, as what `_begun` may reach. It misses the usage of calls that ended meanwhile.
         self._limit = 0.0
         self._reads = 0
-        self._turn, self._has_ended = asyncio.Lock(), asyncio.Event()
+        self._lock, self._has_ended = asyncio.Lock(), asyncio.Event()
 
     @contextlib.asynccontextmanager
     async def reserve(self, tokens: int) -> AsyncIterator[None]:
         """Waits while running calls may use up the budget. Report the call's usage inside the block."""
         reads = self._reads
-        async with self._turn:
+        async with self._lock:
             # Calls that have queued behind a read share it.
             while reads == self._reads or self._begun >= self._limit:
                 ended = self._ended

@@ -31,9 +31,9 @@ class StepState:
 class Run:
     def __init__(self, attempt: Host) -> None:
         self.attempt = attempt
-        self.after_turn: Callable[[Callable[[], object]], object] = attempt.calls.line.loop.call_soon
-        """See `Handler.after_turn`."""
-        self.order = Order(lambda then: self.after_turn(then))
+        self.after_cycle: Callable[[Callable[[], object]], object] = attempt.calls.line.loop.call_soon
+        """See `Handler.after_cycle`."""
+        self.order = Order(lambda then: self.after_cycle(then))
         self.running: set[Scope] = set()
         self.unfinished: set[Scope] = set()
         """The steps that have no result, so that another attempt may run them again."""

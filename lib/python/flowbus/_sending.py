@@ -52,7 +52,7 @@ class Sending:
         self._line = line
         self._directory = directory
         self._subscriptions = subscriptions
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._asked: Counter[str] = Counter()
 
     @on_line
@@ -133,8 +133,8 @@ class Sending:
 
     async def _store(self, op: Event, content: Content) -> Event:
         # A message that is refused and repeated would fall behind the next one, so those of a key take turns.
-        turn = self._turns.setdefault(op["key"], asyncio.Lock()) if "key" in op else contextlib.nullcontext()
-        async with turn:
+        lock = self._locks.setdefault(op["key"], asyncio.Lock()) if "key" in op else contextlib.nullcontext()
+        async with lock:
             await self._subscriptions.started()
             return await call_with(self._line, op, content, timeout=None, repeat=True)
 

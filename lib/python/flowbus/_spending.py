@@ -33,7 +33,7 @@ class Spending:
         self._reservations = Reservations(self.tokens_left)
         # For a named budget: the sums of all its estimates, and of those whose calls have ended.
         self._begun = self._ended = 0
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         # It runs while a call waits for a quota.
         self._offer: asyncio.Task[None] | None = None
 
@@ -51,11 +51,11 @@ class Spending:
         attempt = self._attempt
         try:
             if attempt.record:
-                step = {"kind": "usage", "usage": usage, "brief": True}
+                event = {"kind": "usage", "usage": usage, "brief": True}
                 if attempt.ended is None:
-                    await attempt.writer.step(step)
+                    await attempt.writer.send(event)
                 else:  # A stream that a cancel has cut off is paid too.
-                    await attempt.calls.call({"op": "step", **(attempt.parent or {}), **step})
+                    await attempt.calls.call({"op": "step", **(attempt.parent or {}), **event})
         except FlowbusError as error:
             if attempt.ended is None:
                 log.warning("The usage of %s is not counted. %s", attempt, error)
@@ -116,7 +116,7 @@ class Spending:
             if "budget" in self._attempt.record:
                 await held.enter_async_context(self._reservations.reserve(tokens))
             if self._is_named:
-                async with self._turn:
+                async with self._lock:
                     # The broker may have granted a call that was cancelled.
                     held.callback(self._release, tokens)
                     try:

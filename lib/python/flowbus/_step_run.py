@@ -97,7 +97,7 @@ class StepRun(StepState):
         durable = self._durable
         if durable.races.holds(place):
             with durable.idleness.count("working"):
-                await durable.result_turn(place)
+                await durable.until_result_due(place)
         if self.scope.text is not None and (text := self.scope.text.remove_taken_back()):
             await durable.attempt.work(durable.write(text, self.scope))
         return result
@@ -106,7 +106,7 @@ class StepRun(StepState):
         """Takes the answers and notes of a step that does not run, and writes its text."""
         durable, history, name = self._durable, self._durable.history, self.name
         content = await durable.attempt.content_of(event)
-        await durable.result_turn(event["n"])
+        await durable.until_result_due(event["n"])
         # Only now, after an await: an `ask` that runs beside the step has taken its answer meanwhile.
         if (used := history.used.get(name)) is not None:
             history.drop_answers(used["answers"])
@@ -146,7 +146,7 @@ class StepRun(StepState):
         durable = self._durable
         if (entered_at := durable.history.entered.get(self.name)) is None:
             return await durable.before_new(None if self.name.startswith(NOW) else name_of_step(self.name))
-        await durable.attempt.act(durable.order.turn(entered_at or NEW))
+        await durable.attempt.act(durable.order.until_due(entered_at or NEW))
         await durable.flush()
 
     def entered(self) -> contextlib.AbstractContextManager[None]:

@@ -1,6 +1,6 @@
-"""Sends the steps of one attempt in order, one at a time.
+"""Sends the events of one attempt in order, one at a time.
 
-Text goes to live followers at once, in pieces, and is stored behind that in few steps.
+Text goes to live followers at once, in pieces, and is stored behind that in few events.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import random
 from collections.abc import Awaitable, Callable
 
 from ._content import Content, encode
-from ._encryption import step_context
+from ._encryption import event_context
 from ._errors import FlowbusError
 from ._line import Event
 from ._pieces import PieceWindow
@@ -20,9 +20,9 @@ from ._task_calls import RoomWait, TaskCalls
 # `write` makes its caller wait while this many characters wait, and looks again after this time (s).
 _MOST_TEXT = 256 * 1024
 _FULL_PAUSE = 0.025
-# The pause (s) between two steps of text, if the home stores pieces on demand.
+# The pause (s) between two events of text, if the home stores pieces on demand.
 _ON_DEMAND_PAUSE = 5.0
-# Otherwise the worker itself must get the text to a reader of stored steps within a second.
+# Otherwise the worker itself must get the text to a reader of stored events within a second.
 _PAUSE = 0.85
 # Text is stored before this many bytes, or this many pieces, have gone out unstored.
 _MOST_LIVE_BYTES = 8 * 1024
@@ -32,7 +32,7 @@ _MARGIN = 4096
 _CHARACTER = 6
 
 
-class StepWriter:
+class EventWriter:
     def __init__(
         self,
         calls: TaskCalls,
@@ -48,46 +48,46 @@ class StepWriter:
         self.written = 0
         """The characters that `write` has taken."""
         self._seq = 0
-        self._turn = asyncio.Lock()
-        self._steps = 0
-        """The calls of `step` that are under way."""
+        self._lock = asyncio.Lock()
+        self._sending = 0
+        """The calls of `send` that are under way."""
         self._texts: list[str] = []
         self._length = 0
         self._half = ""
         """The first half of a surrogate pair that ended the last write."""
         self._sent_end = 0
-        """The position behind the last step of text, in bytes."""
+        """The position behind the last event of text, in bytes."""
         self._shown = self._shown_bytes = self._pieces = 0
         """How many of `_texts` have gone out in pieces, their bytes, and the number of those pieces."""
         self._pause = _PAUSE
         self._must_store = asyncio.Event()
         self._streaming: asyncio.Task[None] | None = None
 
-    async def step(self, fields: Event, content: Content | None = None) -> Event:
-        """Sends a step behind all text so far, and returns when it is stored."""
-        self._steps += 1
+    async def send(self, fields: Event, content: Content | None = None) -> Event:
+        """Sends an event behind all text so far, and returns when it is stored."""
+        self._sending += 1
         try:
-            async with self._turn:
+            async with self._lock:
                 if self._half and fields["kind"] in ("done", "failed"):  # No second half can follow.
                     self._texts.append(self._half)
                     self._half = ""
                 await self._flush()
                 return await self._send(fields, content)
         finally:
-            self._steps -= 1
+            self._sending -= 1
             self._show_soon()
 
     async def rewrite(
         self, fields: Event, content: Content, begin: Callable[[], Awaitable[tuple[str, bool]] | None]
     ) -> None:
-        """Sends a step at which readers clear their text, and then the text to keep. Later text waits.
+        """Sends an event at which readers clear their text, and then the text to keep. Later text waits.
 
         `begin` is called at the end of the text to clear, and returns None if all of it stays. Its result is
         awaited once that text is stored. It gives the text to keep, and whether some before that is missing.
         """
-        self._steps += 1
+        self._sending += 1
         try:
-            async with self._turn:
+            async with self._lock:
                 if (kept := begin()) is None:
                     return
                 self._half = ""
@@ -99,9 +99,9 @@ class StepWriter:
                 self._texts[:0] = [text] if text else []
                 self._length += len(text)
                 await self._flush()
-                self.store_text()  # Followers have lost their position, and take no piece until a step.
+                self.store_text()  # Followers have lost their position, and take no piece until an event.
         finally:
-            self._steps -= 1
+            self._sending -= 1
             self._show_soon()
 
     def skip(self) -> None:
@@ -133,7 +133,7 @@ class StepWriter:
         return text
 
     def store_text(self) -> None:
-        """Call this when the home may have lost pieces. It ends the pause before the next step of text."""
+        """Call this when the home may have lost pieces. It ends the pause before the next event of text."""
         self._must_store.set()
 
     def close(self) -> None:
@@ -152,11 +152,11 @@ class StepWriter:
             self._window.when_open(self._show)
 
     def _show(self) -> None:
-        if self._steps == 0:  # A piece must not overtake a step.
+        if self._sending == 0:  # A piece must not overtake an event.
             self._send_piece()
 
     def _send_piece(self) -> None:
-        """Sends the new text as one piece. The first text is always a step."""
+        """Sends the new text as one piece. The first text is always an event."""
         if self._shown >= len(self._texts) or self._sent_end == 0:
             return
         if self._length >= _MOST_LIVE_BYTES:
@@ -169,27 +169,27 @@ class StepWriter:
         self._shown, self._shown_bytes = len(self._texts), size
         self._pieces += 1
         content = self._line.keys.encrypt(
-            content, step_context(self._line.agent_id, "text", self._owner["task"])
+            content, event_context(self._line.agent_id, "text", self._owner["task"])
         )
         self._line.send({"op": "piece", **self._owner, "textEnd": self._sent_end + size}, content)
         self._window.sent(self._owner["task"])
 
     async def _stream(self) -> None:
         # Tasks that begin together must not store their text together.
-        share = random.uniform(0.5, 1)
+        fraction = random.uniform(0.5, 1)
         while self._texts:
             began = self._line.loop.time()
-            async with self._turn:
+            async with self._lock:
                 await self._flush()
-            due = began + share * self._pause
-            share = 1
+            due = began + fraction * self._pause
+            fraction = 1
             with contextlib.suppress(asyncio.TimeoutError):
                 await asyncio.wait_for(self._must_store.wait(), due - self._line.loop.time())
 
     async def _flush(self) -> None:
         if not self._texts:
             return
-        # Without the waiting piece, followers would have a hole, and drop later ones until this step is safe.
+        # Without the waiting piece, followers would have a hole, and drop later ones until this is stored.
         self._send_piece()
         text, room, end = "".join(self._texts), self._room, self._sent_end
         parts = [encode(text[at : at + room]) for at in range(0, len(text), room)]

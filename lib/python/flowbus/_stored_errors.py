@@ -24,9 +24,9 @@ _VERBATIM = "flowbus_verbatim"
 _SLOTS = ("args", "__cause__", "errno", "strerror", "filename", "filename2")
 
 
-def stored_error(error: BaseException, budget: Iterator[int] | None = None) -> dict[str, Any]:
-    """Each cause, and each member of a group, takes one from `budget`."""
-    budget = budget or iter(range(1, _MOST_ERRORS))
+def stored_error(error: BaseException, room: Iterator[int] | None = None) -> dict[str, Any]:
+    """Each cause, and each member of a group, takes one from `room`."""
+    room = room or iter(range(1, _MOST_ERRORS))
     kept: dict[str, Any] = {}
     causes = {}
     slots = {name: each for name in _SLOTS if (each := _read(error, name)) is not None}
@@ -37,8 +37,8 @@ def stored_error(error: BaseException, budget: Iterator[int] | None = None) -> d
             elif is_secret_name(name) and not isinstance(value, bool):
                 kept[name] = {} if isinstance(value, dict) else None  # `__str__` may read it.
             elif isinstance(value, BaseException):
-                if next(budget, 0):
-                    causes[name] = stored_error(value, budget)
+                if next(room, 0):
+                    causes[name] = stored_error(value, room)
             elif (
                 len(dumps(data := tagged(value[:_MOST_TEXT] if type(value) is str else value)))
                 <= _MOST_ATTRIBUTE
@@ -67,7 +67,7 @@ def stored_error(error: BaseException, budget: Iterator[int] | None = None) -> d
         "frames": frames[-_MOST_FRAMES:],
         "causes": causes,
         "problems": _problems_of(error),
-        "members": [stored_error(each, budget) for each in members if next(budget, 0)],
+        "members": [stored_error(each, room) for each in members if next(room, 0)],
     }
 
 

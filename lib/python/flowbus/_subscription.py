@@ -339,7 +339,7 @@ class Subscription:
 
     @on_line
     async def _advance(self, reader: _Reader) -> Message | None:
-        """Acks the job of the loop's last turn, and gives the next message."""
+        """Acks the job of the loop's last pass, and gives the next message."""
         if reader.message is not None:
             if reader.message._job is not None:
                 reader.message._job.finish()

@@ -35,8 +35,8 @@ log = logging.getLogger("flowbus")
 log.addFilter(mask_traceback)
 
 _IDLE_THREAD_LIFE = 10.0
-# A result needs some turns of a loop to pass through futures and `gather` to the code that awaits it.
-_TURNS = 10
+# A result needs some cycles of a loop to pass through futures and `gather` to the code that awaits it.
+_CYCLES = 10
 _caller: contextvars.ContextVar[Loop | None] = contextvars.ContextVar("flowbus_caller", default=None)
 _is_user_thread = contextvars.ContextVar("flowbus_is_user_thread", default=False)
 _HANDLER_THREAD = "flowbus-handler"
@@ -118,7 +118,7 @@ def _submit(work: Coroutine[Any, Any, R]) -> concurrent.futures.Future[R]:
 
 
 async def _await_on_line(work: Coroutine[Any, Any, R], caller: Loop) -> R:
-    """Like `run_coroutine_threadsafe` in `wrap_future`, without their locks and their turns of both loops."""
+    """Like `run_coroutine_threadsafe` in `wrap_future`, without their locks and cycles of both loops."""
     line, ended = line_loop(), caller.create_future()
     started: list[asyncio.Task[R]] = []
 
@@ -276,15 +276,15 @@ class Handler:
             raise FlowbusError("BAD_OPTION", problem if self.is_async else f"{problem} {remedy}")
         return result
 
-    def after_turn(self, then: Callable[[], object], turns: int = _TURNS) -> None:
+    def after_cycle(self, then: Callable[[], object], cycles: int = _CYCLES) -> None:
         """Calls `then` on the line's loop once an `async def` could run. Other code may block its loop."""
-        if self.is_async and turns > 0:
+        if self.is_async and cycles > 0:
             loop = self._loop or _threads.loop("flowbus-handlers")
             with contextlib.suppress(RuntimeError):
                 if loop.is_running():
                     # Waking a loop takes two system calls, and a replay comes here for each result.
                     soon = loop.call_soon if loop is _running_loop() else loop.call_soon_threadsafe
-                    soon(self.after_turn, then, turns - 1)
+                    soon(self.after_cycle, then, cycles - 1)
                     return
         line_loop().call_soon_threadsafe(then)
 

@@ -76,8 +76,10 @@ class Tools:
             names = (name for name in (stored if id_part else ()) if name not in durable.names)
             return [name for name in names if name.startswith(start) and name.endswith(id_part)]
 
-        # By then, the other calls of this turn have taken the steps that are theirs.
-        await durable.attempt.act(durable.order.turn(next((stored[name]["n"] for name in with_id()), NEW)))
+        # By then, the other calls of this cycle have taken the steps that are theirs.
+        await durable.attempt.act(
+            durable.order.until_due(next((stored[name]["n"] for name in with_id()), NEW))
+        )
         if len(names := with_id()) == 1:
             return names[0]
 

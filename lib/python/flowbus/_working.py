@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar, overload
 
 from . import _checks as check
 from ._asking import starting
-from ._attempt import Attempt, Workplace, failed_step
+from ._attempt import Attempt, Workplace, failure_event
 from ._bypasses import watch_for_bypasses
 from ._consumers import MAX_PREFETCH, Begins, Consumer, Consumers, Job
 from ._content import Content, dumps
@@ -370,7 +370,7 @@ class _Worker:
                     _refuse(attempt, error, self._line.keys)
                 raise
         if attempt.durable is not None:
-            attempt.durable.after_turn = self._handler.after_turn
+            attempt.durable.after_cycle = self._handler.after_cycle
         traceparent.set(task.traceparent)
         watch_for_bypasses(attempt)
         try:
@@ -426,5 +426,5 @@ class _Worker:
 
 def _refuse(attempt: Attempt, error: FlowbusError, keys: Keyring) -> FlowbusError:
     """Another worker may take the input, so the broker lets those try first."""
-    attempt.stop(error, failed_step(error, keys) | {"final": True, "misfit": True})
+    attempt.stop(error, failure_event(error, keys) | {"final": True, "misfit": True})
     return error
