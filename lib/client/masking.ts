@@ -1,5 +1,5 @@
 /**
- * Masks the secrets in the text of an error, before it is stored or shown. lib/python/flowbus/_secrets.py does the same,
+ * Masks the secrets in the text of an error, before it is stored or shown. lib/python/flowbus/_ground/secrets.py does the same,
  * and test/support/masking.json has the cases of both.
  */
 

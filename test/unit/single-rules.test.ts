@@ -29,13 +29,13 @@ describe('one file', () => {
   it('lists the errors that are worth a repeat, in each language', () => {
     const lists =
       /\b(OVERLOADED|RATE_LIMITED)\W{1,8}(MAILBOX_UNAVAILABLE|LIMIT_REACHED|OVERLOADED|SHUTTING_DOWN|TIMEOUT)\b|TEMPORARY_ERRORS:/;
-    assert.deepEqual(filesWith(lists, PRODUCT), ['lib/python/flowbus/_repeating.py', 'lib/repeating.ts']);
+    assert.deepEqual(filesWith(lists, PRODUCT), ['lib/python/flowbus/_ground/repeating.py', 'lib/repeating.ts']);
   });
 
   it('has a backoff, in each language', () => {
     const doubles =
       /\w \*\* (Math\.)?(min)?\(?\W*(this\.|open\.|slot\.|entry\.)?(failures|tries|attempts)|min\(2 \* [\w.#]*(pause|wait|delay|backoff)/i;
-    assert.deepEqual(filesWith(doubles, PRODUCT), ['lib/python/flowbus/_repeating.py', 'lib/repeating.ts']);
+    assert.deepEqual(filesWith(doubles, PRODUCT), ['lib/python/flowbus/_ground/repeating.py', 'lib/repeating.ts']);
   });
 
   it('has a sleep', () => {

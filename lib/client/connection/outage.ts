@@ -1,4 +1,4 @@
-/** How calls wait for a mailbox that is unavailable. lib/python/flowbus/_repeating.py has the same pauses. */
+/** How calls wait for a mailbox that is unavailable. lib/python/flowbus/_ground/repeating.py has the same pauses. */
 import { backoff, jittered } from '../../repeating.js';
 
 /** How long a call waits by default if mailboxes have copies (ms). That outlasts the default `failoverAfter` many times. */

@@ -2,24 +2,24 @@
 
 from . import sync
 from ._bus import Bus, connect
-from ._checks import Priority
-from ._content import Content
-from ._directory import Agent
+from ._connection.directory import Agent
 from ._errors import BadValue, Disconnected, FlowbusError, Suspended, Timeout
-from ._handles import Step, TaskHandle, TaskRecord, WorkerError
-from ._messages import Message
-from ._quotas import Quota, QuotaTicket
-from ._replace import Replace
-from ._resolving import Resolution
-from ._schedules import Schedule, ScheduleRun
-from ._schemas import Capability, Target, capability
+from ._ground.checks import Priority
+from ._ground.content import Content
+from ._ground.schemas import Capability, Target, capability
+from ._ground.trace import traceparent
+from ._receiving.messages import Message
+from ._receiving.subscription import INBOX, Subscription
 from ._sending import Reply, Stored
-from ._state import State, StateChange
-from ._subscription import INBOX, Subscription
-from ._task import Task
-from ._trace import traceparent
-from ._turns import AskedTurn, Turn, Turns
-from ._usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage, UsageRow
+from ._tasks.asking.handles import Step, TaskHandle, TaskRecord, WorkerError
+from ._tasks.asking.replace import Replace
+from ._tasks.asking.resolving import Resolution
+from ._tasks.asking.schedules import Schedule, ScheduleRun
+from ._tasks.asking.turns import AskedTurn, Turn, Turns
+from ._tasks.base.usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage, UsageRow
+from ._tasks.quotas import Quota, QuotaTicket
+from ._tasks.state.state import State, StateChange
+from ._tasks.working.task import Task
 from ._version import __version__ as __version__
 
 __all__ = [

@@ -12,26 +12,32 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable,
 from ssl import SSLContext
 from typing import Any
 
-from . import _asking, _resolving, _schedules, _state, _turns, _usage_sums, _working
-from . import _checks as check
-from ._consumers import Consumers
-from ._content import dumps
-from ._dial import Addresses, checked_token, tls_context
-from ._directory import Directory
-from ._encryption import Key, Keyring
+from ._connection.dial import Addresses, checked_token, tls_context
+from ._connection.directory import Directory
+from ._connection.line import Line, Settings
 from ._errors import FlowbusError
-from ._handles import Scope
-from ._line import Line, Settings
-from ._quotas import Quota, QuotaTicket
-from ._receiving import Receiving
+from ._ground import checks as check
+from ._ground.content import dumps
+from ._ground.encryption import Key, Keyring
+from ._ground.signals import at_first_signal
+from ._ground.threads import Handler, caller_loop, log, on_line, wait
+from ._ground.trace import Tracing
+from ._mailboxes import Consumers
+from ._receiving.receiving import Receiving
+from ._receiving.subscriptions import Subscriptions
 from ._sending import Sending
-from ._signals import at_first_signal
-from ._sticky import checked_host
-from ._subscriptions import Subscriptions
-from ._task_calls import PATIENCE, TaskCalls
-from ._threads import Handler, caller_loop, log, on_line, wait
-from ._trace import Tracing
-from ._working import Workers
+from ._tasks.asking import asking as _asking
+from ._tasks.asking import resolving as _resolving
+from ._tasks.asking import schedules as _schedules
+from ._tasks.asking import turns as _turns
+from ._tasks.asking import usage_sums as _usage_sums
+from ._tasks.asking.handles import Scope
+from ._tasks.base.task_calls import PATIENCE, TaskCalls
+from ._tasks.quotas import Quota, QuotaTicket
+from ._tasks.state import state as _state
+from ._tasks.working import working as _working
+from ._tasks.working.sticky import checked_host
+from ._tasks.working.working import Workers
 
 # None would also come from a variable that is not set, and must not turn encryption off.
 _NO_KEY: Any = object()

@@ -12,19 +12,19 @@ from dataclasses import dataclass
 from typing import Any
 from weakref import WeakValueDictionary
 
-from . import _checks as check
-from ._content import Content, encode
-from ._directory import Agent, Directory
-from ._encryption import topic_context
+from ._connection.directory import Agent, Directory
+from ._connection.line import Event, Line
 from ._errors import FlowbusError
-from ._large import call_with, receive
-from ._line import Event, Line
-from ._messages import Message
-from ._names import generated_id
-from ._schemas import Target, checked_target
-from ._subscriptions import Subscriptions
-from ._threads import on_line
-from ._trace import address_of, outgoing
+from ._ground import checks as check
+from ._ground.content import Content, encode
+from ._ground.encryption import topic_context
+from ._ground.names import generated_id
+from ._ground.schemas import Target, checked_target
+from ._ground.threads import on_line
+from ._ground.trace import address_of, outgoing
+from ._payloads import call_with, receive
+from ._receiving.messages import Message
+from ._receiving.subscriptions import Subscriptions
 
 # After a restart of the broker, the asked agent may come back this much later than the asker (s).
 _COMEBACK = 11.0

@@ -19,16 +19,16 @@ from opentelemetry import context, trace
 from opentelemetry.trace import Span, SpanContext, SpanKind
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from ._checks import given as without_none
-from ._consumers import Job
-from ._content import Content
+from ._connection.line import Event, Line
 from ._errors import FlowbusError, describe
-from ._line import Event, Line
-from ._messages import Message
-from ._secrets import masked
-from ._task import Task
-from ._threads import log
-from ._trace import NO_SPAN, During, EndCall, Tracing, traceparent
+from ._ground.checks import given as without_none
+from ._ground.content import Content
+from ._ground.secrets import masked
+from ._ground.threads import log
+from ._ground.trace import NO_SPAN, During, EndCall, Tracing, traceparent
+from ._mailboxes import Job
+from ._receiving.messages import Message
+from ._tasks.working.task import Task
 
 # The names that the SDKs, the command line and the JSON protocol give to an agent without one.
 _GENERATED_NAME = re.compile(

@@ -7,19 +7,19 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _bus
-from ._checks import Priority
-from ._generics import Result
-from ._handles import BlockingTaskHandle as TaskHandle
-from ._messages import BlockingMessage as Message
-from ._quotas import Quota, QuotaTicket
-from ._schedules import BlockingSchedule as Schedule
-from ._schemas import Capability, Target
-from ._signals import at_first_signal
-from ._state import BlockingState as State
-from ._subscription import BlockingSubscription as Subscription
-from ._task import BlockingTask as Task
-from ._threads import Blocking, P, blocking, blocking_as, wait
-from ._turns import AskedTurn, Turns
+from ._ground.checks import Priority
+from ._ground.generics import Result
+from ._ground.schemas import Capability, Target
+from ._ground.signals import at_first_signal
+from ._ground.threads import Blocking, P, blocking, blocking_as, wait
+from ._receiving.messages import BlockingMessage as Message
+from ._receiving.subscription import BlockingSubscription as Subscription
+from ._tasks.asking.handles import BlockingTaskHandle as TaskHandle
+from ._tasks.asking.schedules import BlockingSchedule as Schedule
+from ._tasks.asking.turns import AskedTurn, Turns
+from ._tasks.quotas import Quota, QuotaTicket
+from ._tasks.state.state import BlockingState as State
+from ._tasks.working.task import BlockingTask as Task
 
 __all__ = ["Bus", "Message", "Schedule", "State", "Subscription", "Task", "TaskHandle", "connect"]
 

@@ -21,12 +21,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from . import _checks as check
-from ._check_replay import ReplayProblem, ReplayReport, check_replay, check_replay_sync
-from ._content import dumps
 from ._errors import FlowbusError
-from ._handles import BlockingTaskHandle, TaskHandle
-from ._threads import caller_loop, wait
+from ._ground import checks as check
+from ._ground.content import dumps
+from ._ground.threads import caller_loop, wait
+from ._tasks.asking.handles import BlockingTaskHandle, TaskHandle
+from ._testing.check_replay import ReplayProblem, ReplayReport, check_replay, check_replay_sync
 
 __all__ = ["Broker", "ReplayProblem", "ReplayReport", "check_replay", "check_replay_sync", "start_broker"]
 
@@ -118,7 +118,7 @@ def start_broker(*, program: str | os.PathLike[str] | None = None, **settings: o
     named = {re.sub("_(.)", lambda found: found[1].upper(), name): value for name, value in settings.items()}
     variables = {name: value for name, value in os.environ.items() if not name.startswith("FLOWBUS_")}
     keeper = subprocess.Popen(
-        [sys.executable, "-I", Path(__file__).with_name("_broker_keeper.py"), _find(program)],
+        [sys.executable, "-I", Path(__file__).parent / "_testing/broker_keeper.py", _find(program)],
         env=variables | {"_FLOWBUS_TEST_SETTINGS": dumps(_DEFAULTS | named).decode()},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

@@ -11,11 +11,12 @@ import pytest
 from test_durable import DURABLE, answer
 
 import flowbus
-from flowbus import Budget, FlowbusError, _other_requests, capability
-from flowbus._answer_parser import AnswerParser
-from flowbus._failures import Failures
-from flowbus._logins import credential_in
-from flowbus._paid_request import read_request
+from flowbus import Budget, FlowbusError, capability
+from flowbus._tasks.durable.failures import Failures
+from flowbus._tasks.models import other_requests as _other_requests
+from flowbus._tasks.models.answer_parser import AnswerParser
+from flowbus._tasks.models.logins import credential_in
+from flowbus._tasks.models.paid_request import read_request
 
 LOGINS = json.loads((Path(__file__).parents[3] / "test/support/logins.json").read_text())
 EVENTS = {"content-type": "text/event-stream"}
@@ -182,7 +183,7 @@ async def test_a_request_that_release_0_5_has_not_stored_may_precede_its_tools(d
             if run:
                 await server.client(task).post(path, json={} if path == "/tickets" else CHAT)
             else:
-                patch.setattr("flowbus._outcomes.Outcomes.count", lambda *_: None)
+                patch.setattr("flowbus._tasks.models.outcomes.Outcomes.count", lambda *_: None)
             await server.client(task).post("/completions", json=CHAT)
         return await task.tool("mail", "Ann", int)
 

@@ -8,8 +8,8 @@ import openai
 import pytest
 from support import CHECKOUT
 
-from flowbus._as_stream import as_stream, can_stream
-from flowbus._paid_request import read_request
+from flowbus._tasks.models.as_stream import as_stream, can_stream
+from flowbus._tasks.models.paid_request import read_request
 
 CONVERT = """
 import { asStream } from './dist/lib/client/tasks/models/as-stream.js';

@@ -9,8 +9,8 @@ import pytest
 from support import until, until_sync
 
 import flowbus
-from flowbus._repeating import outage_pause
-from flowbus._silence import Silence
+from flowbus._connection.silence import Silence
+from flowbus._ground.repeating import outage_pause
 
 CLUSTER = """
 import { once } from 'node:events';
@@ -90,7 +90,7 @@ async def test_no_call_fails(fault, run_typescript, cleanup):
 async def test_only_a_worker_leaves_a_silent_node_while_idle(
     url, proxy, start_proxy, broker, name, monkeypatch
 ):
-    monkeypatch.setattr("flowbus._line.LOOK_INTERVAL", 0.1)
+    monkeypatch.setattr("flowbus._connection.line.LOOK_INTERVAL", 0.1)
     other = start_proxy(broker)
     urls = [proxy.url, other.url, url]
     async with flowbus.connect(urls) as idle, flowbus.connect(urls) as worker:

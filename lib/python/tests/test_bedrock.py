@@ -9,8 +9,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from flowbus._answer_parser import AnswerParser
-from flowbus._paid_request import read_request
+from flowbus._tasks.models.answer_parser import AnswerParser
+from flowbus._tasks.models.paid_request import read_request
 
 CASES = json.loads((Path(__file__).parents[3] / "test/support/bedrock-streams.json").read_text("utf-8"))
 AWS_EVENTS = {"content-type": "application/vnd.amazon.eventstream"}

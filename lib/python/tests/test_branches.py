@@ -474,7 +474,7 @@ async def test_a_failed_branch_runs_again_although_the_other_pauses_before_its_s
 async def test_an_answer_keeps_its_place_although_the_other_branch_was_between_two_calls(
     url, name, monkeypatch
 ):
-    monkeypatch.setattr("flowbus._idleness._BETWEEN_CALLS", 3600)
+    monkeypatch.setattr("flowbus._tasks.durable.idleness._BETWEEN_CALLS", 3600)
     orders, is_asking = [], asyncio.Event()
 
     async def work(task):

@@ -11,8 +11,8 @@ from support import until
 from test_line import call, heard, raises
 
 import flowbus
-from flowbus._signals import _DUPLICATE_WINDOW
-from flowbus._threads import Handler, on_line
+from flowbus._ground.signals import _DUPLICATE_WINDOW
+from flowbus._ground.threads import Handler, on_line
 
 
 async def test_close_loses_nothing_that_was_sent_and_later_calls_say_closed(url, name):
@@ -48,7 +48,7 @@ async def test_close_ends_the_calls_that_wait_for_a_broker(proxy):
 
 
 async def test_close_gives_up_on_a_broker_that_does_not_answer(proxy, monkeypatch):
-    monkeypatch.setattr("flowbus._line._CLOSE_TIMEOUT", 0.05)
+    monkeypatch.setattr("flowbus._connection.line._CLOSE_TIMEOUT", 0.05)
     bus = await flowbus.connect(proxy.url)
     proxy.loses_to_broker = True
     await asyncio.wait_for(bus.close(), 5)
@@ -139,7 +139,7 @@ async def test_a_second_signal_ends_the_program_at_once(url, run_python, form, n
 @pytest.mark.parametrize("form", ["async", "sync"])
 async def test_a_signal_that_arrives_twice_counts_once(url, run_python, form):
     # The clock of the signals stands still, so the two are close however slow the machine is.
-    setup = "flowbus._signals.time = type('Clock', (), {'monotonic': lambda: 0})\n    def work():"
+    setup = "flowbus._ground.signals.time = type('Clock', (), {'monotonic': lambda: 0})\n    def work():"
     source = SERVER.replace("def work():", setup)
     child = run_python(source, url, form)
     await child.line("serving")
@@ -220,7 +220,7 @@ async def test_ctrl_c_interrupts_a_blocking_call_and_a_forgotten_bus_lets_the_pr
 async def test_a_forked_process_connects_anew_and_can_be_terminated(url, run_python):
     source = """
         import multiprocessing, time, flowbus
-        from flowbus._signals import at_first_signal
+        from flowbus._ground.signals import at_first_signal
 
         def forked():
             try:

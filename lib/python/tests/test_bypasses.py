@@ -10,7 +10,7 @@ import pytest
 
 import flowbus
 from flowbus import Budget, FlowbusError, capability
-from flowbus._bypasses import caller_of
+from flowbus._tasks.models.bypasses import caller_of
 
 CASES = json.loads((Path(__file__).parents[3] / "test/support/bypasses.json").read_text())
 

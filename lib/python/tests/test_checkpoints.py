@@ -20,8 +20,8 @@ import pytest
 from pydantic import BaseModel, Field, PrivateAttr, SecretBytes, SecretStr
 
 import flowbus
-from flowbus._checkpoints import decode_value, encode_error, encode_value, is_unstorable
-from flowbus._content import Content
+from flowbus._ground.content import Content
+from flowbus._tasks.durable.checkpoints import decode_value, encode_error, encode_value, is_unstorable
 
 KEY = "k3y-0f-the-user"
 T = TypeVar("T")

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from flowbus._attempt import Attempt
+from flowbus._tasks.attempts.attempt import Attempt
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,8 @@ from support import CHECKOUT, Model, until
 from test_durable import DURABLE, suspended
 
 import flowbus
-from flowbus import FlowbusError, _model_answers, capability
+from flowbus import FlowbusError, capability
+from flowbus._tasks.models import model_answers as _model_answers
 
 FILE = json.loads((CHECKOUT / "test/support/deploys.json").read_text())
 

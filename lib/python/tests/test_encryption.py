@@ -8,7 +8,7 @@ import pytest
 from support import CHECKOUT, Broker, until, until_sync
 
 import flowbus
-from flowbus._encryption import Keyring
+from flowbus._ground.encryption import Keyring
 
 OLD, NEW = (base64.b64encode(bytes([n]) * 32).decode() for n in (1, 2))
 VALUES = ["sécret", {"secret": [1, None]}, b"\xffsecret", "", "secret " * 40_000]

@@ -3,7 +3,7 @@
 import pytest
 
 from flowbus import FlowbusError
-from flowbus._features import check_broker
+from flowbus._connection.features import check_broker
 
 NEW = [{"op": "state"}, {"op": "usage"}, {"op": "step", "kind": "fork"}, {"op": "subscribe", "sticky": {}}]
 

@@ -6,9 +6,9 @@ import random
 import httpx
 import pytest
 
-from flowbus._growing_json import GrowingJson
-from flowbus._identity import digest_of_request
-from flowbus._paid_request import read_request
+from flowbus._tasks.models.growing_json import GrowingJson
+from flowbus._tasks.models.identity import digest_of_request
+from flowbus._tasks.models.paid_request import read_request
 
 LONG = "word " * 2000
 VALUES = [

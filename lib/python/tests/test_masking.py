@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flowbus._secrets import masked, remember_credentials
+from flowbus._ground.secrets import masked, remember_credentials
 
 CASES = json.loads((Path(__file__).parents[3] / "test/support/masking.json").read_text())
 

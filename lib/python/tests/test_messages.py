@@ -102,7 +102,7 @@ async def test_a_slow_reader_keeps_the_newest_messages_and_hears_of_its_loss(url
 
 
 async def test_the_waiting_messages_have_a_bound_in_bytes(url, name, monkeypatch):
-    monkeypatch.setattr("flowbus._subscription._MOST_BYTES", 500_000)
+    monkeypatch.setattr("flowbus._receiving.subscription._MOST_BYTES", 500_000)
     async with flowbus.connect(url) as bus:
         slow = await bus.subscribe(name)
         await asyncio.gather(*(bus.publish(name, "x" * 10_000) for _ in range(200)))

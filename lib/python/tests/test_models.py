@@ -13,10 +13,12 @@ from support import Proxy, until
 from test_durable import DURABLE, answer, suspended, text_of
 
 import flowbus
-from flowbus import Budget, FlowbusError, Quota, _model_call, _quotas, capability
-from flowbus._paid_request import read_request
-from flowbus._refusals import retry_after
-from flowbus._task_calls import _QUOTA_WAITS
+from flowbus import Budget, FlowbusError, Quota, capability
+from flowbus._tasks import quotas as _quotas
+from flowbus._tasks.base.task_calls import _QUOTA_WAITS
+from flowbus._tasks.models import model_call as _model_call
+from flowbus._tasks.models.paid_request import read_request
+from flowbus._tasks.models.refusals import retry_after
 
 CHAT = "/v1/chat/completions"
 TOOLS = [{"type": "function", "function": {"name": "act"}}]

@@ -9,7 +9,8 @@ from test_durable import DURABLE, answer
 from test_models import post
 
 import flowbus
-from flowbus import FlowbusError, _prompt_store, capability
+from flowbus import FlowbusError, capability
+from flowbus._tasks.models import prompt_store as _prompt_store
 
 
 async def checkpoints_of(handle):

@@ -12,7 +12,7 @@ from support import until
 
 import flowbus
 from flowbus import Budget, FlowbusError, Quota, capability
-from flowbus._paid_request import read_request
+from flowbus._tasks.models.paid_request import read_request
 
 ROUTES = json.loads((Path(__file__).parents[3] / "test/support/model-routes.json").read_text())
 FRAMES = {"text/event-stream": "data: {}\n\n", "application/x-ndjson": "{}\n"}

@@ -525,7 +525,7 @@ async def test_a_thread_that_hangs_leaves_the_next_task_to_another_worker(url, n
 @pytest.mark.time_limit(180)
 async def test_over_a_thousand_handles_wait_in_one_gather(url, name, monkeypatch):
     # So most of the reads have to take turns, as they do beyond 7,000 handles.
-    monkeypatch.setattr("flowbus._task_calls._LONG_READS", 100)
+    monkeypatch.setattr("flowbus._tasks.base.task_calls._LONG_READS", 100)
     async with flowbus.connect(url) as asker, flowbus.connect(url) as worker:
 
         @worker.work(name, concurrency=64)

@@ -7,7 +7,7 @@ from support import until
 
 import flowbus
 from flowbus import FlowbusError, capability
-from flowbus._attempt import Attempt
+from flowbus._tasks.attempts.attempt import Attempt
 
 
 @pytest.mark.parametrize("durable", [False, True])

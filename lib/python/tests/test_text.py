@@ -8,8 +8,9 @@ from support import sent_by, until
 from test_following import Reader, running
 
 import flowbus
-from flowbus import _steps, capability
-from flowbus._threads import on_line
+from flowbus import capability
+from flowbus._ground.threads import on_line
+from flowbus._tasks.writing import event_writer as _steps
 
 
 @pytest.fixture(autouse=True)

@@ -16,12 +16,12 @@ import pytest
 from support import CHECKOUT
 
 import flowbus
-from flowbus import _content
-from flowbus._content import encode
-from flowbus._dial import Addresses, _parse, shown
+from flowbus._connection.dial import Addresses, _parse, shown
 from flowbus._errors import RETRIABLE, describe
-from flowbus._repeating import TEMPORARY
-from flowbus._schemas import encode_input
+from flowbus._ground import content as _content
+from flowbus._ground.content import encode
+from flowbus._ground.repeating import TEMPORARY
+from flowbus._ground.schemas import encode_input
 
 
 def manual() -> dict[str, bool]:

@@ -1,7 +1,7 @@
 /**
  * A credential must stay off the disk, and may have expired by the next replay. So a login is sent in every run. Any
  * other request may have an effect, so it can be neither stored nor repeated if it yields a credential.
- * lib/python/flowbus/_logins.py does the same, and test/support/logins.json has the cases of both.
+ * lib/python/flowbus/_tasks/models/logins.py does the same, and test/support/logins.json has the cases of both.
  */
 import { type Json, parseJson } from './json.js';
 

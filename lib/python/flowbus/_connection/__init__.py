@@ -1,0 +1,1 @@
+"""The line to the broker, and the records of agents that it keeps up."""

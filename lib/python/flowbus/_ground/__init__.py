@@ -1,0 +1,1 @@
+"""What all floors use: checks, content, encryption and threads."""

@@ -1,0 +1,1 @@
+"""From a message to the handler or the loop that reads it."""

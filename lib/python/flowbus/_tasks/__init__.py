@@ -1,0 +1,1 @@
+"""Asking for tasks, and working on them. Its folders are floors too."""

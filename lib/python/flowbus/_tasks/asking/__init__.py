@@ -1,0 +1,1 @@
+"""The asker's side of a task."""

@@ -1,0 +1,1 @@
+"""One attempt at a task, with its slot and its waits."""

@@ -1,0 +1,1 @@
+"""What askers and workers both use."""

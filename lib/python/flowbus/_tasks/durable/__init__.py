@@ -1,0 +1,1 @@
+"""One run of a durable handler: its steps, its checkpoints, and the replay of earlier runs."""

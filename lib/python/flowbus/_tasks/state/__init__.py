@@ -1,0 +1,1 @@
+"""Shared state, for askers and handlers."""

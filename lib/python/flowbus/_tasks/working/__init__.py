@@ -1,0 +1,1 @@
+"""The worker, and the task that its handler gets."""

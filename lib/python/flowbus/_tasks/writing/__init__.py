@@ -1,0 +1,1 @@
+"""Sends the events and the text of an attempt."""
