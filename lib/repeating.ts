@@ -1,6 +1,7 @@
 /**
- * The one rule of which errors are worth a repeat, and the one backoff and sleep. lib/python/flowbus/_ground/repeating.py has
- * the same for Python. Browsers load this file, so it must not import from Node.
+ * The one rule of which errors are worth a repeat, and the one backoff and sleep.
+ * lib/python/flowbus/_ground/repeating.py has the same for Python. Browsers load this file, so it must not import from
+ * Node.
  */
 import type { ErrorCode, FlowbusError } from './errors.js';
 

@@ -1,6 +1,6 @@
 /**
- * Masks the secrets in the text of an error, before it is stored or shown. lib/python/flowbus/_ground/secrets.py does the same,
- * and test/support/masking.json has the cases of both.
+ * Masks the secrets in the text of an error, before it is stored or shown. lib/python/flowbus/_ground/secrets.py does
+ * the same, and test/support/masking.json has the cases of both.
  */
 
 /** Each has a group for the text before the secret. */

@@ -14,7 +14,7 @@ function filesWith(pattern: RegExp, folders: readonly string[]): string[] {
         join(folder, file),
       ),
     )
-    .filter((file) => /\.tsx?$|python\/flowbus\/\w+\.py$/.test(file))
+    .filter((file) => /\.tsx?$|python\/flowbus\/.+\.py$/.test(file))
     .filter((file) => pattern.test(readFileSync(join(ROOT, file), 'utf8')))
     .sort();
 }
@@ -29,13 +29,19 @@ describe('one file', () => {
   it('lists the errors that are worth a repeat, in each language', () => {
     const lists =
       /\b(OVERLOADED|RATE_LIMITED)\W{1,8}(MAILBOX_UNAVAILABLE|LIMIT_REACHED|OVERLOADED|SHUTTING_DOWN|TIMEOUT)\b|TEMPORARY_ERRORS:/;
-    assert.deepEqual(filesWith(lists, PRODUCT), ['lib/python/flowbus/_ground/repeating.py', 'lib/repeating.ts']);
+    assert.deepEqual(filesWith(lists, PRODUCT), [
+      'lib/python/flowbus/_ground/repeating.py',
+      'lib/repeating.ts',
+    ]);
   });
 
   it('has a backoff, in each language', () => {
     const doubles =
       /\w \*\* (Math\.)?(min)?\(?\W*(this\.|open\.|slot\.|entry\.)?(failures|tries|attempts)|min\(2 \* [\w.#]*(pause|wait|delay|backoff)/i;
-    assert.deepEqual(filesWith(doubles, PRODUCT), ['lib/python/flowbus/_ground/repeating.py', 'lib/repeating.ts']);
+    assert.deepEqual(filesWith(doubles, PRODUCT), [
+      'lib/python/flowbus/_ground/repeating.py',
+      'lib/repeating.ts',
+    ]);
   });
 
   it('has a sleep', () => {

@@ -1,6 +1,7 @@
 /**
- * Notices a node that answers no ping, well before the heartbeat would. The agent leaves early only for a node that does
- * answer. A break of its own network thus costs no session. lib/python/flowbus/_connection/silence.py has the same rules.
+ * Notices a node that answers no ping, well before the heartbeat would. The agent leaves early only for a node that
+ * does answer. A break of its own network thus costs no session. lib/python/flowbus/_connection/silence.py has the same
+ * rules.
  */
 
 /** It counts looks and not time, so that a process which was paused does not blame the broker. */

@@ -26,16 +26,14 @@ from ._mailboxes import Consumers
 from ._receiving.receiving import Receiving
 from ._receiving.subscriptions import Subscriptions
 from ._sending import Sending
-from ._tasks.asking import asking as _asking
-from ._tasks.asking import resolving as _resolving
+from ._tasks.asking import asking, resolving, usage_sums
 from ._tasks.asking import schedules as _schedules
 from ._tasks.asking import turns as _turns
-from ._tasks.asking import usage_sums as _usage_sums
 from ._tasks.asking.handles import Scope
 from ._tasks.base.task_calls import PATIENCE, TaskCalls
 from ._tasks.quotas import Quota, QuotaTicket
 from ._tasks.state import state as _state
-from ._tasks.working import working as _working
+from ._tasks.working import working
 from ._tasks.working.sticky import checked_host
 from ._tasks.working.working import Workers
 
@@ -74,18 +72,18 @@ class Bus(Sending, Receiving):
         super().__init__(line, self._directory, self._subscriptions)
         line.on_end.append(lambda _: self._stopped.set())
 
-    task = _asking.task
-    tasks = _asking.tasks
-    find_task = _asking.find_task
-    budget = _asking.budget
-    usage = _usage_sums.usage
+    task = asking.task
+    tasks = asking.tasks
+    find_task = asking.find_task
+    budget = asking.budget
+    usage = usage_sums.usage
     turns = _turns.turns
-    resolve = _resolving.resolve
+    resolve = resolving.resolve
     state = _state.state
     schedule = _schedules.schedule
     schedules = _schedules.schedules
     unschedule = _schedules.unschedule
-    work = _working.work
+    work = working.work
 
     def quota(
         self, quota: Quota, *, tokens: float = 0, priority: check.Priority | None = None

@@ -13,7 +13,7 @@ from test_durable import DURABLE, answer
 import flowbus
 from flowbus import Budget, FlowbusError, capability
 from flowbus._tasks.durable.failures import Failures
-from flowbus._tasks.models import other_requests as _other_requests
+from flowbus._tasks.models import other_requests
 from flowbus._tasks.models.answer_parser import AnswerParser
 from flowbus._tasks.models.logins import credential_in
 from flowbus._tasks.models.paid_request import read_request
@@ -163,7 +163,7 @@ async def test_a_thread_without_a_context_belongs_to_the_step_that_has_made_its_
 
 
 async def test_a_response_too_large_to_store_passes_only_in_a_step(run, monkeypatch):
-    monkeypatch.setattr(_other_requests, "MOST_ANSWER", 5)
+    monkeypatch.setattr(other_requests, "MOST_ANSWER", 5)
 
     async def work(task):
         async def status():

@@ -15,7 +15,7 @@ from test_durable import DURABLE, suspended
 
 import flowbus
 from flowbus import FlowbusError, capability
-from flowbus._tasks.models import model_answers as _model_answers
+from flowbus._tasks.models import model_answers
 
 FILE = json.loads((CHECKOUT / "test/support/deploys.json").read_text())
 
@@ -229,7 +229,7 @@ async def test_answers_without_an_outline_go_on_under_unchanged_code(
 ):
     """Release 0.2.0 has stored them in this form."""
     monkeypatch.setattr(
-        _model_answers, "encode_answer", lambda kind, body, _: gzip.compress(f"{kind}\n".encode() + body)
+        model_answers, "encode_answer", lambda kind, body, _: gzip.compress(f"{kind}\n".encode() + body)
     )
     old, edited = {"loop": "a", "system": "desk"}, {"loop": "a", "system": "friendly desk"}
     deploys = [[old], [old], [edited], [old, {"loop": "b"}]]

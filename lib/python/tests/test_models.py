@@ -16,7 +16,7 @@ import flowbus
 from flowbus import Budget, FlowbusError, Quota, capability
 from flowbus._tasks import quotas as _quotas
 from flowbus._tasks.base.task_calls import _QUOTA_WAITS
-from flowbus._tasks.models import model_call as _model_call
+from flowbus._tasks.models import model_call
 from flowbus._tasks.models.paid_request import read_request
 from flowbus._tasks.models.refusals import retry_after
 
@@ -225,7 +225,7 @@ async def test_a_cancel_aborts_a_blocking_call_and_closes_its_client(url, name, 
 
 @pytest.mark.parametrize("streams", [False, True])
 async def test_an_answer_too_large_to_store_passes_only_in_a_step(run, model, monkeypatch, caplog, streams):
-    monkeypatch.setattr(_model_call, "MOST_ANSWER", 250)
+    monkeypatch.setattr(model_call, "MOST_ANSWER", 250)
 
     async def ask(task):
         return (await post(task.http_client(httpx), model, stream=streams)).text
@@ -432,7 +432,7 @@ async def test_a_quota_repeats_any_request_a_few_times_unless_the_account_is_emp
         assert client.get(f"{model.url}/search").status_code == 429
 
     await run(work)
-    assert len(model.control()["arrivals"]) == 1 + _model_call._TRIES
+    assert len(model.control()["arrivals"]) == 1 + model_call._TRIES
 
 
 async def test_a_plain_job_calls_a_model_within_a_quota(url, name, model):

@@ -10,7 +10,7 @@ from test_models import post
 
 import flowbus
 from flowbus import FlowbusError, capability
-from flowbus._tasks.models import prompt_store as _prompt_store
+from flowbus._tasks.models import prompt_store
 
 
 async def checkpoints_of(handle):
@@ -55,7 +55,7 @@ async def test_each_part_is_stored_once_ahead_of_its_answer(url, name, model):
 
 
 async def test_a_plain_def_keeps_prompts_up_to_the_bound_of_the_task(url, name, model, monkeypatch):
-    monkeypatch.setattr(_prompt_store, "_MOST_KEPT", 1500)
+    monkeypatch.setattr(prompt_store, "_MOST_KEPT", 1500)
 
     def work(task):
         post(task.http_client(httpx), model, "not kept")

@@ -10,13 +10,13 @@ from test_following import Reader, running
 import flowbus
 from flowbus import capability
 from flowbus._ground.threads import on_line
-from flowbus._tasks.writing import event_writer as _steps
+from flowbus._tasks.writing import event_writer
 
 
 @pytest.fixture(autouse=True)
 def endless_pause(monkeypatch):
     """No test here can pass merely because the worker's 5 s are over."""
-    monkeypatch.setattr(_steps, "_ON_DEMAND_PAUSE", 3600)
+    monkeypatch.setattr(event_writer, "_ON_DEMAND_PAUSE", 3600)
 
 
 def pieces(sent):

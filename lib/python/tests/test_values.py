@@ -37,7 +37,7 @@ def test_the_retriable_codes_are_those_of_the_manual():
 
 
 def test_the_client_raises_only_codes_of_the_manual():
-    source = "".join(path.read_text("utf-8") for path in (CHECKOUT / "lib/python/flowbus").glob("*.py"))
+    source = "".join(path.read_text("utf-8") for path in (CHECKOUT / "lib/python/flowbus").rglob("*.py"))
     raised = set(re.findall(r'FlowbusError\(\s*"(\w+)"', source))
     assert "TIMEOUT" in raised
     assert raised <= {*manual(), "BAD_CONFIG"}  # Only the test broker raises this error of a start-up.

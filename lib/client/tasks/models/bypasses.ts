@@ -1,7 +1,8 @@
 /**
  * Fails a task whose handler calls an LLM with the global `fetch`, where a replay would pay again or a budget would not
  * hold. Agent frameworks do so if their model is a plain string. Node.js announces each request, so nothing is patched.
- * lib/python/flowbus/_tasks/models/bypasses.py has the same rules, and test/support/bypasses.json has the cases of both.
+ * lib/python/flowbus/_tasks/models/bypasses.py has the same rules, and test/support/bypasses.json has the cases of
+ * both.
  */
 import { FlowbusError } from '../../../errors.js';
 import type { Attempt, WorkParts } from '../attempt.js';

@@ -25,7 +25,7 @@ from ..._ground.threads import Blocking, Handler, blocking, log, on_line, wait
 from ..._payloads import is_large, receive
 from ..base.task_calls import TaskCalls
 from ..base.usage import Budget, CallUsage, TaskUsage, budget_field, parse
-from . import sharing as _sharing
+from . import sharing
 from .following import Subscription, TextCursor
 
 R = TypeVar("R")
@@ -523,14 +523,14 @@ class TaskHandle(Generic[Data]):
         With `answer`, it may answer the open question, or else the next. With `question`, it may answer only
         that one, and shows no other. `origin` is where people reach the broker.
         """
-        task = _sharing.target(self._record, self._scope.parent)
-        return await self._scope.change(_sharing.share(self._scope, task, answer, question, ttl, origin))
+        task = sharing.target(self._record, self._scope.parent)
+        return await self._scope.change(sharing.share(self._scope, task, answer, question, ttl, origin))
 
     @on_line
     async def unshare(self, link: str | None = None) -> None:
         """Withdraws one link of this task, or all."""
-        task = _sharing.target(self._record, self._scope.parent)
-        await self._scope.change(_sharing.unshare(self._scope.calls, task, link))
+        task = sharing.target(self._record, self._scope.parent)
+        await self._scope.change(sharing.unshare(self._scope.calls, task, link))
 
     @on_line
     async def refresh(self) -> TaskRecord:

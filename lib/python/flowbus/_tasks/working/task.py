@@ -17,9 +17,7 @@ from ..._ground.content import Content, encode
 from ..._ground.encryption import Unencrypted
 from ..._ground.generics import Data
 from ..._ground.threads import Blocking, R, blocking, blocking_as, on_line
-from ..asking import asking as _asking
-from ..asking import clean_up as _clean_up
-from ..asking import sharing as _sharing
+from ..asking import asking, clean_up, sharing
 from ..asking.handles import BlockingTaskHandle, Step
 from ..asking.resolving import MOST_NAME
 from ..asking.turns import Turn, Turns
@@ -118,8 +116,8 @@ class Task(Content[Data]):
         durable = self._scope.durable
         return self.address is not None and not (durable and durable.is_silent)
 
-    subtask = _asking.task
-    on_cancel = _clean_up.on_cancel
+    subtask = asking.task
+    on_cancel = clean_up.on_cancel
 
     @on_line
     async def progress(self, data: object) -> None:
@@ -199,12 +197,12 @@ class Task(Content[Data]):
         that one, and shows no other. `origin` is where people reach the broker.
         """
         attempt, durable = self._scope, self._scope.durable
-        task = _sharing.target(attempt.record)
+        task = sharing.target(attempt.record)
         # A replay makes its link again but sends it to nobody, so that link is not checked.
         if is_sent := not (durable and durable.is_silent):
             step = durable.steps[-1].step if durable and durable.steps else None
             task |= check.given(run=attempt.parent and attempt.parent["run"], step=step)
-        link = await attempt.change(_sharing.share(attempt, task, answer, question, ttl, origin))
+        link = await attempt.change(sharing.share(attempt, task, answer, question, ttl, origin))
         if is_sent and (answer or question is not None):
             await self._questions.add_link(question, lambda: self.unshare(link))
         return link
@@ -212,8 +210,8 @@ class Task(Content[Data]):
     @on_line
     async def unshare(self, link: str | None = None) -> None:
         """Withdraws one link of this task, or all."""
-        task = _sharing.target(self._scope.record)
-        await self._scope.change(_sharing.unshare(self._scope.calls, task, link))
+        task = sharing.target(self._scope.record)
+        await self._scope.change(sharing.unshare(self._scope.calls, task, link))
 
     @on_line
     async def notes(self, *, wait: float = 0) -> list[Step]:
