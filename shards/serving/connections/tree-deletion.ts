@@ -31,6 +31,8 @@ export class TreeDeletion {
   readonly #context: ConnectionContext;
   readonly #admin: AdminRights;
   readonly #end: number;
+  /** The first look has found no task below these, which spares them the second. */
+  readonly #childless = new WeakSet<TaskRecord>();
 
   /** `end` is a time of `performance.now`. */
   constructor(context: ConnectionContext, admin: AdminRights, end = Number.POSITIVE_INFINITY) {
@@ -53,11 +55,15 @@ export class TreeDeletion {
   /** The addresses of the tasks that have one below them which cannot go. */
   async #withHeldChildren(tasks: readonly TaskRecord[], isExact: boolean): Promise<Set<string | null>> {
     const addresses = new Set<string | null>();
+    const parents = new Set<string | null>();
     for await (const children of this.#childrenOf(tasks, isExact)) {
       const below = await this.#withHeldChildren(children.filter(hasEnded), true);
-      for (const child of children)
+      for (const child of children) {
+        parents.add(child.parent);
         if (!this.#mayDelete(child) || below.has(child.address)) addresses.add(child.parent);
+      }
     }
+    for (const task of tasks) if (!parents.has(task.address)) this.#childless.add(task);
     return addresses;
   }
 
@@ -73,7 +79,8 @@ export class TreeDeletion {
 
   async #deleteTrees(tasks: readonly TaskRecord[], isExact: boolean): Promise<number> {
     let hasChildren = false;
-    for await (const children of this.#childrenOf(tasks, isExact)) {
+    const parents = tasks.filter((task) => !this.#childless.has(task));
+    for await (const children of this.#childrenOf(parents, isExact)) {
       hasChildren = true;
       await this.#deleteTrees(
         children.filter((child) => this.#mayDelete(child)),

@@ -1,5 +1,6 @@
 /** Makes the calls of one HTTP request to the homes of tasks, and repeats them through short outages. */
 
+import { onAbort } from '../../../../lib/client/aborting.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { isTooFast, isWorthRepeating, sleep } from '../../../../lib/repeating.js';
 import { AdminRights } from '../../../../lib/security/admin-rights.js';
@@ -178,8 +179,7 @@ export class TaskCaller {
     return new Promise((resolve, reject) => {
       const stop = (): void => reject(signal.reason);
       if (signal.aborted) stop();
-      signal.addEventListener('abort', stop);
-      work.then(resolve, reject).finally(() => signal.removeEventListener('abort', stop));
+      work.then(resolve, reject).finally(onAbort(signal, stop));
     });
   }
 
