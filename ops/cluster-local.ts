@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
-import { NODES_FOR_FAILOVER } from '../lib/telemetry/cluster-problems.js';
+import { NODES_FOR_FAILOVER } from '../lib/telemetry/findings-of-setup.js';
 import { checkoutDataDir } from './checkout-data.js';
 
 const FLOWBUS = fileURLToPath(new URL('./cli/main.js', import.meta.url));

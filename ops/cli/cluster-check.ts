@@ -2,13 +2,10 @@
 import type { Command } from 'commander';
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
-import {
-  type ClusterProblem,
-  type FindingsPage,
-  findingsOfCluster,
-} from '../../lib/telemetry/cluster-problems.js';
 import { damageReports } from '../../lib/telemetry/damage-reports.js';
+import type { Finding, FindingsPage } from '../../lib/telemetry/finding.js';
 import { counted } from '../../lib/telemetry/format.js';
+import { findingsOfCluster } from '../../lib/telemetry/verdict.js';
 import { note } from './client.js';
 import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -48,7 +45,7 @@ function whyUnchecked({ state, version, setup, leftEmpty }: ClusterNode, asked: 
 }
 
 /** Sends no token, because a wrong address may lead to a stranger. */
-async function dial({ node, announce }: ClusterNode, { caFile }: Options): Promise<ClusterProblem[]> {
+async function dial({ node, announce }: ClusterNode, { caFile }: Options): Promise<Finding[]> {
   if (announce === undefined) return [];
   const fault = await new HttpClient({ url: [announce], caFile }).raw('GET', '/healthz', ANSWER_TIME).then(
     ({ status }) => (status === 200 ? null : `status ${status}`),

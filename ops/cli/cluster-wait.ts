@@ -1,7 +1,7 @@
 /** `flowbus cluster wait`: the rule for a safe stop, for an orchestrator that restarts the nodes itself. */
 import type { Command } from 'commander';
 import type { ClusterNode } from '../../lib/mesh.js';
-import { NODES_FOR_FAILOVER } from '../../lib/telemetry/cluster-problems.js';
+import { NODES_FOR_FAILOVER } from '../../lib/telemetry/findings-of-setup.js';
 import {
   checkAlive,
   checkClocks,

@@ -7,8 +7,8 @@ import {
   type RightsProblem,
   rightsOfCluster,
 } from '../../lib/security/cluster-rights.js';
-import { problemsOfCluster } from '../../lib/telemetry/cluster-problems.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
+import { findingsBelowTable } from '../../lib/telemetry/verdict.js';
 import { note, signalled } from './client.js';
 import { addCheck } from './cluster-check.js';
 import { addWait } from './cluster-wait.js';
@@ -155,7 +155,7 @@ async function cluster(options: ClientOptions, output: Output): Promise<Exit> {
     );
   }
   note(output, options.json === true, 'rights', rights, describeRights(rights, nodes[0].node));
-  for (const problem of problemsOfCluster(nodes))
+  for (const problem of findingsBelowTable(nodes))
     note(output, options.json === true, problem.event, problem, problem.message);
   return Exit.ok;
 }

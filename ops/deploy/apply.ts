@@ -1,6 +1,6 @@
 /** `flowbus deploy apply`. It keeps no state of its own, and reads all from the hosts. So any run can be repeated. */
 import { join } from 'node:path';
-import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import { findingsOfCluster } from '../../lib/telemetry/verdict.js';
 import { shellWord } from '../cli/text.js';
 import { type DeployedNode, type Deployment, forAll } from './deployment.js';
 import { refuseLockouts } from './lockouts.js';

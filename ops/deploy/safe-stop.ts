@@ -5,7 +5,8 @@
 import { FlowbusError } from '../../lib/errors.js';
 import type { ClusterNode } from '../../lib/mesh.js';
 import { sleep } from '../../lib/repeating.js';
-import { sickNodes, wrongClocks } from '../../lib/telemetry/cluster-problems.js';
+import { wrongClocks } from '../../lib/telemetry/findings-of-setup.js';
+import { sickNodes } from '../../lib/telemetry/findings-of-work.js';
 import { counted } from '../../lib/telemetry/format.js';
 import type { HttpClient } from '../cli/http-client.js';
 

@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto';
 import { closeSync, constants, openSync, renameSync, rmSync } from 'node:fs';
 import { join as joinPath } from 'node:path';
 import { canMount, fillDisk, mountDisk, unmountDisk } from '../../bench/failover/disks.js';
-import type { ClusterProblem } from '../../lib/telemetry/cluster-problems.js';
+import type { Finding } from '../../lib/telemetry/finding.js';
 import { ProxiedCluster } from '../chaos/proxied-cluster.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { Command, endAll, type Run } from '../integration/cli/run.js';
@@ -31,7 +31,7 @@ async function expectAtAllDoors(tab: Tab, member: Member, ...codes: string[]): P
 
     const check = new Command(['cluster', 'check', '--json', '--no-dial'], member.url);
     assert.equal(await check.exit(), Math.min(1, codes.length), check.err);
-    const findings = check.lines.map((line) => JSON.parse(line) as ClusterProblem);
+    const findings = check.lines.map((line) => JSON.parse(line) as Finding);
     const texts = await shown.allTextContents();
     assert.equal(findings.length, texts.length);
     for (const [i, { message }] of findings.entries()) assert.ok(texts[i].startsWith(message), message);

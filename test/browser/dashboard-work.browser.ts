@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { MailboxSummary } from '../../lib/mailbox.js';
 import type { ClusterNode } from '../../lib/mesh.js';
-import { findingsOfCluster } from '../../lib/telemetry/cluster-problems.js';
+import { findingsOfCluster } from '../../lib/telemetry/verdict.js';
 import { FIRST_SHARD } from '../../ops/programs.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/primary/processes/primary.js';

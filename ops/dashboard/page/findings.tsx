@@ -1,5 +1,5 @@
 /** The broker's verdict on the health of the bus. The page judges nothing itself. */
-import type { ClusterProblem, FindingsPage } from '../../../lib/telemetry/cluster-problems.js';
+import type { Finding, FindingsPage } from '../../../lib/telemetry/finding.js';
 import { ask } from './api.js';
 import { linkTo, usePoll } from './hooks.js';
 import { usePageState } from './page-state.js';
@@ -7,7 +7,7 @@ import { Panel } from './parts.js';
 
 const INTERVAL = 2000;
 
-function Finding({ event, mailboxes = [], refuses, message }: ClusterProblem) {
+function Line({ event, mailboxes = [], refuses, message }: Finding) {
   const isAboutLetters = event === 'letters-fill-mailbox';
   return (
     <p class={refuses ? 'problem' : 'problem mild'} data-code={event}>
@@ -37,7 +37,7 @@ export function Findings() {
     <Panel title={findings[0].refuses ? 'The bus refuses work' : 'The bus takes work, but needs attention'}>
       <div aria-live="polite">
         {findings.map((finding) => (
-          <Finding key={finding.message} {...finding} />
+          <Line key={finding.message} {...finding} />
         ))}
       </div>
     </Panel>

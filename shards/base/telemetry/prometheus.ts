@@ -2,7 +2,7 @@
  * Renders the telemetry blocks of all workers in the text format of Prometheus. Any process of the node can
  * do this without help from the others.
  */
-import { type ClusterProblem, FINDING_CODES } from '../../../lib/telemetry/cluster-problems.js';
+import { FINDING_CODES, type Finding } from '../../../lib/telemetry/finding.js';
 import { type SlowAgent, worstOf } from '../../../lib/telemetry/slow-agents.js';
 import { type ModelUsage, NO_USAGE } from '../../../lib/wire/usage.js';
 import { Chores, LONG_STEP, type Steps } from '../queues/chores.js';
@@ -186,7 +186,7 @@ export class MetricsPage {
   #ledgers: LedgerRow[][] = [];
   #attached: AttachedBlock[] = [];
   #slow: SlowAgent[] = [];
-  #findings: readonly ClusterProblem[] = [];
+  #findings: readonly Finding[] = [];
   #rendering: Promise<RenderedMetrics> | null = null;
 
   constructor(reader: TelemetryReader, chores: Chores = new Chores()) {
@@ -252,7 +252,7 @@ export class MetricsPage {
   }
 
   /** Renders the current values. Concurrent callers share one rendering. Rejects if the reader throws. */
-  render(findings: readonly ClusterProblem[] = []): Promise<RenderedMetrics> {
+  render(findings: readonly Finding[] = []): Promise<RenderedMetrics> {
     this.#findings = findings;
     this.#rendering ??= this.#chores.run('the metrics page', this.#render()).finally(() => {
       this.#rendering = null;

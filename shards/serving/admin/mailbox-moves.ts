@@ -7,7 +7,8 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode, MailboxBalance, MailboxMove } from '../../../lib/mesh.js';
 import { sleep } from '../../../lib/repeating.js';
-import { differenceOfReplicas, stepsForLost } from '../../../lib/telemetry/cluster-problems.js';
+import { differenceOfReplicas } from '../../../lib/telemetry/findings-of-setup.js';
+import { stepsForLost } from '../../../lib/telemetry/findings-of-work.js';
 import { nameOfCopy } from '../../live/control/consume-spec.js';
 import { isLetterBox } from '../../stored/dead-letters/sheets.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from '../../stored/mailboxes/mailbox-table.js';

@@ -1,9 +1,10 @@
-/** Gathers the facts about all nodes, and has them judged. It asks no other node, because each tells its status by itself. */
+/** Gathers the facts about all nodes, and has them judged. It asks no other node, because each sends its status unasked. */
 import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode } from '../../../lib/mesh.js';
 import { type AdminScope, insideOf } from '../../../lib/security/admin-rights.js';
-import { type FindingsPage, findingsOfCluster } from '../../../lib/telemetry/cluster-problems.js';
 import { sampleOf } from '../../../lib/telemetry/damage-reports.js';
+import type { FindingsPage } from '../../../lib/telemetry/finding.js';
+import { findingsOfCluster } from '../../../lib/telemetry/verdict.js';
 import type { Steps } from '../../base/queues/chores.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { MailboxTable } from '../../stored/mailboxes/mailbox-table.js';

@@ -3,7 +3,7 @@
  * changes the setting node by node. Nodes without a data directory keep no mailboxes, so they do not count.
  */
 import type { NodeStatus } from '../../../lib/mesh.js';
-import { differenceOfReplicas, NODES_FOR_FAILOVER } from '../../../lib/telemetry/cluster-problems.js';
+import { differenceOfReplicas, NODES_FOR_FAILOVER } from '../../../lib/telemetry/findings-of-setup.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
 
 type Connected = ReadonlyMap<string, { readonly status: NodeStatus | null }>;

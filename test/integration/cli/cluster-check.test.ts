@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { issueToken } from '../../../lib/security/token.js';
-import type { ClusterProblem } from '../../../lib/telemetry/cluster-problems.js';
+import type { Finding } from '../../../lib/telemetry/finding.js';
 import { PROTOCOL } from '../../../lib/wire/protocol.js';
 import { Authority } from '../../support/certificates.js';
 import { tempDir } from '../../support/temp-dir.js';
@@ -47,7 +47,7 @@ describe('flowbus cluster check', function () {
           const command = check('--json');
           const exit = await command.exit();
           found = command.lines
-            .map((line) => JSON.parse(line) as ClusterProblem)
+            .map((line) => JSON.parse(line) as Finding)
             .map((one) => one.setting ?? one.event);
           assert.equal(exit, found.length > 0 ? 1 : 0, command.err);
           return isDeepStrictEqual(found, expected);

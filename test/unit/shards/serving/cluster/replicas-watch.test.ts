@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { ClusterNode } from '../../../../../lib/mesh.js';
-import { problemsOfCluster } from '../../../../../lib/telemetry/cluster-problems.js';
+import { findingsBelowTable } from '../../../../../lib/telemetry/verdict.js';
 import type { Node } from '../../cluster.js';
 import {
   assured,
@@ -95,7 +95,7 @@ describe('nodes whose replicas differ', () => {
       .nodes()
       .map((row) => ({ ...row, ...a.gateway.mailboxes.statusOf(row.node) }));
     assert.deepEqual(
-      problemsOfCluster(rows).map(({ event, nodes }) => [event, nodes]),
+      findingsBelowTable(rows).map(({ event, nodes }) => [event, nodes]),
       [['replicas-differ', ['a']]],
     );
     await assert.rejects(a.shards[0].mailboxAdmin.rebalance(rows, true), {

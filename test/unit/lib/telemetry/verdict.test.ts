@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import type { ClusterNode } from '../../../../lib/mesh.js';
-import { findingsOfCluster, problemsOfCluster } from '../../../../lib/telemetry/cluster-problems.js';
 import { damageReports } from '../../../../lib/telemetry/damage-reports.js';
 import { OBSTACLE_CODES } from '../../../../lib/telemetry/obstacles.js';
+import { findingsBelowTable, findingsOfCluster } from '../../../../lib/telemetry/verdict.js';
 
-const problems = (...rows: Partial<ClusterNode>[]) => problemsOfCluster(rows as ClusterNode[]);
+const problems = (...rows: Partial<ClusterNode>[]) => findingsBelowTable(rows as ClusterNode[]);
 
 describe('the problems of a cluster', () => {
   it('include the nodes without a zone, once another node has one', () => {
