@@ -247,8 +247,8 @@ export const RELAPSES: Record<string, Relapse> = {
     scenario: 'durable',
     seed: 7,
     file: 'shards/tasks/tasks.js',
-    right: 'restore(index, task);\n\t\tthis.#waking.follow(task);',
-    wrong: 'restore(index, task);\nthis.#waking.follow(task);\nthis.#waking.forget(task);',
+    right: 'adopted: (task) => this.#waking.follow(task),',
+    wrong: 'adopted: (task) => this.#waking.forget(task),',
   },
   /** A mailbox hands out a message although another one holds its key. */
   'keys-ignored': {
