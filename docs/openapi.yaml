@@ -1648,7 +1648,7 @@ paths:
       operationId: setBudget
       tags: [tasks]
       summary: Set the limit of a named budget
-      description: It needs an admin who may change all topics. The limit holds until the owner submits another than before.
+      description: It needs an admin who may change all topics. The limit holds until the owner submits a task with a changed limit.
       parameters:
         - { name: name, in: path, required: true, description: The name of the budget., schema: { type: string } }
         - { name: owner, in: query, description: The agent or owner whose tasks use it. The default is the caller., schema: { type: string } }

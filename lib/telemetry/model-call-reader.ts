@@ -102,7 +102,7 @@ export async function readAnswer(source: CallSource, step: StoredStep): Promise<
   );
 }
 
-/** The name of a call's conversation, or else of the step around it. Only a reader of its value can tell. */
+/** The name of a call's conversation, or else of the step around it. It is stored with the answer, so it needs the right to read that. */
 export async function nameOfCall({ checkpoint, data, encoding }: StoredStep): Promise<string | undefined> {
   const value = checkpoint?.name.startsWith(MODEL) && encoding ? fromBase64(String(data)) : null;
   if (!value || hasMark(value)) return undefined;

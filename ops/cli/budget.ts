@@ -17,7 +17,8 @@ Examples:
   flowbus budget set acme/2027-01 --owner desk --tokens 8000000
 ${EXIT_HELP}`;
 
-async function show(
+/** A POST sets the limit first. */
+async function askAndPrint(
   method: 'GET' | 'POST',
   name: string,
   options: ClientOptions,
@@ -54,7 +55,7 @@ export function addBudget(program: Command, output: Output, done: (exit: Exit) =
   const budget = program
     .command('budget')
     .summary('show a named budget, or set its limit')
-    .description('Show the budgets of tokens that tasks share by name.')
+    .description('Show the budgets of tokens that tasks share by name, and set their limits.')
     .addHelpText('after', EXAMPLES);
   const add = (verb: string, method: 'GET' | 'POST'): Command =>
     budget
@@ -63,7 +64,7 @@ export function addBudget(program: Command, output: Output, done: (exit: Exit) =
       .option('--owner <name>', 'the agent or owner whose tasks use it (default: the caller)')
       .addHelpText('after', EXAMPLES)
       .action(async (name: string, _options: unknown, command: Command) => {
-        done(await show(method, name, command.optsWithGlobals<ClientOptions>(), output));
+        done(await askAndPrint(method, name, command.optsWithGlobals<ClientOptions>(), output));
       });
   add('show', 'GET')
     .summary("show a budget's limit and use")
@@ -71,7 +72,7 @@ export function addBudget(program: Command, output: Output, done: (exit: Exit) =
   add('set', 'POST')
     .summary("set a budget's limit")
     .description(
-      'Set the limit of a named budget, until its owner submits another than before. Needs an admin of all topics.',
+      'Set the limit of a named budget. It holds until the owner submits a task with a changed limit. Needs an admin of all topics.',
     )
     .requiredOption('--tokens <count>', 'the new limit', parseCount);
 }

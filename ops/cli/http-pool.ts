@@ -20,7 +20,7 @@ interface Dialing {
   readonly dial: CreateConnection;
 }
 
-/** By the authorities that they trust. A command has one such option. */
+/** By the certificates that they trust. A command has only one `--ca-file`, so this map stays small. */
 const pools = new Map<string | undefined, HttpPool>();
 
 export class HttpPool {
@@ -48,7 +48,7 @@ export class HttpPool {
         asking.on('response', resolve).on('error', reject).end(body),
       );
     } catch (error) {
-      // The other side may have closed an idle connection just now. It may also have died at work, so only a read is repeated.
+      // The broker may have closed the idle connection just now. Only a GET is repeated, as a change may have taken effect.
       if (!asking.reusedSocket || method !== 'GET' || signal.aborted) throw error;
       return this.send(url, request);
     }

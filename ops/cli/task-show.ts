@@ -2,6 +2,7 @@
 
 import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
 import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
+import type { CallSource } from '../../lib/telemetry/model-call-reader.js';
 import { type Change, readChanges } from '../../lib/telemetry/prompt-changes.js';
 import { RunReader } from '../../lib/telemetry/run-reader.js';
 import type { TaskApi } from '../../lib/telemetry/task-api.js';
@@ -152,20 +153,18 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
   if (last?.kind === 'done') section('result', payloadIn(last.json));
   if (failure) section('error', `${summaryOf(last!, last!.json)}\n${failure.stack ?? ''}`);
   if (differing?.usage) {
-    // The steps are at hand, and decrypted.
-    const api = (async () => ({ steps, after: task.steps })) as TaskApi;
-    const changes = await readChanges(
-      { api, download: async () => new Uint8Array() },
-      address,
-      differing,
-      task.steps,
-    );
+    const changes = await readChanges(sourceOf(steps, task.steps), address, differing, task.steps);
     if (typeof changes !== 'string')
       section(`difference from event ${differing.n}`, changes.map(showChange).join('\n'));
     else if (changes === 'not stored')
       output.notice('flowbus: with keepPrompts, this command also shows the text that differs');
   }
   return Exit.ok;
+}
+
+/** Serves the events that this command has already downloaded and decrypted. `last` is the number of the last one. */
+function sourceOf(steps: readonly JsonStep[], last: number): CallSource {
+  return { api: (async () => ({ steps, after: last })) as TaskApi, download: async () => new Uint8Array() };
 }
 
 function showChange({ place, head, removed, added, tail }: Change): string {

@@ -40,7 +40,7 @@ export function lapseOf(error: Error, since: number | undefined): Lapse | undefi
 }
 
 /** Throws the failure of a connection as an ApiError. */
-export function throwUnanswered({ name }: Error): never {
+function throwUnanswered({ name }: Error): never {
   throw name === 'TimeoutError'
     ? new ApiError(TIMED_OUT, `The broker has not answered within ${TIMEOUT / 1000} s.`)
     : new ApiError(0, NO_ANSWER);

@@ -26,7 +26,7 @@ function useWatched<T>(target: EventTarget, event: string, read: () => T): T {
   return value;
 }
 
-export const useVisible = (): boolean => useWatched(document, 'visibilitychange', () => !document.hidden);
+const useVisible = (): boolean => useWatched(document, 'visibilitychange', () => !document.hidden);
 
 export const usePhone = (): boolean => useWatched(PHONE, 'change', () => PHONE.matches);
 

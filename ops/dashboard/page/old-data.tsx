@@ -50,7 +50,7 @@ const IsOld = createContext(false);
 /** Whether the component stands in an old part of the page. */
 export const useIsOld = (): boolean => useContext(IsOld);
 
-/** Everything in it is old while the broker is out of reach. */
+/** The whole page, which is old while the broker is out of reach. */
 export function Page({ children }: { children: ComponentChildren }) {
   const isOld = useAllLapses().some(({ isTotal }) => isTotal);
   return (

@@ -1,13 +1,13 @@
 /**
- * Keeps rows sorted by a text, once in all and once for each value of their fields. So a page with a filter on a field
- * passes no row with another value.
+ * Keeps rows sorted by a text key: one list has all rows, and each value of a field has a list of its own. So a page that
+ * filters by a field need not skip the rows with other values.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { LargeMap } from '../../../lib/large-map.js';
 import type { Steps } from './chores.js';
 import { byText, SortedList } from './sorted-list.js';
 
-/** An undefined field has no list, and selects all rows in a filter. */
+/** An undefined field has no list. In a filter, it matches every row. */
 type Fields = Readonly<Record<string, string | undefined>>;
 
 interface Entry<Row> {

@@ -6,7 +6,7 @@ import type { Mailboxes } from '../../stored/mailboxes/mailboxes.js';
 import type { Relocation } from '../../stored/replication/relocation.js';
 import type { Tasks } from '../../tasks/tasks.js';
 
-/** A mailbox whose own work takes less than this share is full because of its dead letters. */
+/** A full mailbox is blamed on its dead letters if its waiting work takes less than this part of it. */
 const MOSTLY_LETTERS = 0.5;
 
 export interface RefusalParts {
@@ -29,6 +29,7 @@ export function ownRefusalOf({ mailboxes, tasks }: RefusalParts, home: Home): Ma
   const isFullOfLetters = home.isFullOfLetters(refusedSize);
   if (isFullOfLetters && mailbox.part < MOSTLY_LETTERS) return 'letters-fill-mailbox';
   if (isFullOfLetters || !home.takesLive || !mailbox.hasRoom(refusedSize)) return 'mailbox-full';
+  // The last refused message would fit now.
   home.refusedSize = 0;
   if (tasks.findIndex(home)?.begun.fillsMemory) return 'tasks-fill-memory';
   return replica && mailboxes.relocation.replication!.refuses(replica) ? 'copies-missing' : undefined;

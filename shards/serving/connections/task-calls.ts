@@ -192,17 +192,15 @@ export function viewerOf(
   return { owner: null, scope: admin.scope(action), reader };
 }
 
-/** The records hide nothing, so they are not fit for a client. */
+/** Its records are whole. Pass them through `shownTo` before a client gets them. */
 export function pageOfTasks(
   { queries, maxPayload }: ConnectionContext,
   { filter, cursor, limit, isUncounted }: Listed,
   viewer: Viewer,
 ): Promise<TaskPage> {
   const room = maxPayload - 2 * TASK_MARGIN;
-  return pageOfCluster(async (query) => expectAnswer(await queries.all(query), 'task-list').page, {
-    ...{ op: 'task-list', filter, cursor, limit, isUncounted, room },
-    ...viewer,
-  });
+  const ask = async (query: Query<'task-list'>) => expectAnswer(await queries.all(query), 'task-list').page;
+  return pageOfCluster(ask, { op: 'task-list', filter, cursor, limit, isUncounted, room, ...viewer });
 }
 
 /** Recent tasks go before older ones, and the client's own before those that it can see as an admin. */

@@ -3,8 +3,8 @@
  * so a client's cursor has two things besides its place:
  *
  * - The counts of the first page.
- * - How far back in time to search at first. Without that bound, a shard with few matches would pass all its tasks again
- *   for each page that other shards fill.
+ * - The *reach*: how far back in time to search at first. Without that bound, a shard with few matches would pass all its
+ *   tasks again for each page that other shards fill.
  */
 import { TASK_STATES, type TaskPage } from '../../../lib/wire/task.js';
 import type { Query } from '../../live/control/query.js';
@@ -12,12 +12,13 @@ import { placeOf } from './lists.js';
 
 type List = Query<'task-list'>;
 
-/** These numbers follow the place, where a node of 0.5.0 takes them for a harmless part of the address. */
+/** The reach and the counts. They follow the place, so a node of 0.5.0 takes them for a harmless part of the address. */
 const CARRIED = /~(\d{1,15}(?:-\d{1,15}){6})$/;
 /** A page is expected within this many times the span of the page before it. */
 const MARGIN = 4;
-/** While it is not full, each search goes back this many times as far as the last. Beyond a week (ms), it has no bound. */
+/** Until the page is full, each search goes back this many times as far as the last. */
 const WIDENING = 8;
+/** A search that would go back further (ms) has no bound. */
 const MAX_REACH = 7 * 86_400_000;
 
 export async function pageOfCluster(ask: (query: List) => Promise<TaskPage>, query: List): Promise<TaskPage> {

@@ -55,7 +55,7 @@ export class StatesOfForks {
         `The states of the fork ${source.id} begin at its event ${source.forkOf!.before}. For an earlier event, fork its original.`,
       );
     if (hasStates && cut.at < this.#store.horizonOf(home, this.#now()))
-      throw isGone('The past of its states');
+      throw noLongerKept('The past of its states');
     const slots = maps.flatMap((map) => [...map.slots.values()]);
     const tangled = slots.find((slot) => isTangled(slot, undoes));
     if (tangled !== undefined)
@@ -63,13 +63,13 @@ export class StatesOfForks {
         'BAD_OPTION',
         `At this event, the entry ${tangled.key} of the state ${shortName(tangled.map)} mixes updates that the fork would repeat with others that it keeps. Fork from before that parallel work, or from behind it.`,
       );
-    // Such a fork is the way on for its source, whose asker and later tasks know only the shared states.
-    const goesOn = isStopped(source) && source.forkOf?.states !== 'own';
-    if (goesOn && !slots.some(({ writes }) => writes.values().some(isRepeatedBy(cut, undoes))))
+    // The fork of a stopped task replaces that task, whose asker and later tasks know only the shared states.
+    const replacesSource = isStopped(source) && source.forkOf?.states !== 'own';
+    if (replacesSource && !slots.some(({ writes }) => writes.values().some(repeatedAt(cut, undoes))))
       return 'shared';
     const target = { ...placeOf(fork), owner: ownerOf(fork), name: prefixOf(fork) };
     try {
-      await allOver(maps.map((map) => this.#copy(home, map, target, shortName(map), undoes)));
+      await allToTheirEnd(maps.map((map) => this.#copy(home, map, target, shortName(map), undoes)));
     } catch (error) {
       for (const map of [...(this.#store.mapsOf(home, target)?.values() ?? [])])
         if (prefixIn(map.name.name) === target.name) this.#store.discard(map);
@@ -127,7 +127,7 @@ export class StatesOfForks {
     const now = this.#now();
     const values = [...(map?.slots.values() ?? [])].flatMap((slot) => {
       const write = rewound(slot, undoes);
-      if (write === undefined) throw isGone(`The earlier value of ${slot.key} in the state ${name}`);
+      if (write === undefined) throw noLongerKept(`The earlier value of ${slot.key} in the state ${name}`);
       return write?.hasValue(now)
         ? { key: slot.key, expiresAt: write.state.expiresAt, body: write.body }
         : [];
@@ -138,7 +138,9 @@ export class StatesOfForks {
       write.isForgotten = true;
       await write.written;
     };
-    await allOver(values.map(({ body, ...entry }) => set({ ...entry, name: target.name + name }, body)));
+    await allToTheirEnd(
+      values.map(({ body, ...entry }) => set({ ...entry, name: target.name + name }, body)),
+    );
     if (!home.role.takesWrites) throw notServedHere(home.notice.name);
     await set({ name: target.name, key: name }, NO_BODY);
   }
@@ -163,17 +165,17 @@ function shortName({ name: { name } }: StateMap<Write>): string {
   return name.slice(prefixIn(name).length);
 }
 
-function isRepeatedBy({ source }: Cut, undoes: Undoes): Undoes {
+function repeatedAt({ source }: Cut, undoes: Undoes): Undoes {
   return (write) => isOfTree(write, source.address, source.createdAt) && undoes(write);
 }
 
 /** Unlike `Promise.all`, it rejects only when no write is under way any more. */
-async function allOver(writes: readonly Promise<void>[]): Promise<void> {
+async function allToTheirEnd(writes: readonly Promise<void>[]): Promise<void> {
   await Promise.allSettled(writes);
   await Promise.all(writes);
 }
 
-function isGone(what: string): FlowbusError {
+function noLongerKept(what: string): FlowbusError {
   return new FlowbusError(
     'PAYLOAD_GONE',
     `${what} is no longer kept, so the fork cannot have its states as they were. Fork from a later event.`,

@@ -1,6 +1,6 @@
 /**
- * The writes of durable tasks that a replay may still repeat. That a write is forgotten is not stored. So each write lists
- * its task's other receipts, and a restart does not take all retired writes of an open task for receipts again.
+ * A *receipt* is a write of a durable task that a replay may still repeat. The journal does not record when a receipt is
+ * forgotten. Each write lists its task's other receipts instead, so that a restart can tell which ones are left.
  */
 import type { Write } from './write.js';
 

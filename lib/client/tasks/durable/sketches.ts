@@ -12,7 +12,7 @@ export type Part = readonly [name: string, value: unknown];
 const PLAIN_KEY = /^[a-z][a-zA-Z_]{0,31}$/;
 const MAX_FIELDS = 16;
 const MAX_NAMED = 3;
-/** The length of a shorter value tells a reader nothing, or too much. */
+/** The length of a shorter value would be of no use, or would give the value away. */
 const LONG_VALUE = 40;
 
 const isRecord = (value: unknown): value is object =>
