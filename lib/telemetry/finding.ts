@@ -45,7 +45,7 @@ export interface FindingsPage {
   readonly nodes: readonly ClusterNode[];
 }
 
-/** What each node reports. The node that was asked comes first. */
+/** The reports of all nodes. The node that was asked comes first. */
 export type Rows = readonly ClusterNode[];
 
 export const REFUSES = { refuses: true } as const;
