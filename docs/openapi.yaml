@@ -1592,6 +1592,7 @@ paths:
                 required: [usage, cursor]
                 properties:
                   usage: { type: array, items: { $ref: '#/components/schemas/UsageRow' }, description: 'Without `paged`, at most 100,000 rows, sorted by their names.' }
+                  completeSince: { type: integer, format: int64, description: 'Only present if the sums may lack tasks that the archive has removed. With this time as `since`, they are complete. Of several pages, the largest counts.' }
                   cursor: { type: [string, 'null'], description: Null if no page follows. }
         '400': { $ref: '#/components/responses/BadRequest' }
         default: { $ref: '#/components/responses/OtherError' }

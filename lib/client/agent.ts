@@ -12,7 +12,7 @@ import { Flag } from '../wire/frame.js';
 import { isChosenMessageId, namingOf } from '../wire/message-naming.js';
 import type { Resolution } from '../wire/promise.js';
 import type { Quota } from '../wire/quota.js';
-import type { UsageRow } from '../wire/usage-sums.js';
+import type { UsageRows } from '../wire/usage-sums.js';
 import { checkSignal } from './aborting.js';
 import { asFlowbusError, badOption, checkCallOptions, laneOf } from './checks.js';
 import { endsWithin } from './clock.js';
@@ -483,7 +483,7 @@ export class Agent {
    * @example
    * for (const { tenant, model, input, cached, output } of await agent.usage({ since })) bill(tenant, model, input, cached, output);
    */
-  usage(options?: UsageOptions): Promise<UsageRow[]> {
+  usage(options?: UsageOptions): Promise<UsageRows> {
     return usageOf(this.session, options);
   }
 

@@ -28,7 +28,7 @@ export type {
   TaskState,
 } from '../wire/task.js';
 export type { Budget, CallUsage, ModelUsage, TaskUsage } from '../wire/usage.js';
-export type { UsageRow } from '../wire/usage-sums.js';
+export type { UsageRow, UsageRows } from '../wire/usage-sums.js';
 export { Agent, type AgentCounts } from './agent.js';
 export type { AgentUpdate } from './connection/profile.js';
 export type { DrainOptions } from './draining.js';

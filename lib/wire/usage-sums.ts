@@ -42,7 +42,17 @@ export interface UsageCall extends UsageFilter {
   readonly cursor?: string | undefined;
 }
 
-export interface UsagePage {
+interface UsageGap {
+  /**
+   * Only set if the sums may lack tasks, because the archive has removed some for their age or for room. The sums from
+   * this time on (ms since the Unix epoch) are complete.
+   */
+  readonly completeSince?: number | undefined;
+}
+
+export type UsageRows = UsageRow[] & UsageGap;
+
+export interface UsagePage extends UsageGap {
   readonly usage: readonly UsageRow[];
   /** Null on the last page. */
   readonly cursor: string | null;
@@ -68,6 +78,7 @@ function groupsFrom(f: Fields, name: string): UsageGroup[] {
 export class UsageSums {
   /** An upper bound for the size of the rows as JSON. */
   bytes = 0;
+  gap: UsageGap = {};
   readonly #by: readonly UsageGroup[];
   readonly #rows = new Map<string, Writable<UsageRow>>();
 
@@ -81,6 +92,11 @@ export class UsageSums {
     const row = this.#rowOf(names);
     for (const figure of FIGURES)
       row[figure] += figure === 'tokens' ? usage.input + usage.output : (usage[figure] ?? 0);
+  }
+
+  addPart(rows: readonly UsageRow[], completeSince = 0): void {
+    for (const row of rows) this.add(row, row);
+    if (completeSince > (this.gap.completeSince ?? 0)) this.gap = { completeSince };
   }
 
   get rows(): UsageRow[] {
@@ -111,15 +127,15 @@ export class UsageSums {
 export async function sumOfPages(
   by: readonly UsageGroup[],
   read: (cursor: string | undefined) => Promise<UsagePage>,
-): Promise<UsageRow[]> {
+): Promise<UsageRows> {
   const sums = new UsageSums(by);
   let cursor: string | undefined;
   do {
     const page = await read(cursor);
-    for (const row of page.usage) sums.add(row, row);
+    sums.addPart(page.usage, page.completeSince);
     cursor = page.cursor ?? undefined;
   } while (cursor !== undefined);
-  return sums.rows.sort((a, b) => {
+  return Object.assign(sums.rows, sums.gap).sort((a, b) => {
     const group = by.find((one) => a[one] !== b[one])!;
     return (a[group] ?? '') < (b[group] ?? '') ? -1 : 1;
   });

@@ -14,7 +14,8 @@ const COUNTS = ['calls', 'input', 'cached', 'output', 'reasoning', 'estimated'] 
 
 const EXAMPLES = `
 CACHED is a part of INPUT, and REASONING a part of OUTPUT. ESTIMATED counts the tokens that were guessed. TIME adds up
-the durations of the calls. An admin gets the tasks of all askers, and others get their own.
+the durations of the calls. An admin gets the tasks of all askers, and others get their own. If the archive has removed
+tasks of the period, the command says so and exits with 1.
 
 Examples:
   flowbus usage --since 24h
@@ -40,7 +41,12 @@ async function show(options: Options, output: Output): Promise<Exit> {
         showDuration(row.ms),
       ]),
     );
-  return Exit.ok;
+  if (rows.completeSince === undefined) return Exit.ok;
+  const since = new Date(rows.completeSince).toISOString();
+  output.notice(
+    `The sums may be too low, because the archive has removed tasks. They are complete with --since ${since}.`,
+  );
+  return Exit.failed;
 }
 
 export function addUsage(program: Command, output: Output, done: (exit: Exit) => void): void {

@@ -5,7 +5,7 @@ import {
   type UsageCall,
   type UsageGroup,
   type UsagePage,
-  type UsageRow,
+  type UsageRows,
   usageCallFrom,
 } from '../../wire/usage-sums.js';
 import { checkCallOptions } from '../checks.js';
@@ -27,10 +27,10 @@ interface UsageParts {
   readonly services: { service(call: UsageCall, options: { patience: number }): Promise<UsagePage> };
 }
 
-export async function usageOf({ services }: UsageParts, options: UsageOptions = {}): Promise<UsageRow[]> {
+export async function usageOf({ services }: UsageParts, options: UsageOptions = {}): Promise<UsageRows> {
   checkCallOptions(options, ['by', 'since', 'until', 'tenant', 'to', 'all']);
   const [since, until] = [timeOf('since', options.since), timeOf('until', options.until)];
-  const sum = (to?: string): Promise<UsageRow[]> => {
+  const sum = (to?: string): Promise<UsageRows> => {
     const call = usageCallFrom(new Fields({ ...options, since, until, to }, 'BAD_OPTION', 'options'));
     return sumOfPages(call.by, (cursor) =>
       services.service({ ...call, cursor }, { patience: LIST_PATIENCE }),
@@ -38,5 +38,5 @@ export async function usageOf({ services }: UsageParts, options: UsageOptions = 
   };
   return options.to === undefined
     ? sum()
-    : lookUp(options.to, sum, (rows) => rows.some(({ calls }) => calls > 0));
+    : lookUp(options.to, sum, (rows) => 'completeSince' in rows || rows.some(({ calls }) => calls > 0));
 }

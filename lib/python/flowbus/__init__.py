@@ -16,7 +16,7 @@ from ._tasks.asking.replace import Replace
 from ._tasks.asking.resolving import Resolution
 from ._tasks.asking.schedules import Schedule, ScheduleRun
 from ._tasks.asking.turns import AskedTurn, Turn, Turns
-from ._tasks.base.usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage, UsageRow
+from ._tasks.base.usage import Budget, CallUsage, ModelUsage, NamedBudget, TaskUsage, UsageRow, UsageRows
 from ._tasks.quotas import Quota, QuotaTicket
 from ._tasks.state.state import State, StateChange
 from ._tasks.working.task import Task
@@ -60,6 +60,7 @@ __all__ = [
     "Turn",
     "Turns",
     "UsageRow",
+    "UsageRows",
     "WorkerError",
     "capability",
     "connect",

@@ -1,9 +1,11 @@
 """`Bus.usage`."""
 
 import asyncio
+import os
 import time
 
 import pytest
+from support import until
 
 import flowbus
 from flowbus import FlowbusError, UsageRow, capability
@@ -45,3 +47,22 @@ async def test_usage_outside_steps_counts_once_in_all_replays(url, name):
         task = await bus.task(capability(name), "", retry=2)
         await task.result()
         assert (task.record.usage.calls, task.record.usage.input) == (4, 40)
+
+
+async def test_usage_says_from_which_time_on_it_is_complete(start_broker):
+    broker = start_broker("--archive-size", "1MiB")
+
+    async def work(task):
+        await task.add_usage("m", input=1)
+        return os.urandom(60_000)
+
+    async with flowbus.connect(broker.url) as bus:
+
+        async def complete_since():
+            return (await bus.usage(to=capability("paid"))).complete_since
+
+        bus.work("paid")(work)
+        assert await complete_since() is None
+        for _ in range(24):
+            await (await bus.task(capability("paid"))).result()
+        assert (await until(complete_since)).timestamp() <= time.time()

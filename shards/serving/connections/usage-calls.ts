@@ -52,15 +52,15 @@ export async function usagePage(
       ...query,
       last: last && { ...last, address: `${last.address}~` },
     });
-    for (const row of batch.rows) sums.add(row, row);
+    sums.addPart(batch.rows, batch.completeSince);
     last = batch.last;
     if (last === null) i++;
     if (i < mailboxes.length && (2 * sums.bytes >= room || performance.now() >= endAt))
-      return { usage: sums.rows, cursor: cursorOf(mailboxes[i], last) };
+      return { usage: sums.rows, cursor: cursorOf(mailboxes[i], last), ...sums.gap };
     // An empty mailbox of this shard answers at once, so many of them would make one long turn.
     await new Promise((resolve) => setImmediate(resolve));
   }
-  return { usage: sums.rows, cursor: null };
+  return { usage: sums.rows, cursor: null, ...sums.gap };
 }
 
 /** The sorted names of the mailboxes that may have tasks for the call. */

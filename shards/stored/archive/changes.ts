@@ -17,6 +17,7 @@ import { type Database, PERIOD, type Text, Worth } from './database.js';
 import { intactRow } from './intact.js';
 import { isDeleted, keysAmong, mailboxNamed, partsOf, RECORD, recordIn, rowOf } from './lookups.js';
 import { addRemovedTurn, HAS_LINKS, removedTurnOf } from './removed-turns.js';
+import { HAS_REMOVED_USAGE, noteRemovedUsage } from './removed-usage.js';
 import {
   ALL_TASKS,
   claimsIn,
@@ -52,7 +53,7 @@ interface TallyChange {
 }
 
 /** A condition on a row of `mailboxes`. */
-export const IS_UNUSED = `tasks = 0 AND removed = 0 AND NOT ${HAS_LINKS}`;
+export const IS_UNUSED = `tasks = 0 AND removed = 0 AND NOT ${HAS_LINKS} AND NOT ${HAS_REMOVED_USAGE}`;
 
 export class Changes {
   hasNewTombstone = false;
@@ -144,12 +145,16 @@ export class Changes {
     const name = mailboxOfTask(tombstone.address)!;
     const row = rowOf(this.#db, name, tombstone);
     // Retention removes these rows, because there may be millions.
-    if (tombstone.address.startsWith(ALL_TASKS))
+    if (tombstone.address.startsWith(ALL_TASKS)) {
       this.#db.run('UPDATE mailboxes SET removed = max(removed, ?) WHERE id = ?', [
         tombstone.createdAt,
         this.mailbox(name).id,
       ]);
-    else if (row !== null && row.steps <= tombstone.steps) this.remove(row.seq);
+      this.#db.run('DELETE FROM removed_usage WHERE mailbox = ? AND complete_since <= ?', [
+        name,
+        tombstone.createdAt + 1,
+      ]);
+    } else if (row !== null && row.steps <= tombstone.steps) this.remove(row.seq);
   }
 
   #addParts(seq: number, { messages, parts }: Row<Uint8Array>): void {
@@ -166,7 +171,7 @@ export class Changes {
     }
   }
 
-  /** Returns false if another shard has removed the row already. With `gap`, a turn leaves its link. */
+  /** Returns false if another shard has removed the row already. With `gap`, a turn leaves its link, and lost usage is noted. */
   remove(seq: number, gap?: TurnGap): boolean {
     const db = this.#db;
     const row = db.get<[Uint8Array, number, number, number, number, Text, Text, Text]>(
@@ -182,6 +187,8 @@ export class Changes {
     const { id, removedAt } = this.mailbox(to);
     const turn = gap && endedAt > removedAt && removedTurnOf(record, gap);
     if (turn) addRemovedTurn(db, turn, Date.now());
+    if (gap && endedAt > removedAt && (record === null || record.usage?.calls))
+      noteRemovedUsage(db, to, createdAt + 1);
     db.run('DELETE FROM parts WHERE seq = ?', [seq]);
     if (record === null) db.run('DELETE FROM tags WHERE mailbox = ? AND seq = ?', [id, seq]);
     else

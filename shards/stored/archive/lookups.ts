@@ -6,6 +6,7 @@ import type { Part } from '../../live/control/queries/payloads.js';
 import { dataOfPart, isIntactPart } from '../mailboxes/part-frames.js';
 import { type Database, damage, isReadWorth, type Text } from './database.js';
 import { HAS_LINKS } from './removed-turns.js';
+import { HAS_REMOVED_USAGE, hasRemovedUsageTable } from './removed-usage.js';
 import { keyOf, orderTagOf, type Row, recordOfBytes, TOMBSTONES, type Version } from './rows.js';
 
 /** `seq` names the row in this archive. */
@@ -251,9 +252,9 @@ export function mailboxNamed(db: Database, name: string): ArchivedMailbox | null
   return row ? mailboxOf(row) : null;
 }
 
-/** The mailbox with tasks or removed turns that follows the one with this id. */
+/** The mailbox with tasks, removed turns or removed usage that follows the one with this id. */
 export function mailboxAfter(db: Database, id: number): ArchivedMailbox | null {
-  const isUsed = db.hasGapTable ? `(tasks > 0 OR ${HAS_LINKS})` : 'tasks > 0';
+  const isUsed = `(tasks > 0 OR ${db.hasGapTable ? HAS_LINKS : 0} OR ${hasRemovedUsageTable(db) ? HAS_REMOVED_USAGE : 0})`;
   const row = db.get<MailboxColumns>(`${MAILBOXES} WHERE id > ? AND ${isUsed} ORDER BY id LIMIT 1`, [id]);
   return row ? mailboxOf(row) : null;
 }

@@ -21,6 +21,8 @@ export interface UsageBatch {
   readonly found: OwnUsage[];
   /** The last task that was looked at. Null if none follows. */
   readonly last: Place | null;
+  /** Of the archive: see `usageCompleteSince`. */
+  readonly completeSince?: number | undefined;
 }
 
 /** A batch ends at any of these, so that tasks on their way to the archive wait only briefly for its thread. */

@@ -5,6 +5,7 @@ import type { Answer, Query } from '../../live/control/query.js';
 import { unavailable } from '../mailboxes/errors.js';
 import type { Archive } from './archive.js';
 import { type ArchivedMailbox, idOfArchive } from './lookups.js';
+import { usageCompleteSince } from './removed-usage.js';
 import type { Retention } from './retention.js';
 import { encodeRows, type Row, sizeOf } from './rows.js';
 
@@ -85,7 +86,7 @@ export class Shipping {
 
   /**
    * Offers the rows that the node has not considered yet, newest first, and sends those that it lacks.
-   * A receiver that `isNew` to this mailbox also gets the links of removed turns. Later it notes those itself.
+   * A receiver that `isNew` to this mailbox also learns of removed turns and usage. Later it notes those itself.
    */
   async catchUp(
     node: string,
@@ -100,6 +101,8 @@ export class Shipping {
     const { upTo: known, file } = (await this.#ask(node, offer)) as Answer<'archive-wanted'>;
     onKnown(known);
     if (isNew) await this.#sendRemovedTurns(node, offer);
+    const completeSince = isNew && this.#archive.read(usageCompleteSince, name);
+    if (completeSince) await this.#ask(node, { ...offer, completeSince });
     if (known >= last) return;
     for (let upTo = last; ;) {
       if (!isStillWanted()) throw unavailable('The mailbox has got another copy meanwhile.');

@@ -29,6 +29,7 @@ import { cursorOf, lackingAmong } from './lookups.js';
 import { archivedOutcomes, type Outcomes } from './outcomes.js';
 import { archivedUsage, type UsageBatch } from './own-usage.js';
 import { addRemovedTurn, INDEX_OF_LINKS, lastSurplusLink, removedTurnsOf } from './removed-turns.js';
+import { noteRemovedUsage, REMOVED_USAGE_SCHEMA } from './removed-usage.js';
 import {
   decodeRows,
   encodeRows,
@@ -222,7 +223,13 @@ export class Store {
     }));
   }
 
-  answerOffer({ of, source, versions, turns, upTo, file }: Query<'archive-offer'>): Answer<'archive-wanted'> {
+  answerOffer(offer: Query<'archive-offer'>): Answer<'archive-wanted'> {
+    const { of, source, versions, turns, completeSince, upTo, file } = offer;
+    if (completeSince !== undefined)
+      this.#write((changes, db) => {
+        changes.mailbox(of);
+        noteRemovedUsage(db, of, completeSince);
+      });
     if (turns !== undefined)
       this.#write((changes, db) => {
         changes.mailbox(of);
@@ -391,6 +398,7 @@ function setUp(db: Database, { dataDir, flushes, size = SMALL_ARCHIVE }: StoreSe
     if (isNew) db.exec(SCHEMA);
     if (!db.hasGapTable) db.exec(GAP_SCHEMA);
     db.exec(INDEX_OF_LINKS);
+    db.exec(REMOVED_USAGE_SCHEMA);
     // The copies wait for rows of the archive with this id, so a successor keeps it. Its `seq`s are higher.
     if (isNew)
       db.run('INSERT INTO archive VALUES (?, 0)', [ledger?.id ?? Math.random().toString(36).slice(2)]);

@@ -91,5 +91,11 @@ export function* sumOfBatches(
     yield;
   }
   const end = last && { createdAt: last.createdAt, address: last.address.slice(0, CURSOR_DIGITS) };
-  return { op: query.op, rows: sums.rows, last: end };
+  const { completeSince = 0 } = archived;
+  return {
+    op: query.op,
+    rows: sums.rows,
+    last: end,
+    ...(completeSince > (query.since ?? 0) && { completeSince }),
+  };
 }

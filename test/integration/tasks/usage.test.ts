@@ -1,5 +1,6 @@
 /** The sums of usage, on one node with two shards. */
 import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
 import type { Agent, RunningTask, UsageOptions } from '../../../lib/client/index.js';
 import type { Grant } from '../../../lib/security/grant.js';
 import type { BudgetPage } from '../../../lib/wire/budget.js';
@@ -148,6 +149,38 @@ describe('The usage of many tasks', () => {
     await broker.kill();
     await broker.begin({ dataDir: `${dir}/new` });
     assert.deepEqual(await callsOf(await join(broker.url, 'desk')), ['acme large 1', 'acme small 2']);
+  });
+});
+
+describe('The usage in a full archive', () => {
+  it('says at each door from which time on it is complete', async () => {
+    const broker = await Broker.start({ dataDir: tempDir('usage-full'), shards: 1, archiveSize: 2 ** 20 });
+    try {
+      const desk = await join(broker.url, 'desk');
+      await desk.work('peer', (task) => spend(task).then(() => randomBytes(60_000)));
+      const created: number[] = [];
+      while (created.length < 24) {
+        const task = await desk.task(PEER, '');
+        await task.result();
+        created.push(task.createdAt);
+      }
+      await until('an exact sum behind an eviction', async () => {
+        const { completeSince: since } = await desk.usage();
+        if (since === undefined) return false;
+        const rest = await desk.usage({ by: [], since });
+        if (rest.completeSince !== undefined) return false;
+        assert.equal(rest[0].calls, created.filter((at) => at >= since).length);
+        return true;
+      });
+      const response = await fetch(`${broker.url.replace('ws', 'http')}/v1/usage`);
+      assert.ok(((await response.json()) as UsagePage).completeSince! > created[0]);
+      const command = new Command(['usage'], broker.url);
+      assert.equal(await command.exit(), 1);
+      assert.match(command.err, /complete with --since 2/);
+    } finally {
+      await closeAgents();
+      await broker.stop();
+    }
   });
 });
 

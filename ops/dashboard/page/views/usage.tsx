@@ -67,12 +67,20 @@ function Sums({ by, age, tenant }: { by: readonly UsageGroup[]; age: number; ten
   return (
     <Loaded polled={polled}>
       {({ rows }) => (
-        <Table
-          columns={[...names, ...FIGURES]}
-          rows={rows}
-          keyOf={(row) => by.map((group) => row[group]).join('\n')}
-          empty="No task of this period has called a model."
-        />
+        <>
+          {rows.completeSince !== undefined && (
+            <p class="note">
+              The sums may be too low, because the archive has removed tasks. They are complete from{' '}
+              {new Date(rows.completeSince).toLocaleString()} on.
+            </p>
+          )}
+          <Table
+            columns={[...names, ...FIGURES]}
+            rows={rows}
+            keyOf={(row) => by.map((group) => row[group]).join('\n')}
+            empty="No task of this period has called a model."
+          />
+        </>
       )}
     </Loaded>
   );

@@ -310,6 +310,8 @@ export const offer = object({
   versions,
   /** What the source knows of turns that it has removed. */
   turns: orNothing(list(object({ conversation: text, link: turnLink }))),
+  /** The source has removed tasks with usage that were created before this time. */
+  completeSince: orNothing(count),
   /** The receiver now has all that it wanted of the source's rows up to this one. */
   upTo: orNothing(count),
   /** `upTo` counts only if the receiver still has the file that its first answer has named. */

@@ -36,6 +36,8 @@ export const batchAnswer = object({
       ms: count,
     }),
   ),
+  /** See `UsagePage`. */
+  completeSince: orNothing(count),
   /** Null if no task follows. */
   last: orNull(place),
 });

@@ -24,5 +24,5 @@ export const showUsage = handler(async ({ query, rights }, caller) => {
   if (flagOf(query, 'paged')) return caller.repeat(usagePage, call);
   if (call.cursor !== undefined) throw badParameter('cursor', 'needs paged=true');
   const usage = await sumOfPages(call.by, (cursor) => caller.repeat(usagePage, { ...call, cursor }));
-  return { usage, cursor: null };
+  return { usage, cursor: null, completeSince: usage.completeSince };
 });

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import datetime, timezone
 from typing import Literal, get_args
 
 from ..._connection.line import Event
@@ -13,7 +13,7 @@ from ..._ground import checks as check
 from ..._ground.schemas import Target
 from ..._ground.threads import on_line
 from ..base.task_calls import TaskCalls
-from ..base.usage import UsageRow
+from ..base.usage import UsageRow, UsageRows
 from .asking import Asker, look_up
 
 Group = Literal["tenant", "model", "to", "asker"]
@@ -34,7 +34,7 @@ async def usage(
     tenant: str | None = None,
     to: Target | None = None,
     all: bool = False,
-) -> list[UsageRow]:
+) -> UsageRows:
     """Sums the model calls of this agent's open and archived tasks, and of their subtasks.
 
     Raises TIMEOUT if a part of them stays out of reach.
@@ -55,14 +55,17 @@ async def usage(
         all=bool(all),
     )
     rows = await look_up(to, lambda target: _sum_of_pages(calls, op | target))
-    return rows if rows or groups else [UsageRow(0, 0, 0, 0, tokens=0)]
+    if not rows and not groups:
+        rows.append(UsageRow(0, 0, 0, 0, tokens=0))
+    return rows
 
 
-async def _sum_of_pages(calls: TaskCalls, op: Event) -> list[UsageRow]:
+async def _sum_of_pages(calls: TaskCalls, op: Event) -> UsageRows:
     sums: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(Counter)
-    cursor = None
+    cursor, complete_since = None, 0
     while True:
         page = await calls.call(op | check.given(cursor=cursor), patience=_PATIENCE)
+        complete_since = max(complete_since, page.get("completeSince", 0))
         for row in page["usage"]:
             if row["calls"]:
                 names = tuple(row[group] or "" for group in op["by"])
@@ -76,4 +79,7 @@ async def _sum_of_pages(calls: TaskCalls, op: Event) -> list[UsageRow]:
         {group: name or None for group, name in zip(op["by"], names, strict=True)} | dict(figures)
         for names, figures in sorted(sums.items())
     ]
-    return [UsageRow(**row) for row in rows]
+    result = UsageRows(UsageRow(**row) for row in rows)
+    if complete_since:
+        result.complete_since = datetime.fromtimestamp(complete_since / 1000, timezone.utc)
+    return result

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from datetime import datetime
 
 from ..._connection.line import Event
 from ..._ground import checks as check
@@ -74,6 +75,13 @@ class UsageRow(ModelUsage):
     """The target of the tasks that made the calls, such as `capability:review`."""
     asker: str | None = None
     """Who submitted the top-level task."""
+
+
+class UsageRows(list[UsageRow]):
+    """The result of `Bus.usage`."""
+
+    complete_since: datetime | None = None
+    """None unless the archive has removed tasks that the sums may lack. From then on they are complete."""
 
 
 @dataclass(frozen=True)

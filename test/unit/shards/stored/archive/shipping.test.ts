@@ -4,6 +4,7 @@ import { atOnce } from '../../../../../shards/base/queues/chores.js';
 import type { QueryTo } from '../../../../../shards/live/control/query.js';
 import { contentOf, mailboxNamed, newestAt } from '../../../../../shards/stored/archive/lookups.js';
 import { digestOf, removedTurnsIn } from '../../../../../shards/stored/archive/removed-turns.js';
+import { usageCompleteSince } from '../../../../../shards/stored/archive/removed-usage.js';
 import {
   encodeRows,
   recordOfBytes,
@@ -47,6 +48,16 @@ describe('archived tasks on their way to another node', () => {
       return copy.archive.read(removedTurnsIn, { op: 'removed-turns', ...query })!.map(({ gap }) => gap);
     };
     assert.deepEqual([turns[0], turns[149], foreign].map(gapsOf), [['evicted'], ['evicted'], []]);
+  });
+
+  it('tell from which time on their usage is complete, also if none is left', async () => {
+    const [home, copy] = [new Disk(), new Disk()];
+    const usage = { calls: 1, tokens: 1, input: 1, output: 0, estimated: 0, models: {} };
+    const tasks = [recordOf('paid', { createdAt: 7, usage }), recordOf('free', { createdAt: 9 })];
+    const seqs = await home.add(...tasks.map((task) => rowOf(task)));
+    await home.archive.run('remove', seqs.map((seq) => ({ seq })) as never, 'expired');
+    await catchUp(home, copy);
+    assert.equal(copy.archive.read(usageCompleteSince, 'capability:a'), 8);
   });
 
   it('go newest first, and a node that has some gets only the others', async () => {
