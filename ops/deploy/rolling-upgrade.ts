@@ -100,13 +100,13 @@ async function upgrade(options: Options): Promise<void> {
   for (const node of nodes) await restartSafely(rollout, node);
   say(`all ${nodes.length} nodes were restarted`);
   if (!options.rebalances) return;
-  // The upgrade has succeeded, also if the token may only read.
   const uneven = await lackAfter(0, () => rebalance(nodes[0], timeout));
   if (uneven) warn(`the cluster may be uneven, so run "flowbus cluster rebalance": ${uneven.message}`);
   // A mailbox that has moved fills a new copy.
   const unsafe = await lackAfter(timeout, () => checkComplete(nodes), say);
   if (unsafe) warn(`stop no node yet, and run "flowbus cluster wait": ${unsafe.message}`);
-  else if (!uneven) say('the cluster is rebalanced');
+  if (uneven || unsafe) process.exitCode = 1;
+  else say('the cluster is rebalanced');
 }
 
 try {

@@ -127,10 +127,10 @@ describe('ops/rolling-upgrade', function () {
     for (const { tokens } of nodes) assert.ok(tokens.every((token) => token === 'Bearer a.b.c'));
   });
 
-  it('succeeds with nodes that cannot rebalance, and says so', async () => {
+  it('fails if the nodes cannot rebalance, and says what to do', async () => {
     nodes[0].moves = null;
     const run = upgrade('--restart', RESTART);
-    assert.equal(await run.exit(), 0, run.err);
+    assert.equal(await run.exit(), 1);
     assert.match(run.err, /may be uneven, so run "flowbus cluster rebalance": .* answers 404/);
   });
 
