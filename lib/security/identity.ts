@@ -24,6 +24,8 @@ export interface Identity {
   readonly fromProvider?: boolean;
   /** Names the broker's secret that has signed the token, see shards/serving/security/signers.ts. Absent for a public key. */
   readonly signer?: string | undefined;
+  /** Names the public key that has verified the token, see `nameOfKey`. */
+  readonly publicKey?: string | undefined;
   /** The token's rights claim. Null without one. */
   readonly grant: Grant | null;
   /** The token's `iat` and `exp`, in seconds since the Unix epoch. Null if it has none. */

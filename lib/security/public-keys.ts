@@ -30,6 +30,14 @@ export interface KeySet {
   readonly round: number;
 }
 
+/** Verified claims have this hidden property if a public key has verified them. It holds `nameOfKey`. */
+export const VERIFIED_BY = Symbol('verified by');
+
+/** Tells keys apart by their start, because a `kid` may be missing or be used again. */
+export function nameOfKey({ x, n }: { readonly x?: string; readonly n?: string }): string {
+  return (x ?? n ?? '').slice(0, 43);
+}
+
 /** Without a `kid`, a token is tried against each key of its kind. This bounds the work for a forged token. */
 export const MAX_TRIED_KEYS = 64;
 /** RFC 7518, 3.3. */

@@ -17,7 +17,15 @@ import { MAX_TOKEN } from '../wire/control.js';
 import { CLOCK_TOLERANCE, toleranceOf } from './clocks.js';
 import type { Grant } from './grant.js';
 import { isIssuer, subjectAmong } from './issuers.js';
-import { algorithmNamed, algorithmOf, KEY_KINDS, MAX_TRIED_KEYS, type PublicKey } from './public-keys.js';
+import {
+  algorithmNamed,
+  algorithmOf,
+  KEY_KINDS,
+  MAX_TRIED_KEYS,
+  nameOfKey,
+  type PublicKey,
+  VERIFIED_BY,
+} from './public-keys.js';
 import { bareToken, isFromProvider } from './token-text.js';
 
 /** The claims of a valid token. */
@@ -28,6 +36,7 @@ export interface TokenClaims extends JWTPayload {
   readonly exp: number;
   /** The agent's rights, not checked yet: see `grantIn`. */
   readonly flowbus?: unknown;
+  readonly [VERIFIED_BY]?: string;
 }
 
 export interface TokenOptions {
@@ -163,7 +172,7 @@ async function claimsOf(secrets: readonly string[], trust: PublicTrust, token: s
   const header = decodeProtectedHeader(token);
   const secretKeys = header.alg === SECRET_ALGORITHM ? secrets.map((secret) => encoder.encode(secret)) : [];
   if (secretKeys.length > 0) {
-    const claims = await verifyWithAny(token, secretKeys, CLOCK_TOLERANCE);
+    const { claims } = await verifyWithAny(token, secretKeys, CLOCK_TOLERANCE);
     // The broker's own tokens need no audience, but other services may share its secret.
     if (claims.aud !== undefined) checkAudience(claims, trust);
     return claims;
@@ -172,11 +181,12 @@ async function claimsOf(secrets: readonly string[], trust: PublicTrust, token: s
   if (publicKeys.length > MAX_TRIED_KEYS)
     throw refusal(`more than ${MAX_TRIED_KEYS} keys fit the token; it and its key need a kid of their own`);
   if (publicKeys.length > 0) {
-    const claims = await verifyWithAny(token, publicKeys, toleranceOf(isFromProvider(token)));
+    const { claims, key } = await verifyWithAny(token, publicKeys, toleranceOf(isFromProvider(token)));
     checkIssuer(claims, trust);
     checkAudience(claims, trust);
     const sub = subjectAmong(trust.furtherIssuers ?? [], claims.iss, claims.sub);
-    return sub === claims.sub ? claims : { ...claims, sub };
+    const named = sub === claims.sub ? claims : { ...claims, sub };
+    return Object.defineProperty(named, VERIFIED_BY, { value: nameOfKey(key) });
   }
   const algorithm = algorithmNamed(header.alg);
   // The holder has proved nothing, so this refusal does not name the broker's issuers.
@@ -193,14 +203,15 @@ async function claimsOf(secrets: readonly string[], trust: PublicTrust, token: s
 }
 
 /** Tries each key until a signature matches. Rejects with the error of that key. */
-async function verifyWithAny(
+async function verifyWithAny<Key extends Uint8Array | JWK>(
   token: string,
-  keys: readonly (Uint8Array | JWK)[],
+  keys: readonly Key[],
   clockTolerance: number,
-): Promise<JWTPayload> {
+): Promise<{ claims: JWTPayload; key: Key }> {
   for (const key of keys) {
     try {
-      return (await jwtVerify(token, key, { requiredClaims: ['exp'], clockTolerance })).payload;
+      const { payload } = await jwtVerify(token, key, { requiredClaims: ['exp'], clockTolerance });
+      return { claims: payload, key };
     } catch (error) {
       if (!(error instanceof errors.JWSSignatureVerificationFailed)) throw error;
     }

@@ -2,6 +2,7 @@
 import { isOwnUserOnly } from '../../lib/config/secrets.js';
 import { identityOf, termsOf } from '../../lib/security/identity.js';
 import { namesIn } from '../../lib/security/name-offer.js';
+import { VERIFIED_BY } from '../../lib/security/public-keys.js';
 import type { TokenClaims } from '../../lib/security/token.js';
 import { avroControl } from '../../lib/wire/avro.js';
 import { C } from '../base/telemetry/counters.js';
@@ -106,6 +107,7 @@ function tokenCheck(
       const identity = {
         ...identityOf(claims, agentId, termsOf(token!, config)),
         signer: tokens.signers.of(token!),
+        publicKey: claims[VERIFIED_BY],
       };
       await guard.admit(identity);
       return tokens.accepted(identity);

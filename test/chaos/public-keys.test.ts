@@ -46,7 +46,7 @@ describe('public keys', () => {
   it('come from a file, and change without a restart', async () => {
     const [first, second] = [newKey(), newKey()];
     const file = new ChangingFile(keySet({ first }));
-    node = await startBroker({ jwksFile: file.path, tokenAudience: 'bus' });
+    node = await startBroker({ jwksFile: file.path, tokenAudience: 'bus', expiryGrace: 100 });
     const claims = { aud: 'bus', flowbus: { subscribe: ['a'] } };
     const agent = await join(node.url, { agentId: 'worker-7', token: await signed('first', first, claims) });
     assert.equal(await outcomeOf(agent.subscribe('b', () => {})), 'FORBIDDEN_TOPIC');
@@ -58,10 +58,22 @@ describe('public keys', () => {
     ])
       assert.equal(await statusWith(token), 401);
 
-    file.write(keySet({ second }));
+    file.write(keySet({ first, second }));
     await until('the new key', async () => (await statusWith(signed('second', second, claims))) === 200);
+    const token = await signed('second', second, { ...claims, sub: 'worker-8' });
+    const other = await join(node.url, { agentId: 'worker-8', token });
+    const ends: string[] = [];
+    for (const one of [agent, other])
+      one
+        .on('error', () => {})
+        .on('warning', () => {})
+        .on('disconnect', ({ code }) => void ends.push(`${one.agentId} ${code}`));
+
+    file.write(keySet({ second }));
     await until('the old key to end', async () => (await statusWith(signed('first', first, claims))) === 401);
-    await agent.subscribe('a', () => {});
+    await until('its connection to end', () => ends.length > 0);
+    await other.subscribe('a', () => {});
+    assert.deepEqual([ends[0], other.connected], ['worker-7 TOKEN_EXPIRED', true]);
 
     file.write(keySet({}));
     await until(

@@ -1,5 +1,5 @@
 /**
- * Ends the connections of a shard whose tokens have expired, were revoked or have lost their secret, and refuses
+ * Ends the connections of a shard whose tokens have expired, were revoked or have lost their secret or key, and refuses
  * such tokens. It warns a client before its token expires.
  *
  * An expiry is a time of day, so each check reads the system clock. Timers would not follow a clock that jumps,
@@ -11,6 +11,7 @@ import type { Secrets } from '../../../lib/config/secrets.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import { listenRefusal } from '../../../lib/security/event-rights.js';
 import type { Identity } from '../../../lib/security/identity.js';
+import { type KeySet, nameOfKey } from '../../../lib/security/public-keys.js';
 import { type Revocation, RevocationTable } from '../../../lib/security/revocations.js';
 import type { Rights } from '../../../lib/security/rights.js';
 import { isEvent } from '../../../lib/topics/events.js';
@@ -51,6 +52,8 @@ export class TokenWatch {
   readonly #expiries = new WeakMap<Identity, Expiry>();
   /** No session needs a visit before this time. */
   #due = NEVER;
+  /** The names of the public keys in force. */
+  #publicKeys = new Set<string>();
 
   constructor(exchange: Exchange, sessions: Sessions, settings: ExpirySettings) {
     this.#exchange = exchange;
@@ -65,6 +68,8 @@ export class TokenWatch {
     if (refusal !== null) throw new FlowbusError('TOKEN_REVOKED', refusal);
     if (this.signers.hasLost(identity.signer) || isRevoked(identity.signer, this.revocations))
       throw new FlowbusError('UNAUTHORIZED', SECRET_GONE);
+    if (this.#hasLostKey(identity))
+      throw new FlowbusError('UNAUTHORIZED', 'The key that has signed the token was removed.');
     // The verifier tolerates a few seconds of clock skew, which may be more than the grace.
     if (Date.now() >= endOf(identity) + this.#settings.expiryGrace)
       throw new FlowbusError('UNAUTHORIZED', 'the token has expired');
@@ -113,6 +118,22 @@ export class TokenWatch {
     this.#exchange.chores.start('changing secrets', this.#endRevoked());
   }
 
+  setKeys(sets: readonly KeySet[]): void {
+    const before = this.#publicKeys;
+    this.#publicKeys = new Set(sets.flatMap(({ keys }) => (keys ?? []).map(({ jwk }) => nameOfKey(jwk))));
+    if (before.isSubsetOf(this.#publicKeys)) return;
+    this.#exchange.tick('removing keys');
+    this.#exchange.chores.start('removing keys', this.#endRevoked());
+  }
+
+  #hasLostKey({ publicKey }: Identity): boolean {
+    return publicKey !== undefined && !this.#publicKeys.has(publicKey);
+  }
+
+  #expiresNow(identity: Identity | null): boolean {
+    return identity !== null && (this.signers.hasLost(identity.signer) || this.#hasLostKey(identity));
+  }
+
   /** Why the token of a client, a schedule or a link is void, or null. It may be revoked, or have lost its secret. */
   revocationOf(identity: Identity | null): string | null {
     // Every token has an expiry. So a client without one is on a node that needs no tokens.
@@ -131,8 +152,8 @@ export class TokenWatch {
   #watch(session: Session, warning: number): void {
     const { identity } = session;
     if (identity === null || this.#endIfRevoked(session)) return;
-    // The tokens of a retired secret expire when it goes. So their clients can renew them, and lose no message.
-    const at = this.signers.hasLost(identity.signer) ? Date.now() : endOf(identity);
+    // The tokens of a retired secret or a key expire when that goes. So their clients can renew them, and lose nothing.
+    const at = this.#expiresNow(identity) ? Date.now() : endOf(identity);
     if (at === NEVER) return;
     const warnAt = at - warning;
     this.#expiries.set(identity, { at, warnAt, closeAt: null, isWarned: false });
@@ -143,7 +164,7 @@ export class TokenWatch {
     for (const session of this.#sessions.all()) {
       // A session that awaits its welcome, or is on its way to another shard, passes `watch` next.
       if (session.liveness.lostAt !== 0 || this.#sinkOf(session) !== null) {
-        if (this.signers.hasLost(session.identity?.signer)) this.watch(session);
+        if (this.#expiresNow(session.identity)) this.watch(session);
         else this.#endIfRevoked(session);
       }
       yield;
