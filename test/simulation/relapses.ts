@@ -248,7 +248,7 @@ export const RELAPSES: Record<string, Relapse> = {
     seed: 7,
     file: 'shards/tasks/tasks.js',
     right: 'adopted: (task) => this.#waking.follow(task),',
-    wrong: 'adopted: (task) => this.#waking.forget(task),',
+    wrong: 'adopted: (task) => { this.#waking.follow(task); this.#waking.forget(task); },',
   },
   /** A mailbox hands out a message although another one holds its key. */
   'keys-ignored': {
