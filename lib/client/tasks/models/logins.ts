@@ -30,12 +30,16 @@ const FORM = /^[\w.%-]+=\S*$/;
 const NAME =
   '(?:\\w{0,20}access[-_]?|(?:id|refresh|session|security|auth|authorization|authentication|bearer|api)[-_]?)?token' +
   '|jwt|\\w{0,20}(?:secret(?:[-_]?access)?(?:[-_]?key)?|password)|(?:api|private)[-_]?key';
-/** A shorter value is rather the name of a coin, and one with stars is masked. */
-const VALUE = '(?!\\*)[^"<&\\s]{5}';
+/** The name and the address of a coin are no secrets. A value with stars is masked, and one with spaces is a label. */
+const VALUE = '(?!\\*|false\\b|0x[\\da-f]{40}")[^"<&\\s]{5,}(?=["<&]|\\s*$)';
+/** In a response with probabilities, a `token` is a word of an LLM. */
+const PROBABILITY = /probs?"\s*:\s*[-\d[{]/;
+/** Text within a string of JSON has escaped quotes. It is somebody's document, such as a hit of a search. */
 const IN_TEXT = new RegExp(
-  `"(${NAME})"\\s*:\\s*"${VALUE}|<(${NAME})>${VALUE}|(?:^|")(?:Bearer [\\w.~+/=-]{16,}"|eyJ[\\w-]+\\.eyJ)`,
+  `"(${NAME})"\\s*:\\s*"${VALUE}|(?:^|(?<!\\\\)")(?:Bearer [\\w.~+/=-]{16,}"|eyJ[\\w-]+\\.eyJ)`,
   'i',
 );
+const IN_XML = new RegExp(`<(${NAME})>${VALUE}`, 'i');
 const IN_FORM = new RegExp(`(?:^|&)(${NAME})=${VALUE}`, 'i');
 const IN_LOCATION = /[?&#]((?:access|id)_token)=/;
 const HEADER = /^(set-cookie|authorization)$|token$/;
@@ -61,10 +65,11 @@ export function isLogin(request: Sent): boolean {
 /** Names the credential in a response, if it has one. Most servers set cookies, so these count only after a password. */
 export function credentialIn(headers: Headers, text: string, request: Sent): string | undefined {
   const found =
-    IN_TEXT.exec(text) ??
+    IN_TEXT.exec(PROBABILITY.test(text) ? text.replaceAll('"token"', '') : text) ??
+    (/^\s*</.test(text) ? IN_XML.exec(text) : null) ??
     (FORM.test(text.trim()) ? IN_FORM.exec(text) : null) ??
     IN_LOCATION.exec(headers.get('location') ?? '');
-  if (found) return found[1] ?? found[2] ?? 'a token';
+  if (found) return found[1] ?? 'a token';
   const header = headers.keys().find((name) => HEADER.test(name));
   return header && has(fieldsOf(request), PASSWORD) ? header : undefined;
 }

@@ -37,12 +37,15 @@ _NAME = (
     rb"|(?:id|refresh|session|security|auth|authorization|authentication|bearer|api)[-_]?)?token"
     rb"|jwt|\w{0,20}(?:secret(?:[-_]?access)?(?:[-_]?key)?|password)|(?:api|private)[-_]?key"
 )
-# A shorter value is rather the name of a coin, and one with stars is masked.
-_VALUE = rb'(?!\*)[^"<&\s]{5}'
+# The name and the address of a coin are no secrets, nor is a masked value or a label with spaces.
+_VALUE = rb'(?!\*|false\b|0x[\da-f]{40}")[^"<&\s]{5,}(?=["<&]|\s*$)'
+# In a response with probabilities, a `token` is a word of an LLM.
+_PROBABILITY = re.compile(rb'probs?"\s*:\s*[-\d\[{]')
+# Text within a string of JSON has escaped quotes. It is somebody's document, such as a hit of a search.
 _IN_TEXT = re.compile(
-    rb'(?i)"(%b)"\s*:\s*"%b|<(%b)>%b|(?:^|")(?:Bearer [\w.~+/=-]{16,}"|eyJ[\w-]+\.eyJ)'
-    % (2 * (_NAME, _VALUE))
+    rb'(?i)"(%b)"\s*:\s*"%b|(?:^|(?<!\\)")(?:Bearer [\w.~+/=-]{16,}"|eyJ[\w-]+\.eyJ)' % (_NAME, _VALUE)
 )
+_IN_XML = re.compile(rb"(?i)<(%b)>%b" % (_NAME, _VALUE))
 _IN_FORM = re.compile(rb"(?i)(?:^|&)(%b)=%b" % (_NAME, _VALUE))
 _IN_LOCATION = re.compile(rb"[?&#]((?:access|id)_token)=")
 _HEADER = re.compile(r"(?i)^(set-cookie|authorization)$|token$")
@@ -66,7 +69,8 @@ def is_login(request: Any) -> bool:
 def credential_in(headers: Any, body: bytes, request: Any) -> str | None:
     """Names the credential in a response. Most servers set cookies, so these count only after a password."""
     found = (
-        _IN_TEXT.search(body)
+        _IN_TEXT.search(body.replace(b'"token"', b"") if _PROBABILITY.search(body) else body)
+        or (re.match(rb"\s*<", body) and _IN_XML.search(body))
         or (_FORM.fullmatch(body.strip()) and _IN_FORM.search(body))
         or _IN_LOCATION.search(headers.get("location", "").encode())
     )
