@@ -87,6 +87,8 @@ export class Journal {
   #failed = false;
   /** A `flush` has failed since the last `check`. */
   #full = false;
+  /** The size of the last message beyond the limit. The journal counts as full until one of that size fits. */
+  #refusedSize = 0;
   /** When the disk refused the last write (monotonic ms). */
   #refusedAt = Number.NEGATIVE_INFINITY;
   #goneMailbox = 0;
@@ -175,7 +177,8 @@ export class Journal {
   }
 
   get isNearlyFull(): boolean {
-    return this.room < this.size * NEARLY_FULL;
+    if (this.room >= this.#refusedSize) this.#refusedSize = 0;
+    return this.#refusedSize > 0 || this.room < this.size * NEARLY_FULL;
   }
 
   /** The node's limit in bytes. */
@@ -193,9 +196,11 @@ export class Journal {
    * no room.
    */
   hasRoom(size: number, overdraft = 0): boolean {
-    return (
-      this.#reserve.isHeld && this.disk.takesWork(size) && this.#pool.covers(this.#charged + size - overdraft)
-    );
+    if (!this.#reserve.isHeld || !this.disk.takesWork(size)) return false;
+    if (this.#pool.covers(this.#charged + size - overdraft)) return true;
+    // One huge message does not make a journal full.
+    if (size <= this.size / 2) this.#refusedSize = size;
+    return false;
   }
 
   /** Like `hasRoom`, for a step of a task. Steps end tasks, so they may use the rest of the disk and the reserve. */

@@ -389,6 +389,17 @@ describe('Journal', () => {
     assert.ok(!journal.hasRoom(1001 - stored));
   });
 
+  it('counts as nearly full until a refused message would fit, unless that is huge', () => {
+    const journal = new Journal({ dir, fsync: 'never', maxBytes: 1000 });
+    open.push(journal);
+    journal.open(new Recovery(), () => {});
+    const entry = put(journal, 1, 'x'.repeat(600));
+    assert.deepEqual([journal.hasRoom(900), journal.isNearlyFull], [false, false]);
+    assert.deepEqual([journal.hasRoom(450), journal.isNearlyFull], [false, true]);
+    journal.gone(1, entry);
+    assert.equal(journal.isNearlyFull, false);
+  });
+
   it('does not compact live records, however long their senders and topics are (long)', () => {
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000_000 });
     open.push(journal);
