@@ -7,7 +7,7 @@ const WORDS = {
   'keys-missing': (where) =>
     `${where} has no key with which to check tokens, so it refuses every client. Its log says why.`,
   'connections-full': (where) =>
-    `${where} has reached maxConnections, and refuses further clients. Look for a program that leaks connections, add a node, or raise maxConnections.`,
+    `${where} has reached maxConnections or its limit on open files, and refuses further clients. Look for a program that leaks connections, add a node, or raise maxConnections and ulimit -n.`,
   emergency: (where) =>
     `${where} is in emergency mode, and refuses work of low priority. To end that mode, undo its entry in "flowbus recovery ls".`,
   'memory-short': (where) =>

@@ -23,8 +23,6 @@ import type { Shard } from '../../serving/shard.js';
 /** The pause between two scans (ms). It grows with each mailbox, so that 100,000 are read every 10 s. */
 const PAUSE = 500;
 const PAUSE_PER_MAILBOX = 0.1;
-/** Only the connections of agents are counted, and those of HTTP take the rest of `maxConnections`. */
-const NEARLY_ALL = 0.99;
 
 interface Parts {
   readonly shard: Shard;
@@ -35,6 +33,8 @@ interface Parts {
 }
 
 export class ObstacleWatch {
+  /** Only the primary knows all connections, and the limit on open files. */
+  refusesConnections = false;
   readonly #parts: Parts;
   #dueAt = 0;
 
@@ -101,13 +101,10 @@ export class ObstacleWatch {
 
   /** These are the node's, so only one shard reports them. Shard 0 always runs. */
   *#ofDoors(): Generator<string> {
-    const { shard, config, admission, reader } = this.#parts;
+    const { shard, admission } = this.#parts;
     if (shard.exchange.settings.slot !== 0) return;
     if (admission.lacksKeys) yield 'keys-missing';
     if (shard.emergency.isOn) yield 'emergency';
-    const connections = blocksOf(reader)
-      .values()
-      .reduce((sum, { counters }) => sum + counters[C.connections], 0);
-    if (connections >= NEARLY_ALL * config.maxConnections) yield 'connections-full';
+    if (this.refusesConnections) yield 'connections-full';
   }
 }

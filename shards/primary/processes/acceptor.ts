@@ -107,6 +107,8 @@ export class Acceptor {
   readonly #handshakeQueue = new HandshakeQueue((pending) => this.#offer(pending));
   readonly #refused = new Map<ErrorCode, number>();
   #report: NodeJS.Timeout | undefined;
+  /** Runs while the node is full. */
+  #roomCheck: NodeJS.Timeout | undefined;
   /** False until the node has started. Otherwise the first shard to be ready would get every connection. */
   #open = false;
   #closed = false;
@@ -191,6 +193,7 @@ export class Acceptor {
   close(): Promise<void> {
     this.#closed = true;
     clearTimeout(this.#report);
+    clearInterval(this.#roomCheck);
     // `server.close(callback)` would wait for refused connections that linger. The port is free at once.
     if (this.#server.listening) this.#server.close();
     for (const socket of [...this.#reading.keys()])
@@ -245,6 +248,7 @@ export class Acceptor {
     stopReading(socket);
     this.#forget(socket);
     const { requestLine, head } = line;
+    this.#reportRoom();
     const overload = this.#overload(isMonitoring(requestLine));
     if (progress === 'too-large')
       this.#refuse(
@@ -259,6 +263,7 @@ export class Acceptor {
 
   /** Only the shard sees the request, so the shard decides whether the connection may use the reserve. */
   #placeUnread(socket: Socket): void {
+    this.#reportRoom();
     const overload = this.#overload(true);
     if (overload !== undefined) this.#refuse(socket, null, 'OVERLOADED', overload);
     else if (
@@ -293,6 +298,19 @@ export class Acceptor {
     if (live > 0 && files <= (mayUseReserve ? 0 : RESERVED_FILES))
       return 'the node has no file descriptors left: raise its limit (ulimit -n)';
     return undefined;
+  }
+
+  /** Tells the shards when a new connection finds the node full, and when it has room again. */
+  #reportRoom(): void {
+    if (this.#roomCheck !== undefined || this.#closed || this.#overload(false) === undefined) return;
+    const { supervisor } = this.#options;
+    supervisor.keep({ type: 'full', isFull: true });
+    this.#roomCheck = setInterval(() => {
+      if (this.#overload(false) !== undefined) return;
+      clearInterval(this.#roomCheck);
+      this.#roomCheck = undefined;
+      supervisor.keep({ type: 'full', isFull: false });
+    }, REPORT_INTERVAL);
   }
 
   /** Stops waiting for the request line, and returns the bytes read so far. */

@@ -56,6 +56,8 @@ export interface PrimaryListener extends NewsListener {
   onRebalance?(active: number, terms: TurnTerms): Promise<number>;
   /** The primary has refused this many connections because of `connectRate`. */
   onTooFast?(connections: number): void;
+  /** The primary has begun or ceased to refuse connections for lack of room. */
+  onFull?(isFull: boolean): void;
   /** Like `onRights`, for the sources that cannot be read. */
   onFailing?(failing: Failing): void;
   /** Like `onRights`, for the recovery actions that are in force. */
@@ -221,6 +223,9 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
         break;
       case 'too-fast':
         listener.onTooFast?.(message.connections);
+        break;
+      case 'full':
+        listener.onFull?.(message.isFull);
         break;
       case 'revocations':
         onFirstRevocations();

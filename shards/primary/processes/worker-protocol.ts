@@ -127,6 +127,8 @@ export type PrimaryMessage =
   | { type: 'rights'; file: RightsFile }
   /** The primary has refused connections because of `connectRate`. One shard counts them. */
   | { type: 'too-fast'; connections: number }
+  /** Whether the primary refuses connections for lack of room. One shard reports it. */
+  | { type: 'full'; isFull: boolean }
   /** Revocations to add. The first message has all of them. The worker must answer with `has-revocations`. */
   | { type: 'revocations'; revocations: readonly Revocation[] }
   /** The answer to `revoke`. */
@@ -247,6 +249,7 @@ const PRIMARY_MESSAGES = new Set([
   'keys',
   'rights',
   'too-fast',
+  'full',
   'revocations',
   'revoked',
   'answer',

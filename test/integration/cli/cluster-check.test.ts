@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { copyFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, connect } from 'node:net';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { issueToken } from '../../../lib/security/token.js';
@@ -12,6 +12,7 @@ import { PROTOCOL } from '../../../lib/wire/protocol.js';
 import { Authority } from '../../support/certificates.js';
 import { tempDir } from '../../support/temp-dir.js';
 import { until } from '../../support/until.js';
+import { startBroker } from '../broker/node.js';
 import { Member } from '../member.js';
 import { Command, endAll, type Run } from './run.js';
 
@@ -20,6 +21,25 @@ describe('flowbus cluster check', function () {
   const runs: Run[] = [];
 
   afterEach(() => endAll(runs.splice(0)));
+
+  it('names a node that refuses connections, also if no agent has them', async () => {
+    const node = await startBroker({ shards: 1, maxConnections: 3 });
+    const sockets = [1, 2, 3].map(() => connect(node.address.port, '127.0.0.1').on('error', () => {}));
+    const isFull = async (): Promise<boolean> => {
+      const command = new Command(['cluster', 'check', '--json'], node.url);
+      await command.exit();
+      return command.out.includes('connections-full');
+    };
+    try {
+      for (const socket of sockets) socket.resume().write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n');
+      await until('the finding', isFull);
+      for (const socket of sockets) socket.destroy();
+      await until('its end', async () => !(await isFull()));
+    } finally {
+      for (const socket of sockets) socket.destroy();
+      await node.stop();
+    }
+  });
 
   it('follows the settings, secrets and certificates of running nodes', async () => {
     const dir = tempDir('check');
