@@ -1,8 +1,37 @@
 /** Shows the value in a checkpoint without the markers by which the SDKs restore it. Browsers load this file. */
+import { STATE } from '../wire/checkpoint-names.js';
+import { isEncrypted } from '../wire/encrypted.js';
+import { Encoding } from '../wire/frame.js';
+import { asWritten } from '../wire/json-text.js';
+import type { StoredEntry } from '../wire/state.js';
+import { fromBase64, readUtf8 } from '../wire/text.js';
 import { counted, showDuration } from './format.js';
 
 const DATE = '$flowbusDate';
 const CLASS = '$flowbusClass';
+
+/** The SDKs wrap a checkpoint's JSON in an object, as its field `value` or `error`. */
+export function outcomeIn(name: string, wrapper: unknown): { value?: unknown; error?: unknown } {
+  const { value, error } = Object(withoutMarkers(wrapper));
+  if (!name.startsWith(STATE) || !(value instanceof Object)) return { value, error };
+  if (!Array.isArray(value)) return { value: valueOfEntry(value) };
+  return { value: Object.fromEntries(value.map((entry) => [entry?.key, valueOfEntry(entry)])) };
+}
+
+/** A call to a state stores its entries as the broker has sent them. What is no such entry stays as it is. */
+function valueOfEntry(entry: StoredEntry | null): unknown {
+  const bytes = typeof entry?.base64 === 'string' ? fromBase64(entry.base64) : null;
+  if (entry?.encoding === undefined || bytes === null) return entry;
+  if (isEncrypted(entry.encoding, bytes)) return '(encrypted)';
+  if (entry.encoding !== Encoding.text && entry.encoding !== Encoding.json)
+    return `(${counted(bytes.length, 'byte')})`;
+  const text = readUtf8(bytes, 0, bytes.length);
+  try {
+    return entry.encoding === Encoding.json ? JSON.parse(text, asWritten) : text;
+  } catch {
+    return text;
+  }
+}
 
 export function withoutMarkers(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withoutMarkers);

@@ -3,7 +3,7 @@
 import { isUtf8 } from 'node:buffer';
 import { isOfPromise, isReuse, showCheckpoint, showCleanUp } from '../../lib/telemetry/checkpoint-labels.js';
 import { showBytes, showDuration } from '../../lib/telemetry/format.js';
-import { withoutMarkers } from '../../lib/telemetry/stored-values.js';
+import { outcomeIn } from '../../lib/telemetry/stored-values.js';
 import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import { showCall } from '../../lib/telemetry/tokens.js';
 import { showWaits } from '../../lib/telemetry/waits.js';
@@ -63,11 +63,11 @@ function dataTextIn(json: string): string {
   return json.slice(json.indexOf(',"data":') + ',"data":'.length, -1);
 }
 
-/** The SDKs wrap a checkpoint's JSON in an object, as its field `value` or `error`. */
-function valueIn(json: string): string {
+function valueIn(name: string, json: string): string {
   const { data } = JSON.parse(json, asWritten);
   if (!(data instanceof Object)) return payloadIn(json);
-  return JSON.stringify(withoutMarkers(data.error ?? data.value)) ?? '';
+  const { value, error } = outcomeIn(name, data);
+  return JSON.stringify(error ?? value) ?? '';
 }
 
 /** Describes a step for a notice or a timeline. `json` is the step before parsing. */
@@ -82,7 +82,8 @@ export function summaryOf(
   if (usage !== undefined) return showCall(usage);
   if (checkpoint !== undefined) {
     const isWrapped = checkpoint.until === undefined && !isReuse(checkpoint) && !isOfPromise(checkpoint);
-    const value = isWrapped ? valueIn(json) : checkpoint.name.startsWith(RESOLVED) ? payloadIn(json) : '';
+    const { name } = checkpoint;
+    const value = isWrapped ? valueIn(name, json) : name.startsWith(RESOLVED) ? payloadIn(json) : '';
     return `${showCheckpoint(checkpoint, from)}${value && `: ${value}`}`;
   }
   // The data of the bus's own steps is an object, unless it is hidden.

@@ -11,7 +11,7 @@ import {
 } from '../../../../lib/telemetry/checkpoint-labels.js';
 import { counted, showDuration } from '../../../../lib/telemetry/format.js';
 import { isEncryptedValue } from '../../../../lib/telemetry/model-call-reader.js';
-import { withoutMarkers } from '../../../../lib/telemetry/stored-values.js';
+import { outcomeIn } from '../../../../lib/telemetry/stored-values.js';
 import { showThrown } from '../../../../lib/telemetry/thrown.js';
 import { showCall } from '../../../../lib/telemetry/tokens.js';
 import { showWaits } from '../../../../lib/telemetry/waits.js';
@@ -119,7 +119,9 @@ export function Detail({
   if (step.source) return <QuestionText step={step} />;
   if (isEncryptedValue(step)) return <Note>{ENCRYPTED}</Note>;
   const isWrapped = step.checkpoint && !isOfPromise(step.checkpoint) && !step.payload && !step.encoding;
-  const { value, error } = isWrapped ? Object(withoutMarkers(data)) : { value: data, error: undefined };
+  const { value, error } = isWrapped
+    ? outcomeIn(step.checkpoint.name, data)
+    : { value: data, error: undefined };
   if (error !== undefined) return <Thrown error={error} />;
   if (value === undefined) return null;
   const text = textOf({ ...step, data: value }, isWhole ? 2 : 0);

@@ -4,7 +4,9 @@ import { sketchOfRequest } from '../../../../lib/client/tasks/models/identity.js
 import type { PaidRequest } from '../../../../lib/client/tasks/models/request.js';
 import { messagesOf } from '../../../../lib/telemetry/model-messages.js';
 import { changesOf } from '../../../../lib/telemetry/prompt-changes.js';
-import { withoutMarkers } from '../../../../lib/telemetry/stored-values.js';
+import { outcomeIn, withoutMarkers } from '../../../../lib/telemetry/stored-values.js';
+import { STATE } from '../../../../lib/wire/checkpoint-names.js';
+import { Encoding } from '../../../../lib/wire/frame.js';
 
 describe('sketches', () => {
   const compare = (before: unknown, after: unknown) =>
@@ -43,6 +45,29 @@ describe('changesOf', () => {
         tail: ' euros',
       },
     ]);
+  });
+});
+
+describe('outcomeIn', () => {
+  const entry = (key: string, encoding: Encoding, text: string) => ({ key, encoding, base64: btoa(text) });
+  const count = entry('count', Encoding.json, '{"n":11}');
+
+  it('shows the values that a call to a state has read or written', () => {
+    const shown = (value: unknown) => outcomeIn(`${STATE}plan`, { value }).value;
+    assert.deepEqual(shown(count), { n: 11 });
+    assert.deepEqual(
+      shown([count, entry('note', Encoding.text, 'hi'), entry('logo', Encoding.bytes, 'abc')]),
+      {
+        count: { n: 11 },
+        note: 'hi',
+        logo: '(3 bytes)',
+      },
+    );
+    assert.equal(shown(undefined), undefined);
+  });
+
+  it("leaves a step's value that only looks like an entry", () => {
+    assert.deepEqual(outcomeIn('upload', { value: count }).value, count);
   });
 });
 
