@@ -1,7 +1,8 @@
-/** `flowbus budget show` and `flowbus budget set`. */
+/** `flowbus budget ls`, `show` and `set`. */
 import type { Command } from 'commander';
 import { exactly } from '../../lib/telemetry/format.js';
-import type { NamedBudget } from '../../lib/wire/budget.js';
+import type { BudgetPage, NamedBudget } from '../../lib/wire/budget.js';
+import { adviseOn, DEFAULT_LIMIT, type ListOptions, list } from './cluster-query.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { type ClientOptions, parseCount } from './options.js';
@@ -13,9 +14,17 @@ A task creates its budget, and sets the limit: see --budget-name of "flowbus tas
 sums the estimates of the running calls.
 
 Examples:
+  flowbus budget ls --tenant acme
   flowbus budget show acme/2027-01 --owner desk
   flowbus budget set acme/2027-01 --owner desk --tokens 8000000
 ${EXIT_HELP}`;
+
+const PATH = '/v1/budgets';
+const HEAD = ['BUDGET', 'OWNER', 'TENANT', 'TOKENS', 'USED', 'RESERVED', 'STATE'];
+
+function row({ name, owner, tenant = '-', tokens, used, reserved, spent }: NamedBudget): string[] {
+  return [name, owner, tenant, ...[tokens, used, reserved].map(exactly), spent ? 'spent' : 'ok'];
+}
 
 /** A POST sets the limit first. */
 async function askAndPrint(
@@ -24,23 +33,17 @@ async function askAndPrint(
   options: ClientOptions,
   output: Output,
 ): Promise<Exit> {
-  const path = `/v1/budgets/${encodeURIComponent(name)}`;
+  const path = `${PATH}/${encodeURIComponent(name)}`;
   const client = new HttpClient(options);
-  const { budget } = await client.ask<{ budget: NamedBudget }>(
-    method,
-    path,
-    queryOf(options, ['owner', 'tokens']),
-  );
+  const { budget } = await client
+    .ask<{ budget: NamedBudget }>(method, path, queryOf(options, ['owner', 'tokens']))
+    .catch(adviseOn('budget ls', 'the budgets, and the --owner of each'));
   if (options.json) {
     output.line(JSON.stringify(budget));
     return Exit.ok;
   }
-  const { owner, tenant = '-', tokens, used, reserved, models } = budget;
-  output.table(
-    ['BUDGET', 'OWNER', 'TENANT', 'TOKENS', 'USED', 'RESERVED'],
-    [[name, owner, tenant, ...[tokens, used, reserved].map(exactly)]],
-  );
-  const rows = Object.entries(models).map(([model, { calls, input, output }]) => [
+  output.table(HEAD, [row(budget)]);
+  const rows = Object.entries(budget.models).map(([model, { calls, input, output }]) => [
     model,
     ...[calls, input, output].map(exactly),
   ]);
@@ -54,9 +57,22 @@ async function askAndPrint(
 export function addBudget(program: Command, output: Output, done: (exit: Exit) => void): void {
   const budget = program
     .command('budget')
-    .summary('show a named budget, or set its limit')
+    .summary('list named budgets, or set their limits')
     .description('Show the budgets of tokens that tasks share by name, and set their limits.')
     .addHelpText('after', EXAMPLES);
+  budget
+    .command('ls')
+    .summary('list named budgets')
+    .description('List the named budgets. An admin of all topics gets those of all owners.')
+    .option('--tenant <name>', 'only those of this tenant')
+    .option('--limit <number>', `at most this many (default: ${DEFAULT_LIMIT})`, parseCount)
+    .addHelpText('after', EXAMPLES)
+    .action(async (_options: unknown, command: Command) => {
+      const options = command.optsWithGlobals<ListOptions>();
+      const query = queryOf(options, ['tenant']);
+      const itemsOf = (page: BudgetPage) => page.budgets;
+      done(await list({ what: 'budgets', path: PATH, query, itemsOf, head: HEAD, row }, options, output));
+    });
   const add = (verb: string, method: 'GET' | 'POST'): Command =>
     budget
       .command(verb)

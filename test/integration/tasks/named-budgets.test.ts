@@ -176,6 +176,7 @@ describe('A named budget', () => {
     await settled(CALL_TOKENS);
     await flowbus(`task rm ${task.address}`);
     assert.match(await flowbus(`budget show ${name} --owner desk`), /desk +acme +1,000,000 +1,000 +0/);
+    assert.match(await flowbus('budget ls --tenant acme'), /desk +acme +1,000,000 +1,000 +0 +ok/);
     for (const promise of ['a', 'b'])
       await desk.resolve({ capability: name }, promise, '', { tenant: 'acme' });
     assert.equal(await flowbus('task rm --tenant acme --state done --yes'), '0 tasks deleted\n');

@@ -46,7 +46,8 @@ function ChangeLimit({
           <form>
             <p>
               Its tasks have used {exactly(used)} of {counted(tokens, 'token')}. The new limit holds until{' '}
-              {owner} submits another than before. Tasks that have failed do not run again by themselves.
+              {owner} changes the limit in its submissions. Tasks that have failed do not run again by
+              themselves.
             </p>
             <label>
               Limit of tokens
