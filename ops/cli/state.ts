@@ -5,6 +5,7 @@ import { contextOfEntry } from '../../lib/client/encryption/encryption.js';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import { itemTexts, memberText } from '../../lib/wire/json-text.js';
 import type { StateSummary } from '../../lib/wire/state.js';
+import { adviseOn } from './cluster-query.js';
 import { decrypted, encryptionOf } from './encryption.js';
 import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
@@ -79,7 +80,9 @@ const show: Action = async ([name], options, output) => {
 
 const get: Action = async ([name, key], options, output) => {
   const query = queryOf({ ...options, key }, [...PLACE, 'key']);
-  const stored = await new HttpClient(options).askText('GET', pathOf(name), query);
+  const stored = await new HttpClient(options)
+    .askText('GET', pathOf(name), query)
+    .catch(adviseOn('state show', 'its entries'));
   const json = decrypted(await encryptionOf(options), stored, () => contextOfEntry(name, key)).trimEnd();
   output.line(options.json ? json : output.isTerminal ? escapeLines(payloadIn(json)) : payloadIn(json));
 };
