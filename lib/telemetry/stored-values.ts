@@ -18,7 +18,7 @@ export function outcomeIn(name: string, wrapper: unknown): { value?: unknown; er
   return { value: Object.fromEntries(value.map((entry) => [entry?.key, valueOfEntry(entry)])) };
 }
 
-/** A call to a state stores its entries as the broker has sent them. What is no such entry stays as it is. */
+/** A call to a state stores its entries as the broker has sent them. Any other value stays as it is. */
 function valueOfEntry(entry: StoredEntry | null): unknown {
   const bytes = typeof entry?.base64 === 'string' ? fromBase64(entry.base64) : null;
   if (entry?.encoding === undefined || bytes === null) return entry;
