@@ -4,7 +4,7 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 
 /** The defaults of the settings that take memory. */
-export interface SettingBudgets {
+export interface MemorySettings {
   readonly shards: number;
   /** For a journal whose messages stay in memory, see `journalOnDisk`. */
   readonly journalSize: number;
@@ -16,8 +16,8 @@ export interface SettingBudgets {
   readonly backlog: number;
 }
 
-export interface Budgets {
-  readonly settings: SettingBudgets;
+export interface MemoryPlan {
+  readonly settings: MemorySettings;
   /** For the backlogs of all agents, and for those of the links to all other nodes. */
   readonly agentBacklogs: number;
   readonly nodeBacklogs: number;
@@ -43,7 +43,7 @@ const SPARED_BY_TASKS = 32 * MIB;
  * The shares add up to more than the whole, because the parts are rarely full at once. The primary's guard steps in
  * when they are. All sizes are in bytes.
  */
-export function budgetsFor(memory: number): Budgets {
+export function memoryPlanFor(memory: number): MemoryPlan {
   const share = (divisor: number, least: number, most: number, unit = MIB): number =>
     Math.max(least, Math.min(most, Math.floor(memory / divisor / unit))) * unit;
   return {
@@ -97,7 +97,7 @@ const PROCESS = 40 * MIB;
 
 /** The bytes that a node takes when all its settings are used up. `processes` includes the primary. For `isPaged` see disk.ts. */
 export function memoryNeeded(
-  settings: SettingBudgets & { readonly history: readonly string[] },
+  settings: MemorySettings & { readonly history: readonly string[] },
   processes: number,
   isPaged = false,
 ): number {

@@ -6,7 +6,7 @@
 import { randomInt } from 'node:crypto';
 import { DEFAULT_SHARES } from '../mailbox.js';
 import { LARGEST_MESSAGE } from '../wire/stand-in.js';
-import { budgetsFor, type SettingBudgets } from './budgets.js';
+import { type MemorySettings, memoryPlanFor } from './budgets.js';
 import { memoryLimit, usableCores } from './cgroup.js';
 import type { Kind } from './kinds.js';
 import * as kind from './kinds.js';
@@ -16,7 +16,7 @@ const KiB = 1024;
 const MiB = 1024 * KiB;
 
 /** The defaults on a large machine. The loader shrinks them for a node with less memory. */
-const LARGE: SettingBudgets = budgetsFor(Number.POSITIVE_INFINITY).settings;
+const LARGE: MemorySettings = memoryPlanFor(Number.POSITIVE_INFINITY).settings;
 /** Room for 100,000 last values with payloads of about 150 bytes. */
 export const DEFAULT_RETAINED_SIZE: number = LARGE.retainedSize;
 const SECOND = 1000;
@@ -51,9 +51,9 @@ function computed<V>(
   return { kind, fallback, fallbackText, description, secret: false };
 }
 
-function budget(
+function byMemory(
   kind: Kind<number>,
-  name: keyof SettingBudgets,
+  name: keyof MemorySettings,
   description: string,
 ): Setting<number, number> {
   return computed(
@@ -139,7 +139,7 @@ const SETTINGS = {
     2500,
     'with replicas 2, how long a node may be silent before its mailboxes and copies move to other nodes',
   ),
-  mailboxMessages: budget(
+  mailboxMessages: byMemory(
     kind.integer(1, 100_000_000),
     'mailboxMessages',
     'maximum number of messages in one mailbox',
@@ -221,7 +221,7 @@ const SETTINGS = {
     3,
     'a message becomes a dead letter at once when this many different consumers nack it, or crash while holding only this message; consumers that also fail on other messages, or whose nack says when to retry, do not count; 0 disables this',
   ),
-  deadLetterSize: budget(
+  deadLetterSize: byMemory(
     kind.size(16 * MiB, 64 * 1024 * MiB),
     'deadLetterSize',
     'size of the dead letters of live messages, divided among the shards; the oldest are dropped',
@@ -232,12 +232,12 @@ const SETTINGS = {
     [],
     'topics whose messages are kept in memory for subscribers that ask for a replay; ** keeps all',
   ),
-  historySize: budget(
+  historySize: byMemory(
     kind.size(MiB, 512 * MiB),
     'historySize',
     'shared memory for the history, in one pool for all shards; the oldest messages are dropped first, and all are lost when the node stops',
   ),
-  retainedSize: budget(
+  retainedSize: byMemory(
     kind.size(256 * KiB, 256 * MiB),
     'retainedSize',
     'shared memory for last values (published with retain), in one pool for all shards; seven tenths of it hold values; they are lost when the node stops, unless another node has them',
@@ -307,7 +307,7 @@ const SETTINGS = {
     16 * MiB,
     'largest payload of a message, a job, a task or a result; one that does not fit into a frame travels in parts',
   ),
-  payloadPool: budget(
+  payloadPool: byMemory(
     kind.size(64 * KiB, 64 * 1024 * MiB),
     'payloadPool',
     'memory of the node for large payloads on their way to readers and mailboxes; one client may fill a quarter, or maxMessage if that is more',
@@ -317,7 +317,7 @@ const SETTINGS = {
     MiB,
     'bytes that a connection may publish before it must wait for more credit',
   ),
-  backlog: budget(
+  backlog: byMemory(
     kind.size(128 * KiB, 1024 * MiB),
     'backlog',
     'bytes of live messages that may wait for a slow connection before some are dropped',

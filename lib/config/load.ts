@@ -7,7 +7,7 @@ import { resolve } from 'node:path';
 import { FlowbusError } from '../errors.js';
 import { PROVIDER_TOLERANCE } from '../security/clocks.js';
 import { textOfFile } from '../wire/text.js';
-import { archiveOnDisk, budgetsFor, journalOnDisk } from './budgets.js';
+import { archiveOnDisk, journalOnDisk, memoryPlanFor } from './budgets.js';
 import { memoryLimit } from './cgroup.js';
 import { pagingDiskOf } from './disk.js';
 import { type BrokerConfig, CONFIG_KEYS, type ConfigKey, type ConfigName } from './keys.js';
@@ -427,7 +427,7 @@ function checkTlsFiles(config: BrokerConfig, origins: ReadonlyMap<ConfigName, st
 function fitToMemory(config: Record<ConfigName, unknown>, given: ReadonlyMap<ConfigName, unknown>): void {
   const { memory, maxMessage } = config as BrokerConfig;
   const { bytes } = memoryLimit(memory);
-  const { settings } = budgetsFor(bytes);
+  const { settings } = memoryPlanFor(bytes);
   const most = {
     ...settings,
     payloadPool: Math.max(settings.payloadPool, maxMessage),

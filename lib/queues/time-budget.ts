@@ -1,5 +1,5 @@
 /** Gives one kind of work a share of each turn of the event loop, so that all other work goes on beside it. */
-export class TimeBudget {
+export class TimeSlice {
   readonly #share: number;
   readonly #work: () => void;
   #end = 0;

@@ -1,7 +1,7 @@
 /** Puts one shard together: everything between its connections and its links, but not its process. */
 
 import { dirname } from 'node:path';
-import { budgetsFor, keptMessagesFor } from '../../lib/config/budgets.js';
+import { keptMessagesFor, memoryPlanFor } from '../../lib/config/budgets.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
 import { needsTokens } from '../../lib/config/secrets.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
@@ -11,7 +11,7 @@ import type { Recall } from '../../lib/wire/delivery.js';
 import { Flag } from '../../lib/wire/frame.js';
 import type { Links } from '../base/links/links.js';
 import { LONG_STEP, type Steps } from '../base/queues/chores.js';
-import type { Budget } from '../base/runtime/budget.js';
+import type { LimitTables } from '../base/runtime/budget.js';
 import { NumbersInMemory, type SharedNumbers } from '../base/runtime/shared-numbers.js';
 import type { TelemetryBlock } from '../base/telemetry/block.js';
 import { C } from '../base/telemetry/counters.js';
@@ -98,7 +98,7 @@ export interface ShardBoot {
   node: string;
   config: BrokerConfig;
   /** Shares the node's limits among its shards. Without it, this shard has them to itself. */
-  budget?: Budget;
+  limitTables?: LimitTables;
   /** Shares the limits of agents and types among the shards. */
   numbers?: SharedNumbers;
 }
@@ -170,7 +170,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.#onBreaker = onBreaker;
     // A woken shard gets agents at once. Without the gateway's state, it would forward nothing to other nodes.
     this.#waitingFor = new Set(boot.isWoken && workers > config.shards ? [config.shards] : []);
-    const { agentBacklogs, knownIds, taskMessages } = budgetsFor(config.memory);
+    const { agentBacklogs, knownIds, taskMessages } = memoryPlanFor(config.memory);
     this.exchange = new Exchange(
       {
         node,
@@ -184,7 +184,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
         knownIds,
         taskMessages,
         keptMessages: keptMessagesFor(config.memory, config.shards),
-        budget: boot.budget,
+        limitTables: boot.limitTables,
         stallLimit: config.stallLimit,
         stuckAfter: config.stuckAfter,
         failoverAfter: config.failoverAfter,
@@ -349,7 +349,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       onProgress(recovered);
     });
     const messages = this.mailboxes.open(
-      { budget: this.exchange.settings.budget, ...settings },
+      { limitTables: this.exchange.settings.limitTables, ...settings },
       progress,
       damage,
     );

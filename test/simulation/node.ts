@@ -11,7 +11,7 @@ import { type BrokerConfig, makeConfig } from '../../lib/config/index.js';
 import { MAX_SHARDS } from '../../lib/config/keys.js';
 import { segmentBytes } from '../../shards/base/memory/layout.js';
 import { AttachedSegment } from '../../shards/base/memory/segment.js';
-import { budgetInMemory } from '../../shards/base/runtime/budget.js';
+import { tablesInMemory } from '../../shards/base/runtime/budget.js';
 import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../shards/base/telemetry/block.js';
 import { SlowWatch } from '../../shards/live/agents/slow-watch.js';
 import { History, historyName } from '../../shards/live/history/history.js';
@@ -122,7 +122,7 @@ export class SimulatedNode {
   /** The shards, then the gateway. */
   readonly #workers: (Worker | null)[];
   readonly #incarnations: number[];
-  readonly #budget = new Map<string, Float64Array>();
+  readonly #limitTables = new Map<string, Float64Array>();
   #links: NodeLinks;
   #segment: AttachedSegment;
   readonly #disk: SimulatedDisk;
@@ -184,7 +184,7 @@ export class SimulatedNode {
 
   async start(): Promise<void> {
     this.#incarnations.fill(0);
-    this.#budget.clear();
+    this.#limitTables.clear();
     this.#sparesFirst = false;
     this.#links = new NodeLinks(this.#world, this.name, this.#workers.length, this.#linkSettings);
     this.#segment = this.#newSegment();
@@ -502,7 +502,7 @@ export class SimulatedNode {
       clockOffset: this.#world.timeOfDay() - this.#world.now,
       node: this.name,
       config: this.#config,
-      budget: budgetInMemory(this.#budget, slot, this.#config.shards),
+      limitTables: tablesInMemory(this.#limitTables, slot, this.#config.shards),
     };
   }
 

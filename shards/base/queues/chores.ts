@@ -3,7 +3,7 @@
  * runs steps for a fraction of a millisecond, then serves its agents. Anything may change across a `yield`,
  * so a chore must check its assumptions again.
  */
-import { TimeBudget } from '../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../lib/queues/time-budget.js';
 
 /** A step takes some microseconds. A longer one, such as a write to the disk, yields `LONG_STEP`. */
 export type Steps<T = void> = Generator<typeof LONG_STEP | undefined, T, undefined>;
@@ -62,7 +62,7 @@ class ChoreQueue {
   readonly #tick: Tick;
   readonly #traffic: Traffic;
   readonly #rests: Rests;
-  readonly #budget = new TimeBudget(SLICE, () => this.#slice());
+  readonly #time = new TimeSlice(SLICE, () => this.#slice());
   #lastTraffic = 0;
 
   constructor(tick: Tick, traffic: Traffic, rests: Rests) {
@@ -91,9 +91,9 @@ class ChoreQueue {
   }
 
   #goOn(): void {
-    if (this.#budget.isScheduled || this.#chores.size === 0) return;
+    if (this.#time.isScheduled || this.#chores.size === 0) return;
     const traffic = this.#traffic();
-    this.#budget.schedule(traffic === this.#lastTraffic ? this.#rests.quiet : this.#rests.busy);
+    this.#time.schedule(traffic === this.#lastTraffic ? this.#rests.quiet : this.#rests.busy);
     this.#lastTraffic = traffic;
   }
 
@@ -101,10 +101,10 @@ class ChoreQueue {
     for (const chore of this.#chores) {
       this.#tick(chore.name);
       let step = chore.steps.next();
-      while (!step.done && step.value !== LONG_STEP && !this.#budget.isSpent) step = chore.steps.next();
+      while (!step.done && step.value !== LONG_STEP && !this.#time.isSpent) step = chore.steps.next();
       // An unfinished chore goes to the back.
       if (this.#chores.delete(chore) && !step.done) this.#chores.add(chore);
-      if (!step.done || this.#budget.isSpent) break;
+      if (!step.done || this.#time.isSpent) break;
     }
     this.#goOn();
   }

@@ -110,25 +110,25 @@ export class Lanes {
   }
 
   /**
-   * Takes the next chunk to send. It has at most `budget` bytes, or one message of at most `most` bytes.
+   * Takes the next chunk to send. It has at most `allowance` bytes, or one message of at most `most` bytes.
    * Returns null if nothing waits or nothing fits. The caller must give the chunk back to the pool. `now` is
    * in milliseconds, on the same clock as the stamps of `append`.
    */
-  take(budget: number, now: number, most = budget): Chunk | null {
+  take(allowance: number, now: number, most = allowance): Chunk | null {
     if (this.control.bytes === 0) {
       const only = this.#onlyLane();
-      if (only !== null && !only.expiring && only.head!.size <= budget)
-        return only.head!.shared === null ? this.#shift(only) : this.#join(only, budget);
+      if (only !== null && !only.expiring && only.head!.size <= allowance)
+        return only.head!.shared === null ? this.#shift(only) : this.#join(only, allowance);
     }
     this.#unfit = 0;
-    const chunk = this.#gather(Math.min(budget, this.#pool.largest), now, false);
+    const chunk = this.#gather(Math.min(allowance, this.#pool.largest), now, false);
     if (chunk !== null || this.#unfit === 0 || this.#unfit > most) return chunk;
     return this.#gather(this.#unfit, now, false);
   }
 
   /** Like `take`, but only from the control lane, the critical lane and the messages that go ahead of it. */
-  takeUrgent(budget: number, now: number): Chunk | null {
-    return this.#gather(Math.min(budget, this.#pool.largest), now, true);
+  takeUrgent(allowance: number, now: number): Chunk | null {
+    return this.#gather(Math.min(allowance, this.#pool.largest), now, true);
   }
 
   /**
@@ -149,9 +149,9 @@ export class Lanes {
     return chunk;
   }
 
-  /** Copies the first chunks of `lane` into one, as many as fit into `budget`. */
-  #join(lane: Lane, budget: number): Chunk {
-    const most = Math.min(budget, lane.bytes, this.#pool.largest);
+  /** Copies the first chunks of `lane` into one, as many as fit into `allowance`. */
+  #join(lane: Lane, allowance: number): Chunk {
+    const most = Math.min(allowance, lane.bytes, this.#pool.largest);
     const out = this.#pool.take(most, 0);
     while (lane.head !== null && out.size + lane.head.size <= most) {
       const chunk = this.#shift(lane)!;
@@ -188,16 +188,16 @@ export class Lanes {
     return null;
   }
 
-  #gather(budget: number, now: number, isUrgent: boolean): Chunk | null {
+  #gather(allowance: number, now: number, isUrgent: boolean): Chunk | null {
     const waiting = isUrgent ? this.ahead.bytes + this.lanes[LANE_CRITICAL].bytes : this.bytes;
-    const wanted = Math.min(budget, this.control.bytes + waiting);
+    const wanted = Math.min(allowance, this.control.bytes + waiting);
     if (wanted === 0) return null;
     const out = this.#pool.take(wanted, 0);
-    while (this.control.bytes !== 0 && this.control.peekSize() <= Math.min(budget - out.size, out.room))
+    while (this.control.bytes !== 0 && this.control.peekSize() <= Math.min(allowance - out.size, out.room))
       move(this.control, out);
-    if (this.control.bytes === 0 && waiting !== 0 && this.#drainAhead(out, budget, now)) {
-      if (isUrgent) this.#overtake(out, budget, now);
-      else this.#rounds(out, budget, now);
+    if (this.control.bytes === 0 && waiting !== 0 && this.#drainAhead(out, allowance, now)) {
+      if (isUrgent) this.#overtake(out, allowance, now);
+      else this.#rounds(out, allowance, now);
     }
     if (out.size !== 0) return out;
     this.#pool.give(out);
@@ -205,22 +205,22 @@ export class Lanes {
   }
 
   /** Moves the messages that go ahead of all lanes into `out`. False: there was no room for all of them. */
-  #drainAhead(out: Chunk, budget: number, now: number): boolean {
+  #drainAhead(out: Chunk, allowance: number, now: number): boolean {
     const { ahead } = this;
     if (ahead.bytes === 0) return true;
     ahead.deficit = Number.POSITIVE_INFINITY;
-    return this.#drain(ahead, LANE_CRITICAL, out, budget, now);
+    return this.#drain(ahead, LANE_CRITICAL, out, allowance, now);
   }
 
   /**
-   * Serves the five lanes in rounds until the budget is used. The next call continues where this one stopped.
+   * Serves the five lanes in rounds until the allowance is used. The next call continues where this one stopped.
    */
-  #rounds(out: Chunk, budget: number, now: number): void {
+  #rounds(out: Chunk, allowance: number, now: number): void {
     while (this.bytes !== 0) {
       const turn = this.#turn;
       const lane = this.lanes[turn];
       if (lane.bytes !== 0) lane.deficit += QUANTUM[turn];
-      if (!this.#drain(lane, turn, out, budget, now)) {
+      if (!this.#drain(lane, turn, out, allowance, now)) {
         // Take back the quantum: the next call restarts this lane's turn and grants it again.
         lane.deficit -= QUANTUM[turn];
         return;
@@ -231,20 +231,20 @@ export class Lanes {
   }
 
   /** The critical lane, out of its turn. */
-  #overtake(out: Chunk, budget: number, now: number): void {
+  #overtake(out: Chunk, allowance: number, now: number): void {
     const lane = this.lanes[LANE_CRITICAL];
-    lane.deficit = budget;
-    this.#drain(lane, LANE_CRITICAL, out, budget, now);
+    lane.deficit = allowance;
+    this.#drain(lane, LANE_CRITICAL, out, allowance, now);
     lane.deficit = 0;
   }
 
   /** Moves the messages that a lane may send into `out`. False: there was no room for all of them. */
-  #drain(lane: Lane, index: number, out: Chunk, budget: number, now: number): boolean {
+  #drain(lane: Lane, index: number, out: Chunk, allowance: number, now: number): boolean {
     while (lane.bytes !== 0) {
       const size = lane.peekSize();
       if (lane.expiring && this.#expire(lane, index, size, now)) continue;
       if (size > lane.deficit) break;
-      if (size > budget - out.size || size > out.room) {
+      if (size > allowance - out.size || size > out.room) {
         this.#unfit = size;
         return false;
       }

@@ -6,7 +6,7 @@
  * time of storing a message. The seed is random, so a client cannot craft collisions. With 131,072 known ids,
  * one new id in 10^14 collides by chance.
  *
- * All mailboxes of a shard share one budget. When it runs out, the mailbox that grew least recently forgets
+ * All mailboxes of a shard share one allowance. When it runs out, the mailbox that grew least recently forgets
  * its ids.
  */
 
@@ -100,11 +100,11 @@ class Generation {
 }
 
 /** The memory that many `RecentIds` share. Their smallest tables do not count. */
-export class IdBudget {
+export class IdAllowance {
   readonly seed: Uint32Array;
   readonly #most: number;
   bytes = 0;
-  /** The users of the budget, with the one that grew most recently last. */
+  /** The users of the allowance, with the one that grew most recently last. */
   readonly #holders = new Set<RecentIds>();
   #mailboxCount = 0;
 
@@ -121,7 +121,7 @@ export class IdBudget {
     return LOW_LOAD + (HIGH_LOAD - LOW_LOAD) * ((this.#mailboxCount++ * GOLDEN_RATIO) % 1);
   }
 
-  /** Charges `bytes` more to `ids`. Clears other holders if that exceeds the budget. */
+  /** Charges `bytes` more to `ids`. Clears other holders if that exceeds the allowance. */
   take(ids: RecentIds, bytes: number): void {
     this.bytes += bytes;
     this.#holders.delete(ids);
@@ -148,8 +148,8 @@ const MIN_BYTES = NO_IDS.words.byteLength;
 export class RecentIds {
   readonly #capacity: number;
   readonly #maxLoad: number;
-  readonly #budget: IdBudget;
-  /** Bytes charged to the budget. */
+  readonly #allowance: IdAllowance;
+  /** Bytes charged to the allowance. */
   #bytes = 0;
   readonly #seed: Uint32Array;
   #young: Generation = NO_IDS;
@@ -158,11 +158,11 @@ export class RecentIds {
   #low = 0;
   #digest = NO_DIGEST;
 
-  constructor(budget = new IdBudget(), capacity = KNOWN_IDS) {
+  constructor(allowance = new IdAllowance(), capacity = KNOWN_IDS) {
     this.#capacity = capacity;
-    this.#maxLoad = budget.nextMaxLoad();
-    this.#budget = budget;
-    this.#seed = budget.seed;
+    this.#maxLoad = allowance.nextMaxLoad();
+    this.#allowance = allowance;
+    this.#seed = allowance.seed;
   }
 
   /** The number of ids, including deleted ones that still take a slot. */
@@ -193,7 +193,7 @@ export class RecentIds {
   clear(): void {
     this.#young = NO_IDS;
     this.#old = NO_IDS;
-    this.#budget.give(this, this.#bytes);
+    this.#allowance.give(this, this.#bytes);
     this.#bytes = 0;
   }
 
@@ -216,13 +216,13 @@ export class RecentIds {
     this.#old.delete(this.#high, this.#low);
   }
 
-  /** Updates the budget after a table was created or has grown. */
+  /** Updates the allowance after a table was created or has grown. */
   #weigh(): void {
     const bytes = this.#young.bytes + this.#old.bytes - 2 * MIN_BYTES;
     if (bytes === this.#bytes) return;
     const more = bytes - this.#bytes;
     this.#bytes = bytes;
-    this.#budget.take(this, more);
+    this.#allowance.take(this, more);
   }
 
   /** Two rounds of FNV-1a with different seeds, each mixed as in MurmurHash3. */

@@ -250,10 +250,10 @@ export class RingReader {
       return 0;
     }
     const { control, words, bytes, mask, capacity } = this;
-    const budget = Math.min(published, limit);
+    const allowance = Math.min(published, limit);
     let handled = start;
     try {
-      while (((handled - start) | 0) < budget) {
+      while (((handled - start) | 0) < allowance) {
         const offset = handled & mask;
         const word = offset >> 2;
         const length = words[word];

@@ -16,10 +16,14 @@ export interface SharedTable {
 export type Limit = 'journal' | 'backlogs';
 
 /** Opens the table of a limit, whose rows have `width` numbers. */
-export type Budget = (limit: Limit, width: number) => SharedTable;
+export type LimitTables = (limit: Limit, width: number) => SharedTable;
 
 /** Keeps each table in an open file. */
-export function budgetInFiles(files: Readonly<Record<Limit, number>>, slot: number, shards: number): Budget {
+export function tablesInFiles(
+  files: Readonly<Record<Limit, number>>,
+  slot: number,
+  shards: number,
+): LimitTables {
   return (limit, width) => {
     const fd = files[limit];
     const rows = new Float64Array(shards * width);
@@ -45,7 +49,7 @@ export function budgetInFiles(files: Readonly<Record<Limit, number>>, slot: numb
 /**
  * For shards in one process, which pass the same `tables`. The defaults suit a worker that shares nothing.
  */
-export function budgetInMemory(tables = new Map<string, Float64Array>(), slot = 0, shards = 1): Budget {
+export function tablesInMemory(tables = new Map<string, Float64Array>(), slot = 0, shards = 1): LimitTables {
   return (limit, width) => {
     const rows = tables.getOrInsertComputed(limit, () => new Float64Array(shards * width));
     return { slot, shards, write: (row) => rows.set(row, slot * width), read: () => rows };
@@ -70,9 +74,9 @@ export class Pool {
   #others = 0;
 
   /** The claim of an earlier process of this shard stands until the first `settle`. */
-  constructor(size: number, budget: Budget, limit: Limit) {
+  constructor(size: number, limitTables: LimitTables, limit: Limit) {
     this.size = size;
-    this.#table = budget(limit, 1);
+    this.#table = limitTables(limit, 1);
     this.block = Math.min(LARGEST_BLOCK, Math.floor((size * UNUSED) / this.#table.shards));
     this.#claim = Float64Array.of(this.#table.read()[this.#table.slot]);
   }

@@ -25,7 +25,7 @@ const TIGHT_GROWTH = 15;
  * shard would mark such a heap twice a second.
  */
 const SMALL_HEAP_GROWTH = 300;
-/** The limit of the heap follows the node's memory, see `budgetsFor`. */
+/** The limit of the heap follows the node's memory, see `memoryPlanFor`. */
 const AMPLE_LIMIT = 2 * 1024 ** 3;
 /**
  * A heap counts as small up to this share of the node's memory, between `LARGE_HEAP` and `HUGE_HEAP`. `LARGE_HEAP` alone would

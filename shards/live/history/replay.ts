@@ -103,10 +103,10 @@ export class Replay {
   }
 
   /**
-   * Queues up to `budget` bytes, or one larger message if `socketEmpty`. Returns whether it has caught up
+   * Queues up to `allowance` bytes, or one larger message if `socketEmpty`. Returns whether it has caught up
    * with all rings at this moment.
    */
-  feed(budget: number, socketEmpty: boolean): boolean {
+  feed(allowance: number, socketEmpty: boolean): boolean {
     const merge = this.#merge;
     if (!this.#begun) {
       if (!merge.seek(STEPS)) return false;
@@ -115,13 +115,13 @@ export class Replay {
       this.#onBegin(offsets);
       this.#announce(Stage.begins, offsets);
     }
-    let left = budget;
+    let left = allowance;
     for (let steps = STEPS; steps > 0 && !this.isPaused; steps = merge.stepsLeft) {
       const source = merge.next(steps);
       this.#reportGap();
       if (this.isPaused) return false;
       if (source === null) return merge.caughtUp;
-      left = this.#putRecord(source, left, socketEmpty && left === budget);
+      left = this.#putRecord(source, left, socketEmpty && left === allowance);
       if (left < 0) return false;
     }
     return false;
@@ -145,17 +145,17 @@ export class Replay {
   }
 
   /**
-   * Queues the frames of the current record that fit into `budget`. Returns the rest of the budget, or -1 if
-   * a frame did not fit. With `alone`, the first frame may exceed the budget.
+   * Queues the frames of the current record that fit into `allowance`. Returns the rest of the allowance, or -1 if
+   * a frame did not fit. With `alone`, the first frame may exceed the allowance.
    */
-  #putRecord(source: HistorySource, budget: number, alone: boolean): number {
+  #putRecord(source: HistorySource, allowance: number, alone: boolean): number {
     const { reader, slot } = source;
     const { scratch, framesEnd, lane } = reader;
     if (this.#at < 0) {
       this.#at = reader.topicEnd;
       this.#offset = reader.first;
     }
-    let left = budget;
+    let left = allowance;
     while (this.#at < framesEnd) {
       const size = readU32(scratch, this.#at + OFFSET_TOTAL);
       const end = this.#at + size;
@@ -166,7 +166,7 @@ export class Replay {
         const whole = HEADER_SIZE + PAST_HEADER + reader.topicEnd + size;
         if (whole > this.#out.length) this.session.sink?.gap(1, 'history');
         else {
-          if (whole > left && !(alone && left === budget)) return -1;
+          if (whole > left && !(alone && left === allowance)) return -1;
           this.#put(source, end);
           left -= whole;
         }

@@ -151,7 +151,7 @@ export class Replays {
         patterns,
         (offset) => isWithin(offset, from) && !isWithin(offset, to),
       );
-    replay.feed = (budget, socketEmpty) => {
+    replay.feed = (allowance, socketEmpty) => {
       if (replay.reading === null) {
         const reading = this.#reading.get(session) ?? 0;
         if (reading === MAX_REPLAYS || replay.after.some((one) => session.replays?.has(one)))
@@ -163,7 +163,7 @@ export class Replays {
         replay.reading = new Replay(this.#exchange, this.history, session, request, askedAt, onBegin, onGap);
       }
       if (replay.reading.isPaused) return Feed.waits;
-      return replay.reading.feed(budget, socketEmpty) ? Feed.caughtUp : Feed.goesOn;
+      return replay.reading.feed(allowance, socketEmpty) ? Feed.caughtUp : Feed.goesOn;
     };
     replay.finish = () => {
       if (replay.joins.length > 0) this.#interest.subscribe(session, patterns);

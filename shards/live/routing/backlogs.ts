@@ -2,7 +2,7 @@
 
 import { type Chores, LONG_STEP, type Steps } from '../../base/queues/chores.js';
 import type { ChunkPool } from '../../base/queues/chunks.js';
-import { type Budget, Pool } from '../../base/runtime/budget.js';
+import { type LimitTables, Pool } from '../../base/runtime/budget.js';
 import { releasePages } from '../../base/runtime/release-pages.js';
 
 /** Memory is tight when less than this fraction is free. */
@@ -25,9 +25,9 @@ export class Backlogs {
   readonly #chunks: ChunkPool;
   readonly #pool: Pool;
 
-  constructor(size: number, budget: Budget, chunks: ChunkPool) {
+  constructor(size: number, limitTables: LimitTables, chunks: ChunkPool) {
     this.#chunks = chunks;
-    this.#pool = new Pool(size, budget, 'backlogs');
+    this.#pool = new Pool(size, limitTables, 'backlogs');
     // Release the memory that this slot's previous process had reserved.
     this.#pool.settle(this.#pool.block);
   }

@@ -13,7 +13,7 @@ import type { Chores } from '../../base/queues/chores.js';
 import { ChunkPool } from '../../base/queues/chunks.js';
 import type { Pressure } from '../../base/queues/pressure.js';
 import { WorkQueue } from '../../base/queues/work-queue.js';
-import { budgetInMemory } from '../../base/runtime/budget.js';
+import { tablesInMemory } from '../../base/runtime/budget.js';
 import { monotonic } from '../../base/runtime/monotonic.js';
 import type { Occupant } from '../../base/runtime/turn-meter.js';
 import { WallClock } from '../../base/runtime/wall-clock.js';
@@ -132,7 +132,7 @@ export class Exchange {
     );
     this.#router = new Router(settings, this.peers, this.whereabouts, host);
     this.trie = this.#router.trie;
-    this.backlogs = new Backlogs(settings.totalBacklog, settings.budget ?? budgetInMemory(), this.pool);
+    this.backlogs = new Backlogs(settings.totalBacklog, settings.limitTables ?? tablesInMemory(), this.pool);
     this.bursts = new WorkQueue(this.chores, 'agents that have waited together');
     this.sleepers = new Sleepers(settings.asleep ?? [], this.peers, this.chores);
     this.memory = new MemoryPressure(new Holds(this), this.backlogs);

@@ -56,8 +56,8 @@ export interface SessionHost extends QueueParts, PressureParts {
 /** A replay of the history to one session. */
 export interface SessionReplay {
   readonly patterns: readonly string[];
-  /** Queues up to `budget` bytes. If the socket is empty, one larger message may go too. */
-  feed(budget: number, socketEmpty: boolean): Feed;
+  /** Queues up to `allowance` bytes. If the socket is empty, one larger message may go too. */
+  feed(allowance: number, socketEmpty: boolean): Feed;
   /** Called when the replay has caught up and its last message has left. Live messages follow. */
   finish(): void;
 }

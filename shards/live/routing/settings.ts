@@ -1,5 +1,5 @@
 /** What a worker's live path must know of the node and of its configuration. */
-import type { Budget } from '../../base/runtime/budget.js';
+import type { LimitTables } from '../../base/runtime/budget.js';
 
 export interface ExchangeSettings {
   node: string;
@@ -12,9 +12,9 @@ export interface ExchangeSettings {
   asleep?: readonly number[];
   /** The backlog limit of one connection (bytes). */
   backlog: number;
-  /** The memory for all backlogs of all workers that share `budget` (bytes). */
+  /** The memory for all backlogs of all workers that share `limitTables` (bytes). */
   totalBacklog: number;
-  budget?: Budget;
+  limitTables?: LimitTables;
   /** The memory for the message ids that this worker's mailboxes remember (bytes). */
   knownIds?: number;
   /** The messages of open tasks that one mailbox may have, for the memory of their index. */

@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net';
 import { createSecureContext, DEFAULT_CIPHERS, type SecureContext } from 'node:tls';
 import type { ErrorCode } from '../../../lib/errors.js';
-import { TimeBudget } from '../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../lib/queues/time-budget.js';
 import { InputTimeout } from '../../base/runtime/input-timeout.js';
 import { type AdoptedSocket, asAdopted } from '../../base/runtime/read-buffer.js';
 import { ONLY_AEAD } from '../../base/runtime/tls-keys.js';
@@ -39,7 +39,7 @@ export class Handshakes {
   readonly #open = new Map<Socket, Handshake>();
   /** Sockets whose first bytes have come, oldest first. They wait for their share of a turn. */
   readonly #due = new Set<AdoptedSocket>();
-  readonly #budget = new TimeBudget(TURN_SHARE, () => this.#shakeHands());
+  readonly #time = new TimeSlice(TURN_SHARE, () => this.#shakeHands());
   /** A shard that accepts for itself may get connections before its certificate. They wait. */
   #context: SecureContext | null = null;
   /** The refusals in the current second, and the number of that second. */
@@ -107,12 +107,12 @@ export class Handshakes {
   }
 
   #schedule(): void {
-    if (this.#context !== null && this.#due.size > 0) this.#budget.schedule();
+    if (this.#context !== null && this.#due.size > 0) this.#time.schedule();
   }
 
   #shakeHands(): void {
     const [socket] = this.#due;
-    if (socket === undefined || this.#budget.isSpent) {
+    if (socket === undefined || this.#time.isSpent) {
       this.#schedule();
       return;
     }

@@ -1,6 +1,6 @@
 /**
  * Compares the memory that the node really uses with its limit, and tells the workers when it runs short.
- * Budgets bound the large parts (lib/config/budgets.ts). The guard catches their sum, and all that has no budget.
+ * The memory plan bounds the large parts (lib/config/budgets.ts). The guard catches their sum, and all that the plan leaves out.
  */
 import { memoryNeeded } from '../../../lib/config/budgets.js';
 import { type MemoryLimit, memoryLimit, type ReadFile, usableMemory } from '../../../lib/config/cgroup.js';

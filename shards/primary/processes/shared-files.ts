@@ -5,7 +5,7 @@
  * Node.js marks the descriptors that it inherits as close-on-exec, so a worker passes none on.
  */
 import { closeSync, fstatSync } from 'node:fs';
-import { budgetsFor } from '../../../lib/config/budgets.js';
+import { memoryPlanFor } from '../../../lib/config/budgets.js';
 import type { BrokerConfig } from '../../../lib/config/index.js';
 import { metricsOffset, sizeSegment } from '../../base/memory/layout.js';
 import { SegmentPages } from '../../base/memory/pages.js';
@@ -55,7 +55,7 @@ export class SharedFiles {
       historyBytes: history.length === 0 ? 0 : historySize,
       retainedBytes: retainedSize,
       free: roomForUnnamedFiles(),
-      largest: budgetsFor(memory).segment,
+      largest: memoryPlanFor(memory).segment,
     });
     this.segment = createSegment(sizes);
     this.telemetryOffset = metricsOffset(sizes, 0);

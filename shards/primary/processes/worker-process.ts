@@ -5,7 +5,7 @@ import cluster, { type Worker } from 'node:cluster';
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { getHeapStatistics } from 'node:v8';
-import { budgetsFor } from '../../../lib/config/budgets.js';
+import { memoryPlanFor } from '../../../lib/config/budgets.js';
 import { needsTokens } from '../../../lib/config/secrets.js';
 import type { FlowbusError } from '../../../lib/errors.js';
 import type { Excuse } from '../../../lib/mesh.js';
@@ -97,7 +97,7 @@ const EXIT_GRACE = 2000;
 
 /** Options for Node, in addition to the primary's own. `memory` is that of the node. */
 export function nodeOptions(memory: number): string[] {
-  const { heap, young } = budgetsFor(memory);
+  const { heap, young } = memoryPlanFor(memory);
   return [
     // A worker has one core. V8's four helper threads would take the cores of the other workers.
     '--v8-pool-size=1',
@@ -107,7 +107,7 @@ export function nodeOptions(memory: number): string[] {
   ];
 }
 
-/** Raises V8's limit for the heap to its budget, unless the user has chosen one. */
+/** Raises V8's limit for the heap to that of the memory plan, unless the user has chosen one. */
 function heapOptions(heap: number): string[] {
   const isChosen = /--max.(old.space|heap).size/.test(`${process.execArgv} ${process.env.NODE_OPTIONS}`);
   return isChosen || getHeapStatistics().heap_size_limit >= heap

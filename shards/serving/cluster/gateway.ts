@@ -4,7 +4,7 @@
  * nodes that subscribe, and messages from nodes to the shards that subscribe.
  */
 
-import { budgetsFor } from '../../../lib/config/budgets.js';
+import { memoryPlanFor } from '../../../lib/config/budgets.js';
 import type { BrokerConfig } from '../../../lib/config/index.js';
 import { needsTokens } from '../../../lib/config/secrets.js';
 import { FlowbusError } from '../../../lib/errors.js';
@@ -143,7 +143,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         shards: config.shards,
         asleep: boot.asleep,
         backlog: NODE_BACKLOG,
-        totalBacklog: budgetsFor(config.memory).nodeBacklogs,
+        totalBacklog: memoryPlanFor(config.memory).nodeBacklogs,
         stallLimit: config.stallLimit,
         stuckAfter: config.stuckAfter,
         failoverAfter: config.failoverAfter,

@@ -30,7 +30,7 @@ export const TEXT_TURN_BYTES = 4096;
 let unpacked = 0;
 
 /**
- * Call it after a chunk of `size` bytes has become JSON. Returns the connection's next `turnBytes`. That budget counts
+ * Call it after a chunk of `size` bytes has become JSON. Returns the connection's next `turnBytes`. That allowance counts
  * frames, and a packed frame can be hundreds of times as much work as its size says.
  */
 export function turnBytesAfter(size: number): number {

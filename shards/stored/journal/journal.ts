@@ -24,7 +24,7 @@ import { join } from 'node:path';
 import { freeBytesIn } from '../../../lib/config/disk.js';
 import { crc32OfBytes } from '../../../lib/wire/checksum.js';
 import { readU32, writeU32 } from '../../../lib/wire/frame.js';
-import { type Budget, budgetInMemory, Pool } from '../../base/runtime/budget.js';
+import { type LimitTables, Pool, tablesInMemory } from '../../base/runtime/budget.js';
 import type { DiskFault } from '../../live/control/disk-state.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import { DiskRoom } from './disk-room.js';
@@ -46,9 +46,9 @@ import {
 import { type Held, type Segment, type SegmentSettings, Segments } from './segments.js';
 
 export interface JournalSettings extends SegmentSettings {
-  /** The limit for the bytes of live records, shared with all journals on the same `budget`. */
+  /** The limit for the bytes of live records, shared with all journals on the same `limitTables`. */
   maxBytes: number;
-  budget?: Budget;
+  limitTables?: LimitTables;
 }
 
 /** Records are gathered in buffers of this size. Messages are later delivered straight from these buffers. */
@@ -104,7 +104,7 @@ export class Journal {
   #isRetryBlocked = false;
 
   constructor(settings: JournalSettings) {
-    this.#pool = new Pool(settings.maxBytes, settings.budget ?? budgetInMemory(), 'journal');
+    this.#pool = new Pool(settings.maxBytes, settings.limitTables ?? tablesInMemory(), 'journal');
     this.#segments = new Segments(settings);
     this.pager = settings.pager;
     this.flushGate = this.#segments.flushGate;

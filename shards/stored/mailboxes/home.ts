@@ -25,7 +25,7 @@ import { OFFSET_LANE } from '../../../lib/wire/frame.js';
 import { isOfTask } from '../../../lib/wire/task-mark.js';
 import type { Steps } from '../../base/queues/chores.js';
 import { EMERGENCY, Fullness, FullnessState, HIGH } from '../../base/queues/fullness.js';
-import { type IdBudget, RecentIds } from '../../base/queues/recent-ids.js';
+import { type IdAllowance, RecentIds } from '../../base/queues/recent-ids.js';
 import type { TimingWheel } from '../../base/queues/timing-wheel.js';
 import type { WallClock } from '../../base/runtime/wall-clock.js';
 import type { ConsumeSpec, HomeRecord, MailboxSettings } from '../../live/control/consume-spec.js';
@@ -93,7 +93,7 @@ export interface HomeResources {
   readonly resumeWindow: number;
   /** The largest frame that can be delivered, in bytes. */
   readonly largest: number;
-  readonly ids: IdBudget;
+  readonly ids: IdAllowance;
 }
 
 export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox {

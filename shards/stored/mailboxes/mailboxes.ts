@@ -43,7 +43,7 @@ import {
   LONG_STEP,
   type Steps,
 } from '../../base/queues/chores.js';
-import { IdBudget } from '../../base/queues/recent-ids.js';
+import { IdAllowance } from '../../base/queues/recent-ids.js';
 import { TimingWheel } from '../../base/queues/timing-wheel.js';
 import type { WallClock } from '../../base/runtime/wall-clock.js';
 import { C } from '../../base/telemetry/counters.js';
@@ -166,7 +166,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   #isPagingOut = false;
   /** The homes and copies that had an excess at their last check. */
   readonly #overgrown = new Set<Home | Copy>();
-  readonly #ids: IdBudget;
+  readonly #ids: IdAllowance;
   readonly #expiry: Expiry;
   readonly #resumeWindow: number;
   #openedAt = 0;
@@ -191,7 +191,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     replicate: (
       homes: Homes,
       integrity: Integrity,
-      ids: IdBudget,
+      ids: IdAllowance,
       mailboxes: Mailboxes<Replication>,
     ) => Replication,
   ) {
@@ -204,7 +204,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     this.#policy = policy;
     this.#shares = shares;
     this.letters = letters;
-    this.#ids = new IdBudget(exchange.settings.knownIds);
+    this.#ids = new IdAllowance(exchange.settings.knownIds);
     this.#homes = new Homes(exchange, table, host);
     this.letterWriter = new LetterWriter(exchange, this.#homes, this);
     this.lateAcks = new LateAcks(this.letterWriter);

@@ -8,7 +8,7 @@
 import type { Attempt, Life } from '../../../lib/dead-letter.js';
 import { delayOfFrame, keyOfFrame } from '../../../lib/wire/delivery.js';
 import { Flag, OFFSET_FLAGS } from '../../../lib/wire/frame.js';
-import { IdBudget, KNOWN_IDS, NO_DIGEST, RecentIds } from '../../base/queues/recent-ids.js';
+import { IdAllowance, KNOWN_IDS, NO_DIGEST, RecentIds } from '../../base/queues/recent-ids.js';
 import type { HomeRecord } from '../../live/control/consume-spec.js';
 import { MAX_MAILBOX_NUMBER } from '../../live/control/mailbox-notice.js';
 import type { JournalVisitor, ReadMessage } from '../journal/records.js';
@@ -44,7 +44,7 @@ class FoundMailbox {
   /** Consumers that hold some of its messages, by agentId. */
   readonly consumers = new Map<string, Consumer>();
 
-  constructor(number: number, ids: IdBudget) {
+  constructor(number: number, ids: IdAllowance) {
     this.number = number;
     this.recent = new RecentIds(ids);
   }
@@ -81,7 +81,7 @@ function restoreId(recent: RecentIds, entry: MailboxEntry): void {
 export class Recovery implements JournalVisitor {
   readonly #found = new Map<number, FoundMailbox>();
   #segment = 0;
-  readonly #ids: IdBudget;
+  readonly #ids: IdAllowance;
   readonly #wall: number;
   readonly #texts = new InternedTexts();
   /** Messages read so far, including ones that have left. */
@@ -90,7 +90,7 @@ export class Recovery implements JournalVisitor {
   lastClosed = 0;
 
   /** `ids` limits the memory for remembered message ids. */
-  constructor(ids = new IdBudget()) {
+  constructor(ids = new IdAllowance()) {
     this.#ids = ids;
     this.#wall = Date.now();
   }

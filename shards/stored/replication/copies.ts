@@ -9,7 +9,7 @@ import type { ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import { LargeMap } from '../../../lib/large-map.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { inPieces, LONG_STEP, type Steps } from '../../base/queues/chores.js';
-import { type IdBudget, RecentIds } from '../../base/queues/recent-ids.js';
+import { type IdAllowance, RecentIds } from '../../base/queues/recent-ids.js';
 import { C } from '../../base/telemetry/counters.js';
 import { type CopyRequest, type HomeRecord, nameOfCopy } from '../../live/control/consume-spec.js';
 import { handleOf, type MailboxNotice, numberOfHandle } from '../../live/control/mailbox-notice.js';
@@ -64,7 +64,7 @@ export class Copies {
   readonly unplaced: UnplacedCopies;
   readonly #exchange: Exchange;
   readonly #host: CopiesHost;
-  readonly #ids: IdBudget;
+  readonly #ids: IdAllowance;
   /** By number; bounded by MAX_MAILBOXES. */
   readonly #all = new LargeMap<number, Copy>();
   /** By the name of the mailbox. Each of its homes may have a copy here. */
@@ -83,7 +83,7 @@ export class Copies {
    */
   readonly #silences = new Fifo<{ question: number; since: number }>();
 
-  constructor(exchange: Exchange, table: MailboxTable, ids: IdBudget, host: CopiesHost) {
+  constructor(exchange: Exchange, table: MailboxTable, ids: IdAllowance, host: CopiesHost) {
     this.#exchange = exchange;
     this.#host = host;
     this.#ids = ids;

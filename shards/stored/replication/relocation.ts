@@ -1,7 +1,7 @@
 /** The mailboxes of a slot as part of a cluster. This class connects the parts that README.md lists. Each part declares the members that it needs as its host. */
 
 import type { ErrorCode } from '../../../lib/errors.js';
-import type { IdBudget } from '../../base/queues/recent-ids.js';
+import type { IdAllowance } from '../../base/queues/recent-ids.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { HomeRecord } from '../../live/control/consume-spec.js';
 import type { MailboxNotice } from '../../live/control/mailbox-notice.js';
@@ -63,7 +63,7 @@ export class Relocation implements ReplicationHooks {
     table: MailboxTable,
     homes: Homes,
     integrity: Integrity,
-    ids: IdBudget,
+    ids: IdAllowance,
     mailboxes: Mailboxes,
   ) {
     this.#exchange = exchange;

@@ -14,7 +14,7 @@ import { whenSafe } from './safe-wait.js';
 import { beginAttempt, catchUp, startsAtOnce } from './settling.js';
 
 /**
- * A job that the home has begun counts as in flight until its worker's first call. A quarter of that budget stays free
+ * A job that the home has begun counts as in flight until its worker's first call. A quarter of that allowance stays free
  * for the jobs that the worker begins itself.
  */
 const MAX_UNHEARD_BYTES = 0.75 * MAX_IN_FLIGHT_BYTES;

@@ -20,7 +20,7 @@ import {
 import { HISTORY_NAME, readPast } from '../../../lib/wire/past.js';
 import type { LinkOut, LinkReader, Links, RecordKind } from '../../../shards/base/links/links.js';
 import type { AttachedSegment } from '../../../shards/base/memory/segment.js';
-import { budgetInMemory } from '../../../shards/base/runtime/budget.js';
+import { tablesInMemory } from '../../../shards/base/runtime/budget.js';
 import type { TelemetryBlock } from '../../../shards/base/telemetry/block.js';
 import { History } from '../../../shards/live/history/history.js';
 import { Retained } from '../../../shards/live/history/retained.js';
@@ -280,7 +280,7 @@ export class Node implements Mesh {
   readonly states = new Map<string, NodeState>();
   /** Keys of the other nodes' parts. */
   readonly known = new Map<string, Set<string>>();
-  readonly budget = new Map<string, Float64Array>();
+  readonly limitTables = new Map<string, Float64Array>();
   /** The warnings that its gateway has logged. */
   readonly warnings: unknown[] = [];
   readonly #cluster: Cluster;
@@ -322,8 +322,16 @@ export class Node implements Mesh {
     const workers = this.blocks.length;
     const incarnation = ++this.#incarnations[slot];
     const clockOffset = this.#clockOffset;
-    const budget = budgetInMemory(this.budget, slot, workers - 1);
-    const boot = { slot, workers, incarnation, clockOffset, budget, node: this.name, config: this.#config };
+    const limitTables = tablesInMemory(this.limitTables, slot, workers - 1);
+    const boot = {
+      slot,
+      workers,
+      incarnation,
+      clockOffset,
+      limitTables,
+      node: this.name,
+      config: this.#config,
+    };
     const links = this.wires.linksOf(slot);
     const retained = new Retained(slot, this.#segment, clockOffset);
     const history = this.#history(slot);

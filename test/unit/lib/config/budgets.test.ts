@@ -3,7 +3,7 @@ import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { budgetsFor, memoryNeeded } from '../../../../lib/config/budgets.js';
+import { memoryNeeded, memoryPlanFor } from '../../../../lib/config/budgets.js';
 import { memoryLimit } from '../../../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../../../lib/config/disk.js';
 import { makeConfig } from '../../../../lib/config/index.js';
@@ -15,7 +15,7 @@ const GIB = 1024 * MIB;
 
 describe('the budgets of memory', () => {
   it('leave a small node room beside the open tasks of one capability', () => {
-    const indexOf = (memory: number) => Math.round((1600 * budgetsFor(memory * MIB).taskMessages) / MIB);
+    const indexOf = (memory: number) => Math.round((1600 * memoryPlanFor(memory * MIB).taskMessages) / MIB);
     assert.deepEqual([128, 256, 1024].map(indexOf), [32, 96, 480]);
   });
 
@@ -36,14 +36,14 @@ describe('the budgets of memory', () => {
   });
 
   it('do not shrink from 8 GiB on', () => {
-    const large = budgetsFor(Number.POSITIVE_INFINITY);
-    assert.deepEqual(budgetsFor(8 * GIB), { ...large, settings: { ...large.settings, shards: 32 } });
+    const large = memoryPlanFor(Number.POSITIVE_INFINITY);
+    assert.deepEqual(memoryPlanFor(8 * GIB), { ...large, settings: { ...large.settings, shards: 32 } });
     assert.deepEqual([large.settings.journalSize, large.agentBacklogs], [512 * MIB, 2 * GIB]);
   });
 
   it('fit into the memory together, with a history and in a cluster', () => {
     for (let memory = 256 * MIB; memory <= 16 * GIB; memory *= 2) {
-      const { settings } = budgetsFor(memory);
+      const { settings } = memoryPlanFor(memory);
       assert.ok(memoryNeeded({ ...settings, history: ['**'] }, settings.shards + 2) <= memory);
     }
   });

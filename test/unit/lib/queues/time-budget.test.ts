@@ -1,21 +1,21 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { TimeBudget } from '../../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../../lib/queues/time-budget.js';
 
-describe('TimeBudget', () => {
+describe('TimeSlice', () => {
   afterEach(() => mock.reset());
 
   it('gives the work one share in each turn, however often it is scheduled', async () => {
     let steps = 0;
     // Each step takes a millisecond.
     mock.method(performance, 'now', () => steps);
-    const budget = new TimeBudget(3, () => {
-      while (!budget.isSpent) steps++;
-      if (steps < 6) budget.schedule();
+    const time = new TimeSlice(3, () => {
+      while (!time.isSpent) steps++;
+      if (steps < 6) time.schedule();
     });
-    budget.schedule();
-    budget.schedule();
+    time.schedule();
+    time.schedule();
     for (const expected of [0, 3, 6, 6]) {
       assert.equal(steps, expected);
       await turn();

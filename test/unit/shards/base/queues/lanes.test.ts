@@ -56,10 +56,14 @@ class Setup {
     this.lanes.append(lane, frame, 0, frame.length, 1, expires, stamp);
   }
 
-  drain(budget = LARGEST, now = 0): Seen[] {
+  drain(allowance = LARGEST, now = 0): Seen[] {
     const seen: Seen[] = [];
-    for (let chunk = this.lanes.take(budget, now); chunk !== null; chunk = this.lanes.take(budget, now)) {
-      assert.ok(chunk.size <= budget);
+    for (
+      let chunk = this.lanes.take(allowance, now);
+      chunk !== null;
+      chunk = this.lanes.take(allowance, now)
+    ) {
+      assert.ok(chunk.size <= allowance);
       const frames = framesOf(chunk);
       assert.equal(chunk.frames, frames.filter((frame) => frame.type === FrameType.publish).length);
       seen.push(...frames);
@@ -70,13 +74,13 @@ class Setup {
 }
 
 describe('Lanes', () => {
-  it('keeps the order of each lane, loses nothing and repeats nothing, whatever the sizes and budgets', async () => {
+  it('keeps the order of each lane, loses nothing and repeats nothing, whatever the sizes and allowances', async () => {
     await fc.assert(
       fc.property(
         fc.array(
           fc.oneof(
             fc.record({ lane: fc.nat(4), size: fc.oneof(fc.nat(300), fc.nat(60_000)) }),
-            fc.record({ budget: fc.integer({ min: 61_000, max: LARGEST }) }),
+            fc.record({ allowance: fc.integer({ min: 61_000, max: LARGEST }) }),
           ),
           { maxLength: 60 },
         ),
@@ -93,7 +97,7 @@ describe('Lanes', () => {
               setup.add(step.lane, message(step.lane, ++number, step.size));
               sent[step.lane].push(number);
             } else {
-              const chunk = setup.lanes.take(step.budget, 0);
+              const chunk = setup.lanes.take(step.allowance, 0);
               if (chunk !== null) take(framesOf(chunk));
             }
           }
@@ -117,7 +121,7 @@ describe('Lanes', () => {
     );
   });
 
-  it('takes a single message larger than the budget, up to the given maximum', () => {
+  it('takes a single message larger than the allowance, up to the given maximum', () => {
     const setup = new Setup();
     for (const [number, size] of [2000, 100, 50_000, 100].entries()) setup.add(2, message(2, number, size));
     const sizes: number[][] = [];

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import { IdBudget, RecentIds } from '../../../../../shards/base/queues/recent-ids.js';
+import { IdAllowance, RecentIds } from '../../../../../shards/base/queues/recent-ids.js';
 import { knowsId, messageId } from '../../../../support/message-ids.js';
 
 describe('RecentIds', () => {
   it('knows the last ones, and never holds more than twice its capacity', () => {
-    const ids = new RecentIds(new IdBudget(), 100);
+    const ids = new RecentIds(new IdAllowance(), 100);
     for (let i = 0; i < 1000; i++) {
       ids.add(messageId('p', String(i)));
       for (let back = 0; back < Math.min(i, 100); back++) assert.ok(knowsId(ids, 'p', String(i - back)));
@@ -17,7 +17,7 @@ describe('RecentIds', () => {
 
   it('takes older ids without forgetting the last ones', () => {
     for (const count of [0, 50, 100, 150]) {
-      const ids = new RecentIds(new IdBudget(), 100);
+      const ids = new RecentIds(new IdAllowance(), 100);
       const names = (prefix: string, length: number) => Array.from({ length }, (_, i) => `${prefix}${i}`);
       const [last, older] = [names('last', count), names('older', 200)];
       for (const name of last) ids.add(messageId('p', name));
@@ -47,7 +47,7 @@ describe('RecentIds', () => {
   });
 
   it('forgets a deleted id', () => {
-    const ids = new RecentIds(new IdBudget(), 1);
+    const ids = new RecentIds(new IdAllowance(), 1);
     ids.add(messageId('p', 'a'));
     ids.add(messageId('p', 'b'));
     ids.delete(messageId('p', 'a'));
@@ -58,7 +58,7 @@ describe('RecentIds', () => {
   });
 
   it('adds the id that was looked up last', () => {
-    const ids = new RecentIds(new IdBudget(), 1);
+    const ids = new RecentIds(new IdAllowance(), 1);
     assert.ok(!knowsId(ids, 'p', 'a'));
     ids.addAsked();
     assert.ok(knowsId(ids, 'p', 'a'));
@@ -71,17 +71,17 @@ describe('RecentIds', () => {
     assert.ok(bytes < 1_000_000, `${many.length} of them take ${bytes} bytes`);
   });
 
-  describe('with a shared budget', () => {
+  describe('with a shared allowance', () => {
     const most = 100_000;
 
-    it('stay within the budget by clearing the set that grew least recently', () => {
-      const budget = new IdBudget(most);
-      const many = Array.from({ length: 50 }, () => new RecentIds(budget, 1000));
+    it('stay within the allowance by clearing the set that grew least recently', () => {
+      const allowance = new IdAllowance(most);
+      const many = Array.from({ length: 50 }, () => new RecentIds(allowance, 1000));
       const before = process.memoryUsage().arrayBuffers;
       for (const [n, ids] of many.entries()) {
         for (let i = 0; i < 2500; i++) {
           ids.add(messageId('p', `${i}`));
-          assert.ok(budget.bytes <= most, `${budget.bytes} bytes`);
+          assert.ok(allowance.bytes <= most, `${allowance.bytes} bytes`);
         }
         // A busy set knows its whole window. Earlier sets know theirs while there is room.
         for (let i = 1500; i < 2500; i++) assert.ok(knowsId(ids, 'p', `${i}`));
@@ -96,11 +96,11 @@ describe('RecentIds', () => {
     });
 
     it('keep a busy set, regardless of which came first', () => {
-      const budget = new IdBudget(most);
+      const allowance = new IdAllowance(most);
       const fill = (ids: RecentIds, from: number): void => {
         for (let i = from; i < from + 2500; i++) ids.add(messageId('p', `${i}`));
       };
-      const many = [1, 2, 3, 4].map(() => new RecentIds(budget, 1000));
+      const many = [1, 2, 3, 4].map(() => new RecentIds(allowance, 1000));
       for (const ids of many.slice(0, 3)) fill(ids, 0);
       fill(many[0], 2500);
       fill(many[3], 0);
@@ -111,25 +111,28 @@ describe('RecentIds', () => {
       assert.ok(knowsId(many[0], 'p', '4000'));
     });
 
-    it('return their bytes to the budget when cleared', () => {
-      const budget = new IdBudget(most);
-      const ids = new RecentIds(budget, 1000);
+    it('return their bytes to the allowance when cleared', () => {
+      const allowance = new IdAllowance(most);
+      const ids = new RecentIds(allowance, 1000);
       for (let i = 0; i < 5000; i++) ids.add(messageId('p', `${i}`));
-      assert.ok(budget.bytes > 16_000);
+      assert.ok(allowance.bytes > 16_000);
       ids.clear();
-      assert.deepEqual([budget.bytes, ids.size], [0, 0]);
+      assert.deepEqual([allowance.bytes, ids.size], [0, 0]);
     });
   });
 
   it('grows the tables of mailboxes with the same messages at different moments', () => {
-    const budget = new IdBudget();
-    const mailboxes = Array.from({ length: 20 }, () => new RecentIds(budget));
+    const allowance = new IdAllowance();
+    const mailboxes = Array.from({ length: 20 }, () => new RecentIds(allowance));
     let mostBytes = 0;
     for (let i = 0; i < 6000; i++) {
-      const { bytes } = budget;
+      const { bytes } = allowance;
       for (const ids of mailboxes) ids.add(messageId('p', `${i}`));
-      mostBytes = Math.max(mostBytes, budget.bytes - bytes);
+      mostBytes = Math.max(mostBytes, allowance.bytes - bytes);
     }
-    assert.ok(mostBytes < budget.bytes / mailboxes.length, `${mostBytes} of ${budget.bytes} bytes at once`);
+    assert.ok(
+      mostBytes < allowance.bytes / mailboxes.length,
+      `${mostBytes} of ${allowance.bytes} bytes at once`,
+    );
   });
 });

@@ -35,8 +35,8 @@ describe('SharedFrames', () => {
   let streams: SharedFrames[];
   const newLanes = () => new Lanes(pool, { onExpired: () => {} });
 
-  function take(lanes: Lanes, budget = LARGEST, now = 0): Buffer {
-    const chunk = lanes.take(budget, now, LARGEST);
+  function take(lanes: Lanes, allowance = LARGEST, now = 0): Buffer {
+    const chunk = lanes.take(allowance, now, LARGEST);
     if (chunk === null) return Buffer.alloc(0);
     const bytes = Buffer.from(chunk.bytes.subarray(chunk.start, chunk.end));
     // A socket writes its header there.

@@ -102,8 +102,8 @@ describe('TimingWheel', () => {
             expected.delete(bell);
           } else if (what === 1) {
             now += wait;
-            const budget = 1 + which;
-            while (!wheel.advance(now, budget)) assert.ok(wheel.next <= now);
+            const allowance = 1 + which;
+            while (!wheel.advance(now, allowance)) assert.ok(wheel.next <= now);
           } else if (!expected.has(bell)) {
             wheel.add(bell, now + wait);
             expected.set(bell, now + wait);

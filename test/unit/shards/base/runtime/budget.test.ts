@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { Chores } from '../../../../../shards/base/queues/chores.js';
 import { ChunkPool } from '../../../../../shards/base/queues/chunks.js';
-import { type Budget, budgetInMemory, Pool } from '../../../../../shards/base/runtime/budget.js';
+import { type LimitTables, Pool, tablesInMemory } from '../../../../../shards/base/runtime/budget.js';
 import { Backlogs } from '../../../../../shards/live/routing/backlogs.js';
 import { needsLinux } from '../../../../support/linux.js';
 import type { Node } from '../../cluster.js';
@@ -26,7 +26,7 @@ describe('a pool of the node', () => {
       fc.property(fc.array(step, { size: 'large' }), (steps) => {
         const tables = new Map<string, Float64Array>();
         const used = new Array<number>(60).fill(0);
-        const pools = used.map((_, slot) => new Pool(16 * MIB, budgetInMemory(tables, slot, 60), 'journal'));
+        const pools = used.map((_, slot) => new Pool(16 * MIB, tablesInMemory(tables, slot, 60), 'journal'));
         for (const [slot, bytes] of steps) {
           const wanted = Math.max(0, used[slot] + bytes);
           if (pools[slot].covers(wanted)) used[slot] = wanted;
@@ -41,9 +41,9 @@ describe('a pool of the node', () => {
 
   it('gives its last block to one shard only when two ask at the same moment', () => {
     const tables = new Map<string, Float64Array>();
-    const second = new Pool(MIB, budgetInMemory(tables, 1, 2), 'journal');
-    const overtaken: Budget = (limit, width) => {
-      const table = budgetInMemory(tables, 0, 2)(limit, width);
+    const second = new Pool(MIB, tablesInMemory(tables, 1, 2), 'journal');
+    const overtaken: LimitTables = (limit, width) => {
+      const table = tablesInMemory(tables, 0, 2)(limit, width);
       const write = (row: Float64Array): void => {
         assert.ok(second.covers(MIB));
         table.write(row);
@@ -59,7 +59,7 @@ describe('free chunks', () => {
   it('return to the system when nobody has needed them between two checks', function () {
     needsLinux(this, 'madvise');
     const pool = new ChunkPool(65_536);
-    const backlogs = new Backlogs(64 * MIB, budgetInMemory(), pool);
+    const backlogs = new Backlogs(64 * MIB, tablesInMemory(), pool);
     const chunks = Array.from({ length: 300 }, () => pool.take(65_536, 0));
     for (const chunk of chunks) {
       chunk.bytes.fill(1);
@@ -93,7 +93,7 @@ describe('four shards with one budget', () => {
     await assured(agent, 'work', ...Array.from({ length: 2000 }, (_, i) => `${i}`));
     await runUntil(() => agent.sink.stored.length + agent.sink.refused.length === 2000);
     check(node);
-    const claimed = node.budget.get('journal')!.reduce((sum, one) => sum + one);
+    const claimed = node.limitTables.get('journal')!.reduce((sum, one) => sum + one);
     assert.ok(Math.abs(claimed - 150_000) < 200, `${claimed} bytes`);
   });
 

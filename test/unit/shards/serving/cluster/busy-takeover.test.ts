@@ -1,7 +1,7 @@
 /** While a mailbox is away, its publishers repeat their messages. That load must not prolong the takeover. */
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { TimeBudget } from '../../../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../../../lib/queues/time-budget.js';
 import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
 import { membersOf, nodeOf } from '../../../../../shards/live/control/placement.js';
 import { Role } from '../../../../../shards/stored/mailboxes/role.js';
@@ -42,7 +42,7 @@ describe('a mailbox that replaces a stopped node', () => {
   it('fills its new copy in few turns, even if each turn leaves time for only one step', async () => {
     const [home, copy, witness] = await begin(500);
     const { replica } = cluster.named(home).shards[0].table.named(GROUP)!.home!;
-    mock.getter(TimeBudget.prototype, 'isSpent', () => true);
+    mock.getter(TimeSlice.prototype, 'isSpent', () => true);
     stop(copy);
     const turns = await stepUntil(() => replica!.isWhole && replica!.place!.notice.node === witness);
     assert.ok(turns < 200, `${turns} turns`);
@@ -55,7 +55,7 @@ describe('a mailbox that replaces a stopped node', () => {
     cluster.way(witness, home).stuck = true;
     stop(copy);
     await assured(publisher, 'job', ...idsOf(300));
-    mock.getter(TimeBudget.prototype, 'isSpent', () => true);
+    mock.getter(TimeSlice.prototype, 'isSpent', () => true);
     mock.method(shard.exchange.chores, 'background', (_name: string, steps: Steps) => atOnce(steps));
     skipTime(4000);
     for (let check = 0; check < 20; check++) shard.check(0);

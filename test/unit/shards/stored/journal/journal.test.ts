@@ -12,7 +12,7 @@ import {
 import { join } from 'node:path';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { budgetInMemory } from '../../../../../shards/base/runtime/budget.js';
+import { tablesInMemory } from '../../../../../shards/base/runtime/budget.js';
 import { Journal, RESERVE_BYTES } from '../../../../../shards/stored/journal/journal.js';
 import { BLOCK_HEADER } from '../../../../../shards/stored/journal/records.js';
 import { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
@@ -116,8 +116,13 @@ describe('Journal', () => {
   it('bounds the overdraft of steps between two checks, and shows it to the other shards at once', () => {
     const tables = new Map<string, Float64Array>();
     for (const slot of [0, 1]) {
-      const budget = budgetInMemory(tables, slot, 2);
-      const journal = new Journal({ dir: tempDir('journal'), fsync: 'never', maxBytes: 100_000, budget });
+      const limitTables = tablesInMemory(tables, slot, 2);
+      const journal = new Journal({
+        dir: tempDir('journal'),
+        fsync: 'never',
+        maxBytes: 100_000,
+        limitTables,
+      });
       open.push(journal);
       journal.open(new Recovery(), () => {});
     }
