@@ -4,7 +4,7 @@ import { now, sleep } from './clock.js';
 import { Role } from './role.js';
 import type { BrokerOperations } from './roles/broker.js';
 
-/** How long a broker may take to start and recover its stored messages (ms). */
+/** How long a broker may take to start and restore its stored messages (ms). */
 const START_LIMIT = 120_000;
 
 /** How long two nodes may take to link, and how often to check (ms). */

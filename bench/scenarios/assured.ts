@@ -1,5 +1,5 @@
 /**
- * Measures how fast assured messages are published, consumed and recovered, and their latency at a fixed
+ * Measures how fast assured messages are published, consumed and restored, and their latency at a fixed
  * rate. JetStream does the same if it is installed. One more task measures what a mailbox costs live
  * messages.
  */
@@ -321,7 +321,7 @@ const TASKS: Readonly<Record<TaskName, (options: AssuredOptions) => Task[]>> = {
 
 export const assured: Scenario = {
   name: 'assured',
-  summary: 'publishing, consuming and recovering assured messages, beside JetStream',
+  summary: 'publishing, consuming and restoring assured messages, beside JetStream',
   byDefault: false,
   flags: [
     new Option('--outstanding <list>', 'publishes in flight, a case for each')

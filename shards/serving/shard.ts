@@ -47,7 +47,7 @@ import { mailboxesOf } from '../stored/mailboxes/mailbox-ref.js';
 import { MailboxTable } from '../stored/mailboxes/mailbox-table.js';
 import type { MailboxHost } from '../stored/mailboxes/mailboxes.js';
 import { Mailboxes } from '../stored/mailboxes/mailboxes.js';
-import { type Recovered, RecoveryProgress } from '../stored/mailboxes/recovery.js';
+import { type Restored, RestoreProgress } from '../stored/mailboxes/recovery.js';
 import { Payloads } from '../stored/payloads/payloads.js';
 import { Relocation } from '../stored/replication/relocation.js';
 import type { Retiring } from '../stored/replication/retiring.js';
@@ -337,23 +337,23 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
    * Restores the mailboxes from this slot's journal, and returns the number of messages. Call it before
    * `start`. It reports its progress in the gauges, and to `onProgress` about once a second.
    */
-  recover(
+  restore(
     settings: JournalSettings,
     damage = new DamageLog(dirname(settings.dir), { error() {} }),
-    onProgress: (recovered: Recovered) => void = () => {},
+    onProgress: (restored: Restored) => void = () => {},
   ): number {
     const counters = this.#counters;
-    const progress = new RecoveryProgress((recovered) => {
-      counters[C.mailboxMessages] = recovered.messages;
-      counters[C.journalUnread] = 1 - recovered.share;
-      onProgress(recovered);
+    const progress = new RestoreProgress((restored) => {
+      counters[C.mailboxMessages] = restored.messages;
+      counters[C.journalUnread] = 1 - restored.share;
+      onProgress(restored);
     });
     const messages = this.mailboxes.open(
       { limitTables: this.exchange.settings.limitTables, ...settings },
       progress,
       damage,
     );
-    this.tasks.isRecovered = true;
+    this.tasks.isRestored = true;
     counters[C.journalUnread] = 0;
     return messages;
   }

@@ -538,7 +538,7 @@ export class SimulatedNode {
         throw error;
       },
     });
-    this.#recover(slot, process, shard);
+    this.#restore(slot, process, shard);
     this.#twins.watch(shard, () => process.isDead);
     // Wait only for the other shards. The gateway syncs in its own time.
     const living = [...this.#workers.keys()].filter(
@@ -643,7 +643,7 @@ export class SimulatedNode {
   }
 
   /** Recovers the slot's journal, and connects the shard's writes to the simulated disk. */
-  #recover(slot: number, process: Process, shard: Shard): void {
+  #restore(slot: number, process: Process, shard: Shard): void {
     const { dataDir, fsync, journalSize } = this.#config;
     const settings = {
       dir: journalDir(dataDir!, slot),
@@ -673,6 +673,6 @@ export class SimulatedNode {
         this.#world.after(this.#hangTime + this.flushTime[1] / 3, commit, process);
       });
     shard.archive.open({ dataDir: dataDir!, log: { warn() {} }, runner });
-    shard.recover(settings, new DamageLog(dataDir!, this.#log));
+    shard.restore(settings, new DamageLog(dataDir!, this.#log));
   }
 }

@@ -378,7 +378,7 @@ export class Supervisor {
         onRevoke: (revocations) => this.#options.revocations.add(revocations),
         onJoined: () => this.#options.listener.onMesh(),
         onAdoptReplicas: () => this.#options.listener.onAdoptReplicas(),
-        onRecovering: (worker) => this.#onRecovering(slot, worker),
+        onRestoring: (worker) => this.#onRestoring(slot, worker),
         onEnd: (worker, reason, returned) => this.#onEnd(slot, worker, reason, returned),
         onReturned: (connections) => this.#options.listener.onReturned(connections),
         onMove: (pending, to) => this.#options.listener.onMove(pending, to),
@@ -395,7 +395,7 @@ export class Supervisor {
     this.#loading.add(slot);
   }
 
-  #onRecovering(slot: Slot, worker: WorkerProcess): void {
+  #onRestoring(slot: Slot, worker: WorkerProcess): void {
     const { cpuTime } = activityOf(worker.pid);
     slot.progress = { idlePings: 0, cpuTime, reportedAt: cpuTime };
     this.#loaded(slot);

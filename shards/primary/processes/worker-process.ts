@@ -42,7 +42,7 @@ export interface WorkerListener {
   onAdoptReplicas(): void;
   onUnknownKey(): void;
   /** The worker is still reading its journal, and is making progress. */
-  onRecovering(worker: WorkerProcess): void;
+  onRestoring(worker: WorkerProcess): void;
   /** Called once per process, however it ended. `returned` has the connections that did not reach it. */
   onEnd(worker: WorkerProcess, reason: string, returned: PendingConnection[]): void;
   /** These connections could not be sent to the worker. */
@@ -382,7 +382,7 @@ export class WorkerProcess {
         this.#listener.onWatched();
         break;
       case 'recovering':
-        if (this.readyAt === 0) this.#listener.onRecovering(this);
+        if (this.readyAt === 0) this.#listener.onRestoring(this);
         break;
       case 'failed':
         this.error = { code: message.code, message: message.message };

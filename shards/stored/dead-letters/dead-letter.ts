@@ -123,7 +123,7 @@ export function entryOfLetter(
   const never = Number.POSITIVE_INFINITY;
   const key = keyOfFrame(frame, 0, frame.length);
   const delay = delayOfFrame(frame, 0, frame.length);
-  // Backdate the message by its delay, so that recovery does not start the delay again.
+  // Backdate the message by its delay, so that a restore does not start the delay again.
   const storedAt = wall - delay;
   const entry = new MailboxEntry();
   entry.fill(offset, lane, from, topic, key, frame, 0, frame.length, storedAt, never, 0, delay);

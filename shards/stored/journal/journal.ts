@@ -366,7 +366,7 @@ export class Journal {
     if ((isErased || this.disk.wantsCompaction) && !this.#full) return oldest.number;
     if (!this.#reserve.isHeld)
       return !this.#isRetryBlocked && oldest.liveBytes <= MAX_REWRITE_WHEN_FULL ? oldest.number : null;
-    // Recovery reads message ids to detect duplicates. So without an erasure the last 16 MiB stay, even if none is live.
+    // A restore reads message ids to detect duplicates. So without an erasure the last 16 MiB stay, even if none is live.
     const isObsolete = oldest.live === 0 && segments.bytes - oldest.bytes >= segments.size;
     if (isObsolete) return oldest.number;
     // On a nearly full disk, each turn would rewrite part of the segment and then fail.

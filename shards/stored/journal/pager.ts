@@ -27,7 +27,7 @@ type Frame = Pick<KeptMessage, 'bytes' | 'start' | 'end'>;
 export class Pager {
   /** True once a file has been mapped. Until then, readers skip all checks. */
   isActive = false;
-  /** Must end the process. Only recovery takes a damaged message out of its mailbox. */
+  /** Must end the process. Only a restore takes a damaged message out of its mailbox. */
   onDamage = (path: string): never => {
     throw new Error(`The file ${path} is damaged.`);
   };
@@ -56,7 +56,7 @@ export class Pager {
     return bytes;
   }
 
-  /** Call this after recovery, which has touched every page. */
+  /** Call this after a restore, which has touched every page. */
   releaseAll(): void {
     for (const file of this.#files.values()) file.release();
   }

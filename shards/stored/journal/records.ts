@@ -222,7 +222,7 @@ function looksRight(b: Buffer, o: number, end: number): boolean {
 
 /**
  * Salvages messages and mailbox records from a damaged part. Each message has its own checksum, which
- * recovery verifies. A `gone` record here is ignored, because delivering a message twice is better than
+ * a restore verifies. A `gone` record here is ignored, because delivering a message twice is better than
  * losing it.
  */
 function readDamaged(b: Buffer, start: number, end: number, onRecord: OnRecord): void {
@@ -296,7 +296,7 @@ function nextBlock(file: Buffer, from: number): number {
   return file.length;
 }
 
-/** Returns a copy, so that a recovered message does not keep the whole file in memory. */
+/** Returns a copy, so that a restored message does not keep the whole file in memory. */
 function partOf(file: Buffer, start: number, end: number): Buffer {
   const part = Buffer.allocUnsafeSlow(end - start);
   file.copy(part, 0, start, end);

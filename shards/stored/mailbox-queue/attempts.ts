@@ -157,7 +157,7 @@ export function retryWait(entry: MailboxEntry, policy: RetryPolicy, retry: numbe
   return Math.ceil(wait / 2 + (wait / 2) * jitter);
 }
 
-/** Milliseconds that `entry`, recovered from a journal, must still wait for its next attempt. */
+/** Milliseconds that `entry`, restored from a journal, must still wait for its next attempt. */
 export function restOf({ attempts }: MailboxEntry, wall: number): number {
   const last = attempts?.at(-1);
   // The clock may have been set back since.

@@ -16,7 +16,7 @@ const NUMBERS = 9;
 const VALUES = 4;
 const REPEATED = 8;
 const COPIED_TO = 16;
-/** Blocks kept for reuse, 104 KiB each. Recovery frees blocks as fast as mailboxes need them. */
+/** Blocks kept for reuse, 104 KiB each. A restore frees blocks as fast as mailboxes need them. */
 const MAX_SPARE = 64;
 const spare: EntryBlock[] = [];
 /** Reading this many checksums takes about as long as a slice of a chore. */

@@ -345,7 +345,7 @@ export class Mailbox {
   }
 
   /**
-   * Adds a message at its offset. The caller checks `hasRoom`, except for messages recovered from a journal.
+   * Adds a message at its offset. The caller checks `hasRoom`, except for messages restored from a journal.
    */
   put(entry: MailboxEntry): void {
     this.#receive(entry);

@@ -13,7 +13,7 @@ export interface SentFrame {
   readonly frame: Uint8Array;
 }
 
-/** Recovery would find the ids in the records of their messages. So `write` must put them into the mailbox's record. */
+/** A restore would find the ids in the records of their messages. So `write` must put them into the mailbox's record. */
 export function freeIds(
   recent: RecentIds,
   messages: readonly SentFrame[],

@@ -11,7 +11,7 @@ const GROUP = 'group:';
 
 /** Events that a mailbox record reports only once. */
 export interface HomeEvents {
-  /** The clock was set. Recovery must shift the times of all messages before this record. */
+  /** The clock was set. A restore must shift the times of all messages before this record. */
   clock?: ClockChange;
   /** Senders and message ids (base64) that may be used again. */
   freed?: readonly (readonly [from: string, id: string])[];

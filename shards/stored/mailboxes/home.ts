@@ -176,7 +176,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
   readonly #largest: number;
   readonly #resumeWindow: number;
 
-  /** `recent` holds the message ids of a recovered mailbox. */
+  /** `recent` holds the message ids of a restored mailbox. */
   constructor(
     resources: HomeResources,
     number: number,
@@ -406,7 +406,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
   }
 
   /**
-   * Call this before writing a message. Messages cannot be recovered without the record of their mailbox. So
+   * Call this before writing a message. Messages cannot be restored without the record of their mailbox. So
    * each segment has that record twice, in different sectors of the disk.
    */
   writeRecordIfDue(): void {
@@ -453,7 +453,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
     this.pager.verify(entry);
     this.writeRecordIfDue();
     appendWithAttempts(this.#journal, this.number, entry.followClock(this.clockShift));
-    // An entry that was just recovered is not in a mailbox yet.
+    // An entry that was just restored is not in a mailbox yet.
     const consumer = entry.mailbox === null ? entry.heir : entry.consumer;
     if (consumer !== null) this.took(consumer, entry.offset, 1);
   }

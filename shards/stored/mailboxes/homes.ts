@@ -113,12 +113,12 @@ export class Homes {
     return workers === shards ? 1 : Math.floor(Math.random() * 2 ** 18) * 2 ** 32 + 1;
   }
 
-  /** Notes a number that recovery found in the journal. */
+  /** Notes a number that a restore found in the journal. */
   taken(number: number): void {
     if (number > this.#last) this.#last = number;
   }
 
-  /** `recent` holds the message ids of a recovered mailbox. */
+  /** `recent` holds the message ids of a restored mailbox. */
   add(number: number, record: NewHome, epoch: number, recent?: RecentIds): Home {
     const home = this.addUnlisted(number, record, epoch, recent);
     this.#table.add(home.notice, home);
@@ -185,7 +185,7 @@ const GAUGES: [cell: number, of: (home: Home) => number][] = [
   [C.mailboxesEmergency, ({ fullness }) => Number(fullness.state === FullnessState.emergency)],
 ];
 
-/** Computes the gauges from scratch, after recovery. */
+/** Computes the gauges from scratch, after a restore. */
 export function gauge(homes: Homes, counters: Float64Array): void {
   for (const [cell] of GAUGES) counters[cell] = 0;
   for (const home of homes.all()) {

@@ -133,7 +133,7 @@ export class LetterWriter {
     this.#queue({ read: () => contents, done: () => onSafe?.() });
   }
 
-  /** Takes over the letters of an older release. Call this when all mailboxes are recovered. */
+  /** Takes over the letters of an older release. Call this when all mailboxes are restored. */
   addOlder(settings: JournalSettings): void {
     const letters = readOlderLetters(settings.dir, settings.onDamage);
     let left = letters.length + 1;

@@ -66,7 +66,7 @@ export class MailboxTable {
   }
 
   /**
-   * False while unknown mailboxes may exist. Either a shard has been down or recovering since this process
+   * False while unknown mailboxes may exist. Either a shard has been down or restoring since this process
    * began, or the gateway has not heard from the other nodes yet.
    */
   get isComplete(): boolean {

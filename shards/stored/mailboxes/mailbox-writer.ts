@@ -674,7 +674,7 @@ function reasonOf(code: ErrorCode): Reason {
   }
 }
 
-/** Verifies the publisher's checksum before a message is journaled, after recovery, and before a replay. */
+/** Verifies the publisher's checksum before a message is journaled, after a restore, and before a replay. */
 export class Integrity {
   readonly #seeds = new Seeds();
 

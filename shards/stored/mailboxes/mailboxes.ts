@@ -74,8 +74,8 @@ import { LateAcks } from './late-acks.js';
 import { LetterWriter } from './letter-writer.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from './mailbox-table.js';
 import { Integrity, type LetterReplay, MailboxWriter } from './mailbox-writer.js';
-import type { RecoveryProgress } from './recovery.js';
-import { pastLostOffsets, Recovery } from './recovery.js';
+import type { RestoreProgress } from './recovery.js';
+import { pastLostOffsets, Restorer } from './recovery.js';
 import type { ReplicationHooks } from './replication-hooks.js';
 import { assertPossible, Role, type RoleChange } from './role.js';
 import { isLostUnlessAdopted } from './roll-call.js';
@@ -101,7 +101,7 @@ const RESTART_WINDOWS = 2;
  * After this time (ms) agents are assumed able to connect, even if a shard or another node is still missing.
  */
 const LONGEST_START = 60_000;
-/** Recovery packs the backlog of a mailbox each time it has restored this many messages. */
+/** A restore packs the backlog of a mailbox each time it has restored this many messages. */
 const PACKED_AT_ONCE = 4096;
 
 const BREAKER_COUNTERS = {
@@ -254,7 +254,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   }
 
   /** Opens the journal of this slot and restores its mailboxes. Returns the number of messages. */
-  open(given: JournalSettings, progress: RecoveryProgress, damageLog: DamageLog): number {
+  open(given: JournalSettings, progress: RestoreProgress, damageLog: DamageLog): number {
     const damage = new ShardDamage(this.#exchange, dirname(given.dir), damageLog);
     this.damage = damage;
     const settings: JournalSettings = {
@@ -264,10 +264,10 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
       onDamage: (path, lost) => damage.found(path, lost),
     };
     const journal = new Journal(settings);
-    const recovery = new Recovery(this.#ids);
-    journal.open(recovery, (segment, read, total) => {
-      recovery.begin(segment);
-      progress.at(recovery.messages, read, total);
+    const restorer = new Restorer(this.#ids);
+    journal.open(restorer, (segment, read, total) => {
+      restorer.begin(segment);
+      progress.at(restorer.messages, read, total);
     });
     this.#journal = journal;
     this.#openedAt = performance.now();
@@ -291,19 +291,19 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
       ids: this.#ids,
     });
     const wall = this.#exchange.wall.now();
-    this.#homes.taken(recovery.lastClosed);
-    for (const recovered of recovery.mailboxes()) {
-      const { number, segment, entries, recent } = recovered;
-      const record = this.relocation.recovered(recovered.record);
+    this.#homes.taken(restorer.lastClosed);
+    for (const restored of restorer.mailboxes()) {
+      const { number, segment, entries, recent } = restored;
+      const record = this.relocation.restored(restored.record);
       this.#homes.taken(number);
       if (record.copyOf === STANDBY) {
         // Its home sends the messages again, so none of them needs a check for damage.
         journal.closed(number);
         continue;
       }
-      const hasChanged = record.placement !== recovered.record.placement;
+      const hasChanged = record.placement !== restored.record.placement;
       if (record.copyOf !== undefined) {
-        copies.takeBack({ ...recovered, record }, this.#exchange.clock, this.pager.isIntact);
+        copies.takeBack({ ...restored, record }, this.#exchange.clock, this.pager.isIntact);
         if (hasChanged) copies.find(number)!.write();
         continue;
       }
@@ -320,12 +320,12 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
         home.takeBack(entry, wall, this.#integrity);
         if (++count % PACKED_AT_ONCE !== 0) continue;
         home.mailbox.pack();
-        progress.at(recovery.messages, 1, 1);
+        progress.at(restorer.messages, 1, 1);
       }
       if (home.role !== Role.restoring) atOnce(this.tasks.restore(home));
       this.relocation.replicate(home, true);
     }
-    damage.recovered([...this.#homes.all()].flatMap(({ notice }) => (notice.placement ? [] : notice.name)));
+    damage.restored([...this.#homes.all()].flatMap(({ notice }) => (notice.placement ? [] : notice.name)));
     this.letterWriter.addOlder(settings);
     journal.claim();
     this.pager.releaseAll();

@@ -2,7 +2,7 @@
  * Rebuilds the mailboxes of a slot from its journal after a restart.
  *
  * Every message without a `gone` record comes back, with its failed attempts and its last consumer. So a
- * message that its publisher got an ack for survives until a consumer acks it. Recovered messages are flagged
+ * message that its publisher got an ack for survives until a consumer acks it. Restored messages are flagged
  * as repeats, because the journal may lack their last delivery.
  */
 import type { Attempt, Life } from '../../../lib/dead-letter.js';
@@ -22,7 +22,7 @@ import { messageIdAt, messageIdOf } from './message-id.js';
 
 const MAX_TEXTS = 65_536;
 
-export interface RecoveredMailbox {
+export interface RestoredMailbox {
   readonly number: number;
   readonly record: HomeRecord;
   /** The segment that holds its record. */
@@ -78,7 +78,7 @@ function restoreId(recent: RecentIds, entry: MailboxEntry): void {
   if (id !== null) recent.addOlder(id);
 }
 
-export class Recovery implements JournalVisitor {
+export class Restorer implements JournalVisitor {
   readonly #found = new Map<number, FoundMailbox>();
   #segment = 0;
   readonly #ids: IdAllowance;
@@ -101,7 +101,7 @@ export class Recovery implements JournalVisitor {
   }
 
   /** Yields each mailbox once, and forgets it. */
-  *mailboxes(): Generator<RecoveredMailbox> {
+  *mailboxes(): Generator<RestoredMailbox> {
     for (const [number, found] of this.#found) {
       const { record, nextOffset, segment, recent } = found;
       this.#found.delete(number);
@@ -226,7 +226,7 @@ export class Recovery implements JournalVisitor {
   }
 }
 
-export interface Recovered {
+export interface Restored {
   /** Messages read so far, including the ones that have left their mailboxes. */
   messages: number;
   /** The share of the bytes read, from 0 to 1, rounded to thousandths. */
@@ -239,13 +239,13 @@ const REPORT_INTERVAL = 1000;
  * Reports about once a second how much of the journal is read, so that a long start does not look like a
  * hang.
  */
-export class RecoveryProgress {
-  readonly #report: (recovered: Recovered) => void;
+export class RestoreProgress {
+  readonly #report: (restored: Restored) => void;
   readonly #clock: () => number;
   #reportedAt: number;
 
   /** `clock`: milliseconds, monotonic. */
-  constructor(report: (recovered: Recovered) => void, clock: () => number = () => performance.now()) {
+  constructor(report: (restored: Restored) => void, clock: () => number = () => performance.now()) {
     this.#report = report;
     this.#clock = clock;
     this.#reportedAt = clock();

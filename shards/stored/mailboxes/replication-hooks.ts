@@ -6,7 +6,7 @@ import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import type { Copy } from './copy.js';
 import type { Home } from './home.js';
 import type { PendingWrite } from './pending-write.js';
-import type { RecoveredMailbox } from './recovery.js';
+import type { RestoredMailbox } from './recovery.js';
 import type { MailboxReplica } from './replica.js';
 
 export interface ReplicationHooks {
@@ -22,7 +22,7 @@ export interface ReplicationHooks {
   };
   readonly succession: { finished(home: Home, session: number, first: number, count: number): void };
   readonly takesPlacements: boolean;
-  recovered(record: HomeRecord): HomeRecord;
+  restored(record: HomeRecord): HomeRecord;
   allot(): number;
   replicate(home: Home, wasThere?: boolean): void;
   takes(home: Home): boolean;
@@ -44,7 +44,7 @@ interface HomeSide {
 interface CopySide {
   readonly isRetired: boolean;
   open(journal: Journal, disk: string): void;
-  takeBack(recovered: RecoveredMailbox, now: number, isIntact: (entry: MailboxEntry) => boolean): void;
+  takeBack(restored: RestoredMailbox, now: number, isIntact: (entry: MailboxEntry) => boolean): void;
   serve(request: CopyRequest, home: number): number | null;
   refusalOf(handle: number): Promise<ErrorCode | null>;
   find(number: number): Copy | undefined;

@@ -36,8 +36,8 @@ export class ShardDamage {
     this.#damage.found({ ...lost, file: relative(this.#dataDir, path), slot: this.#slot });
   }
 
-  /** Call this after recovery, with the mailboxes that have no copy. */
-  recovered(uncopied: readonly string[]): void {
+  /** Call this after a restore, with the mailboxes that have no copy. */
+  restored(uncopied: readonly string[]): void {
     const slot = this.#slot;
     if (this.#damage.hasFoundSince(slot, this.#damage.reportedAt(slot))) this.#damage.lost(slot, uncopied);
     this.check();

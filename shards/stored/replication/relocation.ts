@@ -169,7 +169,7 @@ export class Relocation implements ReplicationHooks {
   }
 
   /** A node that no longer runs with `replicas: 2` drops its placements for good. What it acks alone is merged later. */
-  recovered(record: HomeRecord): HomeRecord {
+  restored(record: HomeRecord): HomeRecord {
     return this.#isReplicated ? record : { ...record, placement: undefined, store: undefined };
   }
 

@@ -120,7 +120,7 @@ export abstract class KeptTable<Name, State extends Name, R extends Row<State>> 
   }
 
   check(now: number): void {
-    if (!this.#tasks.isRecovered || !this.#tasks.writer.isOpen) return;
+    if (!this.#tasks.isRestored || !this.#tasks.writer.isOpen) return;
     for (let left = EXPIRED_PER_CHECK; left > 0; left--) {
       const row = this.expiries.pop(now);
       if (row === null) return;

@@ -18,7 +18,7 @@ import type { TaskParts } from './parts.js';
 export interface KeptServices extends Pick<TaskServices, 'exchange' | 'writer'> {
   readonly keptMemory: KeptMemory;
   readonly parts: TaskParts;
-  readonly isRecovered: boolean;
+  readonly isRestored: boolean;
 }
 
 export interface Kept {

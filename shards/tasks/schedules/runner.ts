@@ -39,7 +39,7 @@ export class Runner {
     const { shift } = this.#tasks.exchange.wall;
     if (shift < this.#clockShift) this.#store.reindex();
     this.#clockShift = shift;
-    while (this.submit !== null && this.#tasks.isRecovered && this.#running < MAX_RUNNING) {
+    while (this.submit !== null && this.#tasks.isRestored && this.#running < MAX_RUNNING) {
       const schedule = this.#store.due.pop(Date.now());
       if (schedule === null) return;
       void this.#runOrPostpone(schedule);

@@ -52,7 +52,7 @@ export class States {
     this.#forks = new StatesOfForks(this.#store, forward, () => this.#now);
     tasks.parts.add(
       { check: () => this.#locks.check(performance.now()) },
-      { check: (now) => void (tasks.isRecovered && this.#forks.check(now)) },
+      { check: (now) => void (tasks.isRestored && this.#forks.check(now)) },
     );
     tasks.copyStates = (home, cut) => {
       this.#checkServed(home);

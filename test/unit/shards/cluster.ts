@@ -374,13 +374,13 @@ export class Node implements Mesh {
   }
 
   async start(): Promise<void> {
-    for (const shard of this.shards) this.#recover(shard);
+    for (const shard of this.shards) this.#restore(shard);
     await Promise.all(this.shards.map((shard) => shard.start([])));
     await this.gateway.start();
     this.gateway.joined();
   }
 
-  #recover(shard: Shard): void {
+  #restore(shard: Shard): void {
     const { dataDir } = this.#config;
     if (dataDir === undefined) return;
     const write = ((fd: number, b: Uint8Array, at: number, length: number, position: number): number => {
@@ -388,7 +388,7 @@ export class Node implements Mesh {
       return writeSync(fd, b, at, length, position);
     }) as typeof writeSync;
     const dir = journalDir(dataDir, shard.exchange.settings.slot);
-    shard.recover({ dir, fsync: 'never', maxBytes: this.#journalBytes, write });
+    shard.restore({ dir, fsync: 'never', maxBytes: this.#journalBytes, write });
   }
 
   /** Kills a shard's process, with its unwritten data. `restartShard` starts another. */
@@ -405,7 +405,7 @@ export class Node implements Mesh {
 
   async restartShard(slot: number, isWoken = false): Promise<void> {
     this.shards[slot] = this.#makeShard(slot, isWoken);
-    this.#recover(this.shards[slot]);
+    this.#restore(this.shards[slot]);
     await this.shards[slot].start([]);
   }
 

@@ -199,7 +199,7 @@ export function twoShards() {
       logged.push(`${slot}: ${agentId} ${state}`),
     );
     const dir = journalDir(dataDir, slot);
-    shard.recover({ dir, fsync: 'never', maxBytes: 1_000_000, ...journal });
+    shard.restore({ dir, fsync: 'never', maxBytes: 1_000_000, ...journal });
     return shard;
   }
 

@@ -395,7 +395,7 @@ async function readiness(
   const findings = [...new Set(page?.findings.map(({ event }) => event))];
   const reasons = notReady();
   const ready = reasons.length === 0;
-  const recovering = recoveringShards(telemetry);
+  const recovering = restoringShards(telemetry);
   // The other shards do the work of these, so the node stays ready.
   const { withoutRoom } = context.exchange.sleepers;
   // A full node stays ready too, because only workers that reach it can make room.
@@ -413,9 +413,9 @@ async function readiness(
 
 /**
  * The shards that are still reading their journals, with the messages and the share (0 to 1) read so far.
- * The figures come from their gauges, because a recovering shard answers no questions.
+ * The figures come from their gauges, because a restoring shard answers no questions.
  */
-export function recoveringShards(
+export function restoringShards(
   telemetry: TelemetryReader,
 ): { shard: number; messages: number; share: number }[] {
   return telemetry.blocks().flatMap((region) => {

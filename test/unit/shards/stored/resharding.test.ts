@@ -7,7 +7,7 @@ import { isLetterBox } from '../../../../shards/stored/dead-letters/sheets.js';
 import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../../../shards/stored/journal/directory.js';
 import { type JournalVisitor, readSegment } from '../../../../shards/stored/journal/records.js';
 import { HomeSlots } from '../../../../shards/stored/mailboxes/home-slots.js';
-import { Recovery } from '../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../shards/stored/mailboxes/recovery.js';
 import { reshard, rewriteInThread } from '../../../../shards/stored/resharding/resharding.js';
 import { type Rewrite, rewriteJournals } from '../../../../shards/stored/resharding/rewrite.js';
 import { knowsId } from '../../../support/message-ids.js';
@@ -79,9 +79,9 @@ describe('a data directory with another number of shards', () => {
     assert.ok(!readdirSync(dataDir).includes('resharding'));
     for (const slot of slotsIn(dataDir)) {
       const dir = journalDir(dataDir, slot);
-      const recovery = new Recovery();
-      read(dir, recovery);
-      for (const { record, entries, recent } of recovery.mailboxes()) {
+      const restorer = new Restorer();
+      read(dir, restorer);
+      for (const { record, entries, recent } of restorer.mailboxes()) {
         // A shard creates its letter box itself, whatever the name hashes to.
         if (!isLetterBox(record.name)) {
           assert.equal(slots.ofName(record.name), slot);

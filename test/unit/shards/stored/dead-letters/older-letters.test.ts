@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib';
 import { writeU32 } from '../../../../../lib/wire/frame.js';
 import { journalDir, lettersDir, segmentsIn } from '../../../../../shards/stored/journal/directory.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
-import { Recovery } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
 import { rewriteJournals } from '../../../../../shards/stored/resharding/rewrite.js';
 import { standInFrame } from '../../../../support/stand-in-frame.js';
 import { tempDir } from '../../../../support/temp-dir.js';
@@ -26,7 +26,7 @@ describe('the dead letters of release 0.4.0', () => {
   /** Writes a small letter, a purged one and a large one. Then the clock is set an hour ahead. */
   function writeOlder(dir: string): void {
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 0 });
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     const record = (mailbox: number, offset: number, bytes: Uint8Array): void =>
       void journal.message({
         ...{ mailbox, offset, lane: 2, from: 'p', topic: 'work.x', storedAt: 5, deadline: 0 },

@@ -7,7 +7,7 @@ import { DamageLog } from '../../../../../shards/stored/journal/damage-log.js';
 import { hasRecords, journalDir, segmentPath } from '../../../../../shards/stored/journal/directory.js';
 import { noteMissingFiles, writeInventory } from '../../../../../shards/stored/journal/inventory.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
-import { Recovery } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 
 /** A block with one mailbox record of 100 bytes. */
@@ -26,7 +26,7 @@ describe('the damage of a journal', () => {
       maxBytes: 1e6,
       onDamage: (_, lost) => losses.push(lost),
     });
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     return journal;
   }
 
@@ -114,7 +114,7 @@ describe('a flush that does not end', () => {
     let now = 0;
     mock.method(performance, 'now', () => now);
     const journal = new Journal({ dir: tempDir('hung'), fsync: 'always', maxBytes: 1e6, sync() {} });
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     journal.check();
     journal.mailbox(1, 'x');
     journal.flush();

@@ -11,7 +11,7 @@ import {
 } from '../../../../../shards/stored/journal/inventory.js';
 import { DataDirLock, markUnlocked } from '../../../../../shards/stored/journal/lock.js';
 import { Segments } from '../../../../../shards/stored/journal/segments.js';
-import { Recovery } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
 import { reshard } from '../../../../../shards/stored/resharding/resharding.js';
 import { rewriteJournals } from '../../../../../shards/stored/resharding/rewrite.js';
 import { tempDir } from '../../../../support/temp-dir.js';
@@ -51,7 +51,7 @@ describe('the inventory of journal files', () => {
   for (const fsync of ['always', 'never'] as const)
     it(`lists no absent file at any time of a compaction with fsync ${fsync}`, async () => {
       const segments = new Segments({ dir, fsync, inventory: new Inventory(dataDir, assert.ifError) });
-      segments.read(new Recovery(), () => {});
+      segments.read(new Restorer(), () => {});
       segments.begin(6);
       for (let i = 0; i < 3; i++) segments.drop();
       await until('the deletions', () => {

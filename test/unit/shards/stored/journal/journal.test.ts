@@ -16,7 +16,7 @@ import { tablesInMemory } from '../../../../../shards/base/runtime/budget.js';
 import { Journal, RESERVE_BYTES } from '../../../../../shards/stored/journal/journal.js';
 import { BLOCK_HEADER } from '../../../../../shards/stored/journal/records.js';
 import { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
-import { type RecoveredMailbox, Recovery } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { type RestoredMailbox, Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
 import { knowsId } from '../../../../support/message-ids.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 import { until } from '../../../../support/until.js';
@@ -51,15 +51,15 @@ describe('Journal', () => {
     for (const journal of open.splice(0)) journal.close();
   });
 
-  type Found = Omit<RecoveredMailbox, 'entries'> & { entries: MailboxEntry[] };
+  type Found = Omit<RestoredMailbox, 'entries'> & { entries: MailboxEntry[] };
 
   function begin(): { journal: Journal; mailboxes: Found[] } {
     const onTorn = (_path: string, bytes: number) => unread.push(bytes);
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, onTorn });
     open.push(journal);
-    const recovery = new Recovery();
-    journal.open(recovery, (segment) => recovery.begin(segment));
-    const mailboxes = Array.from(recovery.mailboxes(), (one) => ({ ...one, entries: [...one.entries] }));
+    const restorer = new Restorer();
+    journal.open(restorer, (segment) => restorer.begin(segment));
+    const mailboxes = Array.from(restorer.mailboxes(), (one) => ({ ...one, entries: [...one.entries] }));
     return { journal, mailboxes };
   }
 
@@ -124,7 +124,7 @@ describe('Journal', () => {
         limitTables,
       });
       open.push(journal);
-      journal.open(new Recovery(), () => {});
+      journal.open(new Restorer(), () => {});
     }
     const [first, second] = open;
     let stored = 0;
@@ -171,14 +171,14 @@ describe('Journal', () => {
     const collect = runInNewContext('gc') as () => void;
     const again = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000 });
     open.push(again);
-    const recovery = new Recovery();
+    const restorer = new Restorer();
     collect();
     const before = process.memoryUsage().heapUsed;
-    again.open(recovery, (segment) => recovery.begin(segment));
+    again.open(restorer, (segment) => restorer.begin(segment));
     collect();
     const each = (process.memoryUsage().heapUsed - before) / count;
     assert.ok(each < 100, `${each} bytes of the heap for each message`);
-    const [{ entries }] = recovery.mailboxes();
+    const [{ entries }] = restorer.mailboxes();
     let read = 0;
     for (const { offset } of entries) if (offset === 2 * (read + 1)) read++;
     assert.equal(read, count);
@@ -386,7 +386,7 @@ describe('Journal', () => {
   it('counts whole records towards its limit', () => {
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1000 });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     assert.ok(journal.hasRoom(1000));
     const { stored } = put(journal, 1, '12345');
     assert.equal(journal.liveBytes, stored);
@@ -408,7 +408,7 @@ describe('Journal', () => {
   it('does not compact live records, however long their senders and topics are (long)', () => {
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000_000 });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     const names = { from: 'p'.repeat(64), topic: 't'.repeat(255) };
     const bytes = new Uint8Array(40);
     for (let offset = 1; journal.fileBytes < 100 * 1024 * 1024; offset++) {
@@ -461,7 +461,7 @@ describe('Journal', () => {
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, write });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     room = 1000;
     journal.mailbox(1, JSON.stringify(RECORD));
     put(journal, 1, 'before');
@@ -493,7 +493,7 @@ describe('Journal', () => {
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, write });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     assert.ok(existsSync(reserve) && journal.hasRoom(1));
     journal.mailbox(1, JSON.stringify(RECORD));
     const entries = [1, 2, 3].map((offset) => put(journal, offset, `m${offset}`));
@@ -522,7 +522,7 @@ describe('Journal', () => {
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 10_000_000, write });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     const first = journal.segment;
     const entries = Array.from({ length: 100 }, (_, i) => put(journal, i + 1, 'x'.repeat(16_000)));
     assert.ok(journal.flush());
@@ -563,7 +563,7 @@ describe('Journal', () => {
     }) as typeof writeSync;
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000, write });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     journal.mailbox(1, JSON.stringify(RECORD));
     const entries = [1, 2].map((offset) => put(journal, offset, `m${offset}`));
     assert.ok(journal.flush());
@@ -584,7 +584,7 @@ describe('Journal', () => {
   it('waits for the flush with fsync always, unless nothing is unflushed', async () => {
     const journal = new Journal({ dir, fsync: 'always', maxBytes: 1_000_000 });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     put(journal, 1, 'a');
     journal.flush();
     let done = false;
@@ -611,7 +611,7 @@ describe('Journal', () => {
     };
     const journal = new Journal({ dir, fsync: 'always', maxBytes: 1_000_000, sync });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     for (const offset of [1, 2]) {
       const before = flushes;
       put(journal, offset, 'a');
@@ -627,7 +627,7 @@ describe('Journal', () => {
     };
     const journal = new Journal({ dir, fsync: 'always', maxBytes: 1_000_000, sync });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     const settled: string[] = [];
     const settle = (name: string) => {
       assert.ok(journal.flush());
@@ -676,7 +676,7 @@ describe('Journal', () => {
         }) as typeof writeSync,
       });
       open.push(journal);
-      journal.open(new Recovery(), () => {});
+      journal.open(new Restorer(), () => {});
       return journal;
     };
     const killed = start();
@@ -710,7 +710,7 @@ describe('Journal', () => {
     const restart = (): { journal: Journal; isSafe: () => boolean } => {
       const journal = new Journal(settings);
       open.push(journal);
-      journal.open(new Recovery(), () => {});
+      journal.open(new Restorer(), () => {});
       const isSafe = (): boolean => {
         let safe = false;
         journal.settled((is) => {
@@ -749,7 +749,7 @@ describe('Journal', () => {
     const settings = { dir, fsync: 'interval' as const, maxBytes: 1_000_000, segmentBytes: 1000, sync };
     const journal = new Journal(settings);
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     journal.mailbox(1, JSON.stringify(RECORD));
     for (let offset = 1; offset < 10; offset++) {
       const entry = put(journal, offset, 'x'.repeat(1000));

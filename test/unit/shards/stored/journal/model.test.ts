@@ -6,7 +6,7 @@ import { atOnce } from '../../../../../shards/base/queues/chores.js';
 import { append, compact, type MailboxKeeper } from '../../../../../shards/stored/journal/compaction.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
 import { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
-import { Recovery } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 
 const POLICY = { maxMessages: 10, maxBytes: 1000, maxAge: 1000, lease: 1, retryBase: 1, retryCap: 1 };
@@ -58,10 +58,10 @@ class Life {
       write,
     });
     this.#journals.push(journal);
-    const recovery = new Recovery();
-    journal.open(recovery, (segment) => recovery.begin(segment));
+    const restorer = new Restorer();
+    journal.open(restorer, (segment) => restorer.begin(segment));
     this.live.clear();
-    for (const { entries, record } of recovery.mailboxes()) {
+    for (const { entries, record } of restorer.mailboxes()) {
       this.#next = Math.max(this.#next, record.nextOffset);
       for (const entry of entries) {
         this.live.set(entry.offset, entry);

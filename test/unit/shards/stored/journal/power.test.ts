@@ -8,7 +8,7 @@ import { Journal } from '../../../../../shards/stored/journal/journal.js';
 import { PADDING } from '../../../../../shards/stored/journal/padding.js';
 import { readSegment } from '../../../../../shards/stored/journal/records.js';
 import { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
-import { Recovery } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 
 const POLICY = { maxMessages: 10, maxBytes: 1000, maxAge: 1000, lease: 1, retryBase: 1, retryCap: 1 };
@@ -44,7 +44,7 @@ class Scene {
         this.#syncs.push(done);
       },
     });
-    this.#journal.open(new Recovery(), () => {});
+    this.#journal.open(new Restorer(), () => {});
     this.#journal.mailbox(1, JSON.stringify(RECORD));
   }
 
@@ -109,12 +109,12 @@ class Scene {
   }
 }
 
-/** The messages that recovery finds in `file`. */
-function recovered(file: Buffer): Map<number, Uint8Array> {
-  const recovery = new Recovery();
-  readSegment(file, recovery);
+/** The messages that a restore finds in `file`. */
+function restored(file: Buffer): Map<number, Uint8Array> {
+  const restorer = new Restorer();
+  readSegment(file, restorer);
   const found = new Map<number, Uint8Array>();
-  for (const { entries } of recovery.mailboxes())
+  for (const { entries } of restorer.mailboxes())
     for (const { offset, bytes, start, end } of entries) found.set(offset, bytes.subarray(start, end));
   return found;
 }
@@ -125,12 +125,12 @@ describe('Journal at a loss of power', () => {
     root = tempDir('power');
   });
 
-  /** Cuts the file at each byte after the last flush, and checks the recovered messages. */
+  /** Cuts the file at each byte after the last flush, and checks the restored messages. */
   function cutEverywhere(scene: Scene): number {
     const name = readdirSync(scene.dir).find((file) => file.endsWith('.journal'))!;
     const file = readFileSync(join(scene.dir, name)).subarray(0, scene.written);
     for (let cut = scene.flushed; cut <= file.length; cut++) {
-      const found = recovered(file.subarray(0, cut));
+      const found = restored(file.subarray(0, cut));
       for (const offset of scene.acked)
         if (!found.has(offset))
           assert.fail(`${offset} was acked; cut at ${cut} of ${scene.flushed} to ${file.length}`);
@@ -159,16 +159,16 @@ describe('Journal at a loss of power', () => {
     }
 
     it('reports no loss for the padding behind the last block', () => {
-      const { damaged, torn } = readSegment(written(), new Recovery());
+      const { damaged, torn } = readSegment(written(), new Restorer());
       assert.deepEqual([damaged, torn], [0, 0]);
     });
 
     it('ends at a sector that the disk never got', () => {
-      assert.deepEqual([...recovered(written().fill(PADDING[0], 1024, 1536)).keys()], [1]);
+      assert.deepEqual([...restored(written().fill(PADDING[0], 1024, 1536)).keys()], [1]);
     });
 
     it('reads on behind a sector that the disk has lost', () => {
-      assert.ok(recovered(written().fill(0, 1024, 1536)).has(3));
+      assert.ok(restored(written().fill(0, 1024, 1536)).has(3));
     });
   });
 

@@ -13,7 +13,7 @@ const haveSameLayout = new Function('a', 'b', 'return %HaveSameMap(a, b)') as (
 ) => boolean;
 
 const { shard } = aloneShard();
-shard.recover({ dir: process.argv[2], fsync: 'never', maxBytes: 1_000_000 });
+shard.restore({ dir: process.argv[2], fsync: 'never', maxBytes: 1_000_000 });
 const { session } = shard.sessions.open(HELLO);
 shard.sessions.attach(session, new Subscriber());
 

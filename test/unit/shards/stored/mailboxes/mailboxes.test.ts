@@ -21,7 +21,7 @@ import {
 } from '../../../../../shards/live/control/mailbox-notice.js';
 import { journalDir, segmentPath } from '../../../../../shards/stored/journal/directory.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
-import { Recovery } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
 import { noticesOf } from '../../notices.js';
 import { publishAssured, spec, twoShards } from '../../two-shards.js';
 import { HELLO, publish } from '../../wires.js';
@@ -367,7 +367,7 @@ describe('mailboxes of two shards', () => {
       fsync: 'never',
       maxBytes: 1_000_000,
     });
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     const record = { kind: 'group', epoch: 1, policy: {}, nextOffset: 1 };
     for (const [number, pattern] of [
       [1, 'one'],
@@ -484,11 +484,11 @@ describe('mailboxes of two shards', () => {
       const dir = join(pair.dataDir, 'copy');
       cpSync(journalDir(pair.dataDir, 0), dir, { recursive: true });
       const journal = new Journal({ dir, fsync: 'never', maxBytes: 1_000_000 });
-      const recovery = new Recovery();
-      journal.open(recovery, () => {});
+      const restorer = new Restorer();
+      journal.open(restorer, () => {});
       journal.close();
       rmSync(dir, { recursive: true });
-      const home = [...recovery.mailboxes()].find(({ record }) => record.name.startsWith(`group:${group}:`));
+      const home = [...restorer.mailboxes()].find(({ record }) => record.name.startsWith(`group:${group}:`));
       return [...home!.entries].length;
     };
     for (let i = 0; i < 40; i++) {

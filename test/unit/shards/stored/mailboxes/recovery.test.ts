@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../../../../shards/base/telemetry/block.js';
 import { C } from '../../../../../shards/base/telemetry/counters.js';
-import { recoveringShards } from '../../../../../shards/serving/connections/http/routes.js';
-import { type Recovered, RecoveryProgress } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { restoringShards } from '../../../../../shards/serving/connections/http/routes.js';
+import { type Restored, RestoreProgress } from '../../../../../shards/stored/mailboxes/recovery.js';
 
-describe('RecoveryProgress', () => {
+describe('RestoreProgress', () => {
   it('reports the share read once a second', () => {
     let now = 5000;
-    const told: Recovered[] = [];
-    const progress = new RecoveryProgress(
-      (recovered) => told.push(recovered),
+    const told: Restored[] = [];
+    const progress = new RestoreProgress(
+      (restored) => told.push(restored),
       () => now,
     );
     progress.at(0, 0, 100);
@@ -27,16 +27,16 @@ describe('RecoveryProgress', () => {
     ]);
   });
 
-  it('is visible to all shards of the node until recovery ends', () => {
+  it('is visible to all shards of the node until a restore ends', () => {
     const buffer = new ArrayBuffer(3 * TELEMETRY_BYTES);
     const blocks = [0, 1].map((slot) => attachBlock(buffer, slot * TELEMETRY_BYTES));
     // The third shard has never started.
     const telemetry = new SharedTelemetry(buffer, 0, ['0', '1', '2']);
-    assert.deepEqual(recoveringShards(telemetry), []);
+    assert.deepEqual(restoringShards(telemetry), []);
     blocks[1].counters[C.journalUnread] = 0.59;
     blocks[1].counters[C.mailboxMessages] = 412_000;
-    assert.deepEqual(recoveringShards(telemetry), [{ shard: 1, messages: 412_000, share: 0.41 }]);
+    assert.deepEqual(restoringShards(telemetry), [{ shard: 1, messages: 412_000, share: 0.41 }]);
     blocks[1].counters[C.journalUnread] = 0;
-    assert.deepEqual(recoveringShards(telemetry), []);
+    assert.deepEqual(restoringShards(telemetry), []);
   });
 });
