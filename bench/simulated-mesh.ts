@@ -18,7 +18,7 @@ export interface Weather {
   /** The range of one-way delays (ms). */
   minDelay: number;
   maxDelay: number;
-  /** Share of the packets that are lost. */
+  /** Fraction of the packets that are lost. */
   loss: number;
 }
 

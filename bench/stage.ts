@@ -282,7 +282,7 @@ export class Stage {
   }
 
   /** The number of cores that the broker keeps busy between two times of `now()`. */
-  async cpuShare(from: number, to: number): Promise<number | null> {
+  async cpuFraction(from: number, to: number): Promise<number | null> {
     await sleep(from - now());
     const before = this.cpu();
     await sleep(to - now());

@@ -4045,7 +4045,7 @@ components:
           items: { $ref: '#/components/schemas/WorkerNumber' }
           maxItems: 256
           description: Those that should get no new job until the next report, for 15 s at most.
-        isFailing: { type: boolean, description: 'None of its workers gets to work, so others should take its share.' }
+        isFailing: { type: boolean, description: 'None of its workers gets to work, so others should take its portion.' }
         crashes:
           type: array
           description: The failures since the last report.
@@ -4303,7 +4303,7 @@ components:
           required: [moved, stayed, unannounced]
           properties:
             moved: { type: integer, description: 'In a dry run, those that would move.' }
-            stayed: { type: integer, description: Those that stayed beyond the share of their node. }
+            stayed: { type: integer, description: Those that stayed beyond the fraction of their node. }
             unannounced:
               type: array
               items: { type: string }
@@ -4523,9 +4523,9 @@ components:
               type: integer
               format: int64
               description: Refused publishes, also over HTTP, plus dropped live messages and new dead letters.
-            errorRate: { type: number, description: 'The share of errors, from 0 to 1.' }
-            successRate: { type: number, description: 'The share of successes. Without traffic, it is 1.' }
-            retryRate: { type: number, description: The share of deliveries from mailboxes that repeat an earlier one. }
+            errorRate: { type: number, description: 'The fraction of errors, from 0 to 1.' }
+            successRate: { type: number, description: 'The fraction of successes. Without traffic, it is 1.' }
+            retryRate: { type: number, description: The fraction of deliveries from mailboxes that repeat an earlier one. }
             deadLetters: { type: integer, format: int64, description: New dead letters. }
             restarts: { type: integer, description: Worker processes that were replaced. }
         resource:
@@ -4607,4 +4607,4 @@ components:
             properties:
               shard: { type: integer }
               messages: { type: integer, format: int64, description: The messages read so far. }
-              share: { type: number, description: 'The share read so far, from 0 to 1.' }
+              share: { type: number, description: 'The fraction read so far, from 0 to 1.' }

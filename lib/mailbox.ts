@@ -78,7 +78,7 @@ export interface MailboxRemoval {
 }
 
 /** How the lanes of a mailbox share its deliveries. */
-export interface Shares {
+export interface LaneWeights {
   /**
    * Messages that each lane may hand out in a round, most urgent first; each at least 1, so that none
    * starves.
@@ -89,4 +89,4 @@ export interface Shares {
 }
 
 /** Background gets at least 1 of 31 deliveries, and 2 of 34 under pressure. */
-export const DEFAULT_SHARES: Shares = { weights: [16, 8, 4, 2, 1], boost: 2 };
+export const DEFAULT_LANE_WEIGHTS: LaneWeights = { weights: [16, 8, 4, 2, 1], boost: 2 };

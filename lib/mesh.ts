@@ -204,7 +204,7 @@ export interface MailboxBalance {
 export interface AgentBalance {
   /** In a dry run, the agents that would move if all could. */
   readonly moved: number;
-  /** The agents that nodes still have beyond their shares. */
+  /** The agents that nodes still have beyond their portions. */
   readonly stayed: number;
   /** The nodes that can get no agents, because they announce no address. */
   readonly unannounced: readonly string[];

@@ -48,7 +48,7 @@ export class Cluster {
   #orphansCpu = 0;
 
   /**
-   * Call `stop` in any case. `isDetached` gives each server a session, and so its own share of the processor, like a
+   * Call `stop` in any case. `isDetached` gives each server a session, and so its own portion of the processor, like a
    * service. Ctrl-C does not reach the servers then.
    */
   constructor(servers: Servers, fault: Fault, isDetached = false) {

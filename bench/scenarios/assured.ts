@@ -102,9 +102,9 @@ function publishTask(outstanding: number, options: AssuredOptions): Task {
           const from = now() + warmup * 1000;
           const until = from + seconds * 1000;
           const run = { topic: TOPIC, payload, outstanding, from, until, messages: null };
-          const [{ count, p50, p95, p99 }, share] = await Promise.all([
+          const [{ count, p50, p95, p99 }, fraction] = await Promise.all([
             role.ask('store', run, until - now() + TIMEOUT),
-            stage.cpuShare(from, until),
+            stage.cpuFraction(from, until),
           ]);
           const { published, notes } = await role.ask('finish', null);
           const consumed = await consumeAll(stage, published, index);
@@ -114,7 +114,7 @@ function publishTask(outstanding: number, options: AssuredOptions): Task {
               storedP50: p50,
               storedP95: p95,
               storedP99: p99,
-              cpuPerPublish: share === null || count === 0 ? null : (share * 1e9 * seconds) / count,
+              cpuPerPublish: fraction === null || count === 0 ? null : (fraction * 1e9 * seconds) / count,
             },
             account: consumed.account,
             notes: [...notes, ...consumed.notes],
@@ -200,9 +200,9 @@ function paceTask(options: AssuredOptions): Task {
             messages: Math.round((warmup + seconds) * rate),
             warmup: Math.round(warmup * rate),
           };
-          const [{ lateness, stored }, share] = await Promise.all([
+          const [{ lateness, stored }, fraction] = await Promise.all([
             publisher.role.ask('storePaced', pace, until - now() + TIMEOUT),
-            stage.cpuShare(from, until),
+            stage.cpuFraction(from, until),
           ]);
           const { published, notes } = await publisher.role.ask('finish', null);
           const received = await arrivals(published, async () => [
@@ -220,7 +220,7 @@ function paceTask(options: AssuredOptions): Task {
               storedP95: stored.p95,
               latenessP50: lateness.p50,
               latenessP99: lateness.p99,
-              cpuPerDelivery: share === null ? null : (share * 1e9) / rate,
+              cpuPerDelivery: fraction === null ? null : (fraction * 1e9) / rate,
             },
             account: accountOf(published, received),
             notes: [...notes, ...(await subscriber.role.ask('notes', null))],

@@ -36,13 +36,13 @@ const LEAD_TIME = 200;
 /** How long a broadcast or a round of heartbeats may take (ms). */
 const TIMEOUT = 30_000;
 
-/** As a warm-up, one in WARMUP_SHARE agents connects and leaves, but at least MIN_WARMUP. */
-const WARMUP_SHARE = 20;
+/** As a warm-up, one in WARMUP_FRACTION agents connects and leaves, but at least MIN_WARMUP. */
+const WARMUP_FRACTION = 20;
 const MIN_WARMUP = 10;
 
 /** A generous count of the files that a Node process has open besides its connections. */
 const OTHER_FILES = 200;
-/** Hashing is uneven, so a shard may get this many times its share of the agents. */
+/** Hashing is uneven, so a shard may get this many times its portion of the agents. */
 const UNEVEN = 1.5;
 
 interface ConnectionsOptions extends CommonOptions {
@@ -110,12 +110,12 @@ async function heartbeat(
  */
 async function beatInTurn(stage: Stage, swarms: readonly Role<SwarmOperations>[], length: number) {
   const from = now();
-  const silent = await stage.cpuShare(from, from + length);
+  const silent = await stage.cpuFraction(from, from + length);
   const start = now() + LEAD_TIME;
   const end = start + length;
   const what = { start, end, interval: HEARTBEAT_INTERVAL, timeout: TIMEOUT };
   const [beating, ...beats] = await Promise.all([
-    stage.cpuShare(start, end),
+    stage.cpuFraction(start, end),
     ...swarms.map((swarm) => swarm.ask('beatInTurn', what, LEAD_TIME + length + 2 * TIMEOUT)),
   ]);
   const sent = beats.reduce((sum, swarm) => sum + swarm.sent, 0);
@@ -128,7 +128,7 @@ async function run(stage: Stage, options: ConnectionsOptions): Promise<Run> {
   const { role: publisher } = await stage.publisher('publisher');
   const target = await startSwarms(stage, options.swarms);
   const { swarms } = target;
-  await connectAll(target, 'warm', Math.max(MIN_WARMUP, Math.floor(agents / WARMUP_SHARE)));
+  await connectAll(target, 'warm', Math.max(MIN_WARMUP, Math.floor(agents / WARMUP_FRACTION)));
   await Promise.all(swarms.map((swarm) => swarm.ask('disperse', null)));
 
   const before = await stage.settledMemory();

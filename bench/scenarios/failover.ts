@@ -1,4 +1,4 @@
-/** Measures the longest pause, and the share of calls that succeed, when a fault hits one of three nodes. */
+/** Measures the longest pause, and the fraction of calls that succeed, when a fault hits one of three nodes. */
 import { Option } from 'commander';
 import { type BesideOptions, installedBuses } from '../beside.js';
 import { DISK_FAULTS, FAULTS, type Fault } from '../failover/cluster.js';
@@ -40,17 +40,17 @@ const FIGURES: readonly FigureShape[] = [
 /** Counts are sums over the runs, so that no median hides a failure. */
 function rowOf({ case: name, bus, conditions, figures }: Result): string[] {
   const [calls, failed] = figures.map(({ runs }) => runs.reduce((sum: number, count) => sum + count!, 0));
-  const share = formatValue(Math.floor((10_000 * (calls - failed)) / calls) / 100, 'percent');
+  const fraction = formatValue(Math.floor((10_000 * (calls - failed)) / calls) / 100, 'percent');
   const times = figures
     .filter(({ unit }) => unit === 'ms')
     .map(({ median }) => (median === null ? 'no end' : `${(median / 1000).toFixed(2)} s`));
   const cpu = formatValue(figures.at(-1)!.median, 'us');
-  return [name, `${bus} ${conditions.version}`, String(calls), String(failed), share, ...times, cpu];
+  return [name, `${bus} ${conditions.version}`, String(calls), String(failed), fraction, ...times, cpu];
 }
 
 export const failover: Scenario = {
   name: 'failover',
-  summary: 'the longest pause and the share of calls that succeed when a node fails, beside JetStream',
+  summary: 'the longest pause and the fraction of calls that succeed when a node fails, beside JetStream',
   byDefault: false,
   flags: [
     runsFlag().default(1),

@@ -45,9 +45,9 @@ async function run(stage: Stage, options: HttpOptions, index: number): Promise<R
   const from = now() + (options.warmup ?? WARMUP) * 1000;
   const until = from + seconds * 1000;
   const url = `${stage.url.replace(/^ws/, 'http')}/v1/publish/${TOPIC}`;
-  const [posted, share] = await Promise.all([
+  const [posted, fraction] = await Promise.all([
     cannon.ask('post', { url, payload, connections, pipelining, from, until }, until - now() + TIMEOUT),
-    stage.cpuShare(from, until),
+    stage.cpuFraction(from, until),
   ]);
   const [received] = await arrivals(posted.taken, async () => [(await subscriber.ask('mark', null)).count]);
   const { count, p50, p95, p99, p999, max } = posted.percentiles;
@@ -59,7 +59,7 @@ async function run(stage: Stage, options: HttpOptions, index: number): Promise<R
       p99,
       p999,
       max,
-      cpuPerRequest: share === null || count === 0 ? null : (share * 1e6 * seconds) / count,
+      cpuPerRequest: fraction === null || count === 0 ? null : (fraction * 1e6 * seconds) / count,
     },
     account: account(posted, received),
     notes: [...posted.notes, ...(await subscriber.ask('notes', null))],

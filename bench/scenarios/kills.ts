@@ -1,4 +1,4 @@
-/** Measures the share of requests that are answered within a second while shards are killed. */
+/** Measures the fraction of requests that are answered within a second while shards are killed. */
 import { Option } from 'commander';
 import { now, sleep } from '../clock.js';
 import { integer, runsFlag, seconds } from '../flags.js';
@@ -85,7 +85,7 @@ const FIGURES: readonly FigureShape[] = [
 
 export const kills: Scenario = {
   name: 'kills',
-  summary: `the share of requests answered within 1 s while random shards are killed, of ${SHARDS} by default`,
+  summary: `the fraction of requests answered within 1 s while random shards are killed, of ${SHARDS} by default`,
   byDefault: false,
   flags: [
     // One run already holds many kills.

@@ -46,9 +46,9 @@ export async function runRequests(
   const seconds = options.seconds ?? SECONDS;
   const from = now() + (options.warmup ?? WARMUP) * 1000;
   const until = from + seconds * 1000;
-  const [{ calls, percentiles }, share] = await Promise.all([
+  const [{ calls, percentiles }, fraction] = await Promise.all([
     caller.role.ask('call', { name: callee, from, until, ...what }, until - now() + TIMEOUT),
-    stage.cpuShare(from, until),
+    stage.cpuFraction(from, until),
   ]);
   const { notes } = await caller.role.ask('finish', null);
   const { p50, p95, p99, p999, max } = percentiles;
@@ -60,7 +60,7 @@ export async function runRequests(
       p99,
       p999,
       max,
-      cpuPerRequest: share === null || calls === 0 ? null : (share * 1e6 * seconds) / calls,
+      cpuPerRequest: fraction === null || calls === 0 ? null : (fraction * 1e6 * seconds) / calls,
       acrossShards: await stage.acrossShards([caller], [answerer]),
     },
     // A request that is not answered rejects, and fails the run.

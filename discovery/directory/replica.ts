@@ -83,7 +83,7 @@ const MESSAGE_BYTES = 32 * 1024;
 const BURST_MESSAGES = 16;
 /** Neighbours that are asked about silent nodes. */
 const PROBED_NEIGHBOURS = 3;
-/** They are asked from this share of `suspectAfter` on, with this pause (ms), until the node is heard or suspect. */
+/** They are asked from this fraction of `suspectAfter` on, with this pause (ms), until the node is heard or suspect. */
 const PROBE_FROM = 0.6;
 const PROBE_INTERVAL = 450;
 /** Any time beyond this (ms) between two ticks was a stall of this process. */

@@ -197,7 +197,7 @@ export class Agent {
         throw badOption('handler', handler, 'a function');
       return this.loops.open(handler, (take, limited) => this.subscribe(target as string, take, limited));
     }
-    const { subscriptions, shares, events, dispatch } = this.session;
+    const { subscriptions, memberships, events, dispatch } = this.session;
     if (this.draining !== null) {
       const isLive = typeof target === 'string' && options?.group === undefined;
       // If later handlers could subscribe too, each message could cause the next, and the drain would never end.
@@ -205,11 +205,11 @@ export class Agent {
       this.session.line.checkOpen();
     }
     if (typeof target === 'object' && target !== null)
-      return shares.serve(target.capability, handler, options);
+      return memberships.serve(target.capability, handler, options);
     const subscribing =
       options?.group === undefined
         ? subscriptions.add(target, handler, options)
-        : shares.join(target, options.group, handler, options);
+        : memberships.join(target, options.group, handler, options);
     const warning = typeof target === 'string' ? wildcardWarning(target) : null;
     if (warning !== null) events.warning(warning, true);
     const caller = await dispatch.runs.noteSubscribe(subscriptions.made);

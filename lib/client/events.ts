@@ -101,7 +101,7 @@ export interface BreakerEvent {
   mailbox: string;
   /**
    * The new state.
-   * - `open`: this agent failed too many messages. Other consumers get its share for `coolDown` milliseconds.
+   * - `open`: this agent failed too many messages. Other consumers get its portion for `coolDown` milliseconds.
    * - `half-open`: the agent gets one message as a test.
    * - `closed`: the agent gets messages as usual.
    */

@@ -40,34 +40,34 @@ export interface MemoryPlan {
 const SPARED_BY_TASKS = 32 * MIB;
 
 /**
- * The shares add up to more than the whole, because the parts are rarely full at once. The primary's guard steps in
+ * The portions add up to more than the whole, because the parts are rarely full at once. The primary's guard steps in
  * when they are. All sizes are in bytes.
  */
 export function memoryPlanFor(memory: number): MemoryPlan {
-  const share = (divisor: number, least: number, most: number, unit = MIB): number =>
+  const portion = (divisor: number, least: number, most: number, unit = MIB): number =>
     Math.max(least, Math.min(most, Math.floor(memory / divisor / unit))) * unit;
   return {
     settings: {
       shards: Math.max(1, Math.floor(memory / (256 * MIB))),
       // Acked messages stay in memory until compaction, so a journal can take twice its size.
-      journalSize: share(6, 16, 512),
-      mailboxMessages: share(800, 1, 1_000_000, 1),
-      deadLetterSize: share(32, 16, 64),
-      historySize: share(64, 1, 16),
-      retainedSize: share(32, 1, 48),
-      payloadPool: share(8, 16, 512),
-      backlog: share(512, 256, 4096, KIB),
+      journalSize: portion(6, 16, 512),
+      mailboxMessages: portion(800, 1, 1_000_000, 1),
+      deadLetterSize: portion(32, 16, 64),
+      historySize: portion(64, 1, 16),
+      retainedSize: portion(32, 1, 48),
+      payloadPool: portion(8, 16, 512),
+      backlog: portion(512, 256, 4096, KIB),
     },
-    agentBacklogs: share(4, 16, 2048),
-    nodeBacklogs: share(8, 32, 1024),
-    segment: share(8, 1, 1024),
-    knownIds: share(32, 4, 128),
+    agentBacklogs: portion(4, 16, 2048),
+    nodeBacklogs: portion(8, 32, 1024),
+    segment: portion(8, 1, 1024),
+    knownIds: portion(32, 4, 128),
     // Each takes about 1.6 kB, and they must fit into the heap of their shard.
     taskMessages: Math.min(2_000_000, Math.floor(Math.max(memory / 4, memory / 2 - SPARED_BY_TASKS) / 1600)),
     // In a container V8 allows only a part of the limit. It would end a busy shard before the guard acts.
-    heap: share(1, 256, 4096),
+    heap: portion(1, 256, 4096),
     // With 8 MiB, tasks are a fifth faster than with 2. With V8's default of 16, one collection can take 30 ms.
-    young: share(512, 2, 8),
+    young: portion(512, 2, 8),
   };
 }
 

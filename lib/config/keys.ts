@@ -4,7 +4,7 @@
  */
 
 import { randomInt } from 'node:crypto';
-import { DEFAULT_SHARES } from '../mailbox.js';
+import { DEFAULT_LANE_WEIGHTS } from '../mailbox.js';
 import { LARGEST_MESSAGE } from '../wire/stand-in.js';
 import { type MemorySettings, memoryPlanFor } from './budgets.js';
 import { memoryLimit, usableCores } from './cgroup.js';
@@ -203,12 +203,12 @@ const SETTINGS = {
   ),
   laneWeights: setting<readonly number[]>(
     kind.weights(1000),
-    DEFAULT_SHARES.weights,
+    DEFAULT_LANE_WEIGHTS.weights,
     'messages that each priority lane of a mailbox may deliver per round',
   ),
   laneBoost: setting(
     kind.integer(1, 100),
-    DEFAULT_SHARES.boost,
+    DEFAULT_LANE_WEIGHTS.boost,
     'multiplies the weights of the low and background lanes from when a mailbox is over 80 % full until it is back at 60 %',
   ),
   maxAttempts: setting(

@@ -1,7 +1,7 @@
 /**
  * A circuit breaker. It keeps messages from a failing consumer, and later probes that consumer with one
  * message. The pattern is Michael Nygard's ("Release It!", 2007). As in Hystrix, it opens only when both the
- * number and the share of failures are high.
+ * number and the fraction of failures are high.
  *
  *   closed ── too many failures ──▶ open ── cool-down over ──▶ half-open ── the probe is acked, or gets far ──▶ closed
  *                                    ▲                             │
@@ -30,12 +30,12 @@ export interface BreakerPolicy {
   window: number;
   /** Milliseconds of the first cool-down. */
   coolDown: number;
-  /** Milliseconds from delivery to ack that count as a failure; 0: SLOW_SHARE of the lease. */
+  /** Milliseconds from delivery to ack that count as a failure; 0: SLOW_FRACTION of the lease. */
   slowAck: number;
 }
 
-/** An ack is slow after this share of the lease: the consumer is about to lose messages to others. */
-export const SLOW_SHARE = 0.8;
+/** An ack is slow after this fraction of the lease: the consumer is about to lose messages to others. */
+export const SLOW_FRACTION = 0.8;
 /** A cool-down grows to at most 2^2 = 4 times the first. */
 const MAX_DOUBLINGS = 2;
 /** No probe closes the breaker before it has run this long (ms), except with its ack. */

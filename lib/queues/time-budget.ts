@@ -1,13 +1,13 @@
-/** Gives one kind of work a share of each turn of the event loop, so that all other work goes on beside it. */
+/** Gives one kind of work a slice of each turn of the event loop, so that all other work goes on beside it. */
 export class TimeSlice {
-  readonly #share: number;
+  readonly #length: number;
   readonly #work: () => void;
   #end = 0;
   #isScheduled = false;
 
-  /** `share` is in milliseconds. `work` runs until `isSpent`, and calls `schedule` if some is left. */
-  constructor(share: number, work: () => void) {
-    this.#share = share;
+  /** `length` is in milliseconds. `work` runs until `isSpent`, and calls `schedule` if some is left. */
+  constructor(length: number, work: () => void) {
+    this.#length = length;
     this.#work = work;
   }
 
@@ -19,12 +19,12 @@ export class TimeSlice {
     return this.#isScheduled;
   }
 
-  /** Begins a new share now. */
+  /** Begins a new slice now. */
   renew(): void {
-    this.#end = performance.now() + this.#share;
+    this.#end = performance.now() + this.#length;
   }
 
-  /** Calls `work` once with a new share, after `rest` ms. Without a rest, only the waiting input comes first. */
+  /** Calls `work` once with a new slice, after `rest` ms. Without a rest, only the waiting input comes first. */
   schedule(rest = 0): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;

@@ -36,13 +36,13 @@ export interface Throughput {
   readonly peakBytesPerSecond: number;
 }
 
-/** The rates are shares from 0 to 1. Without traffic, `successRate` is 1 and the others are 0. */
+/** The rates are fractions from 0 to 1. Without traffic, `successRate` is 1 and the others are 0. */
 export interface Reliability {
   /** One minus `errorRate`. */
   readonly successRate: number;
-  /** The share of errors among all outcomes, good and bad. */
+  /** The fraction of errors among all outcomes, good and bad. */
   readonly errorRate: number;
-  /** The share of deliveries from mailboxes that repeat an earlier one. */
+  /** The fraction of deliveries from mailboxes that repeat an earlier one. */
   readonly retryRate: number;
   /** Refused publishes, dropped live messages and new dead letters. */
   readonly errors: number;

@@ -72,7 +72,7 @@ export function showPercent(fraction: Figure): string {
   return `${Number((fraction * 100).toFixed(fraction < 1 ? 1 : 0))} %`;
 }
 
-/** `12,345`, or `12,345 + ?` if it lacks the share of a shard or node that did not answer. */
+/** `12,345`, or `12,345 + ?` if it lacks the portion of a shard or node that did not answer. */
 export function showTotal(count: Figure, missing: readonly string[]): string {
   if (!isKnown(count)) return '-';
   return missing.length === 0 ? exactly(count) : `${exactly(count)} + ?`;

@@ -21,7 +21,7 @@ const WORDS = {
   'letters-fill-mailbox': (where) =>
     `New jobs are refused, because dead letters fill ${where}. Mend their cause, and replay or purge them with "flowbus dlq".`,
   'tasks-fill-memory': (where) =>
-    `New tasks are refused, because open tasks take the whole share of memory of ${where}. Add workers, cancel tasks, or raise the setting memory.`,
+    `New tasks are refused, because open tasks take the whole portion of memory of ${where}. Add workers, cancel tasks, or raise the setting memory.`,
   'copies-missing': (where) =>
     `New work is refused, because no other node keeps a copy of ${where}. Bring back or mend the other nodes, and stop none. Their logs say why they refuse a copy.`,
 } as const satisfies Record<string, (where: string) => string>;

@@ -104,7 +104,7 @@ export function addRebalance(cluster: Command, output: Output, done: (exit: Exit
   cluster
     .command('rebalance')
     .summary('even out the mailboxes and agents of the nodes')
-    .description('Move mailboxes and agents between the nodes until each has its share.')
+    .description('Move mailboxes and agents between the nodes until each has its portion.')
     .option('--dry-run', 'show what would move, and change nothing')
     .addHelpText('after', EXAMPLES)
     .action(async (_options: unknown, self: Command) => {

@@ -21,7 +21,7 @@ const MAX_ATTEMPTS = 4;
 /** Milliseconds between two directory queries while workers are missing. */
 const ASK_AGAIN = 50;
 
-export interface Share {
+export interface Portion {
   worker: string;
   /** The number of pieces that it answered. */
   tasks: number;
@@ -31,7 +31,7 @@ export interface Share {
 export interface Outcome {
   count: Count;
   /** Sorted by the name of the worker. */
-  shares: Share[];
+  shares: Portion[];
   /** Times that a piece was given to another worker. */
   retries: number;
   /** Workers that did not answer in time, and got no further pieces. */
@@ -82,7 +82,7 @@ export class Coordinator {
   #retries = 0;
   #failure: Error | null = null;
   readonly #count: Count;
-  readonly #shares = new Map<string, Share>();
+  readonly #portions = new Map<string, Portion>();
   readonly #setAside: string[] = [];
 
   constructor(agent: Requester, pieces: readonly CorpusPiece[], options: CoordinatorOptions) {
@@ -95,14 +95,14 @@ export class Coordinator {
 
   /** Resolves when all pieces are answered. Rejects if no worker can do one of them. */
   async run(workers: readonly string[]): Promise<Outcome> {
-    for (const worker of workers) this.#shares.set(worker, { worker, tasks: 0, words: 0 });
+    for (const worker of workers) this.#portions.set(worker, { worker, tasks: 0, words: 0 });
     await Promise.all(workers.map((worker) => this.#employ(worker)));
     if (this.#failure !== null) throw this.#failure;
     if (this.#done < this.#all)
       throw new Error(`${this.#all - this.#done} pieces are left, and no worker answers any more.`);
     return {
       count: this.#count,
-      shares: [...this.#shares.values()],
+      shares: [...this.#portions.values()],
       retries: this.#retries,
       setAside: this.#setAside,
     };
@@ -132,10 +132,10 @@ export class Coordinator {
     });
     const part = fromPayload(reply.json<CountPayload>());
     addCount(this.#count, part);
-    const share = this.#shares.get(worker);
-    if (share !== undefined) {
-      share.tasks++;
-      share.words += part.total;
+    const portion = this.#portions.get(worker);
+    if (portion !== undefined) {
+      portion.tasks++;
+      portion.words += part.total;
     }
     this.#done++;
     this.#options.onDone(this.#done, this.#all);

@@ -1,9 +1,9 @@
 /** Formats the results of the demo as readable lines. */
 import type { Output } from '../cli/output.js';
-import type { Share } from './coordinator.js';
+import type { Portion } from './coordinator.js';
 import type { CrashReport } from './crash.js';
 
-const SHARES_PER_LINE = 4;
+const PORTIONS_PER_LINE = 4;
 
 export interface DemoReport {
   /** Whether the result equals that of a single process. */
@@ -16,7 +16,7 @@ export interface DemoReport {
   processes: number;
   totals: { words: number; different: number; lines: number };
   top: [word: string, times: number][];
-  shares: Share[];
+  shares: Portion[];
   /** The result of the second act, or null before it. */
   crash: CrashReport | null;
   retries: number;
@@ -48,15 +48,15 @@ export function progressLine(done: number, all: number, workers: number, working
   return `  ${percent} %   ${pieces}   ${workers} workers heard of, ${working} working`;
 }
 
-function shareLines(shares: readonly Share[], words: number): string[] {
-  const width = Math.max(...shares.map(({ worker }) => worker.length));
-  const cells = shares.map(({ worker, tasks: pieces, words: own }) => {
+function portionLines(portions: readonly Portion[], words: number): string[] {
+  const width = Math.max(...portions.map(({ worker }) => worker.length));
+  const cells = portions.map(({ worker, tasks: pieces, words: own }) => {
     const percent = words === 0 ? 0 : (own / words) * 100;
     return `${worker.padEnd(width)} ${String(pieces).padStart(4)} ${percent.toFixed(1).padStart(5)} %`;
   });
   const lines: string[] = [];
-  for (let at = 0; at < cells.length; at += SHARES_PER_LINE)
-    lines.push(`  ${cells.slice(at, at + SHARES_PER_LINE).join('    ')}`);
+  for (let at = 0; at < cells.length; at += PORTIONS_PER_LINE)
+    lines.push(`  ${cells.slice(at, at + PORTIONS_PER_LINE).join('    ')}`);
   return lines;
 }
 
@@ -68,7 +68,7 @@ function crashLines({ task: piece, worker, process, heir, redelivered, seconds }
 }
 
 export function resultLines(report: DemoReport, output: Output): string[] {
-  const { totals, top, shares, retries, setAside, statuses, seconds, ok, difference } = report;
+  const { totals, top, shares: portions, retries, setAside, statuses, seconds, ok, difference } = report;
   const width = Math.max(0, ...top.map(([, times]) => grouped(times).length));
   const lines = [
     '',
@@ -76,7 +76,7 @@ export function resultLines(report: DemoReport, output: Output): string[] {
     ...top.map(([word, times]) => `  ${grouped(times).padStart(width)}  ${word}`),
     '',
     output.bold('Workers: pieces answered, share of all words'),
-    ...shareLines(shares, totals.words),
+    ...portionLines(portions, totals.words),
     '',
     output.bold('Result'),
     `  ${grouped(totals.words)} words, ${grouped(totals.different)} different, ${grouped(totals.lines)} lines`,

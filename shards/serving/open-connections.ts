@@ -16,7 +16,7 @@ import { Gate } from './connections/http/gate.js';
 import { HttpRouter, type HttpRouterOptions } from './connections/http/router.js';
 import { createHttpServer, type ShardServer } from './connections/http/server.js';
 import { submitRun } from './connections/schedule-calls.js';
-import { TurnShare } from './connections/turn-share.js';
+import { InputScheduler } from './connections/turn-share.js';
 import { WebSocketAcceptor } from './connections/websocket.js';
 import type { Shard, ShardBoot } from './shard.js';
 
@@ -70,7 +70,7 @@ export function connectionContext(
     limiter: shard.limiter,
     tokens: shard.tokens,
     exchange,
-    share: new TurnShare(exchange.turn),
+    scheduler: new InputScheduler(exchange.turn),
     sessions: shard.sessions,
     arrivals: shard.arrivals,
     interest: shard.interest,
@@ -121,7 +121,7 @@ function tokenCheck(
 
 export function openConnections(boot: ShardBoot, shard: Shard, options: ConnectionOptions): OpenConnections {
   const context = connectionContext(boot, shard, options);
-  const { exchange, share } = context;
+  const { exchange, scheduler } = context;
   shard.tasks.cleanUps.createMailbox = (name) => createMailbox(context, name, undefined);
   shard.tasks.namedBudgets.ask = (request) => askBudgets(context, request);
   const webSocket = new WebSocketAcceptor(context);
@@ -134,9 +134,9 @@ export function openConnections(boot: ShardBoot, shard: Shard, options: Connecti
       occupy: (client) => exchange.tick(client),
       isSpent: (socket) => {
         exchange.tick();
-        return share.isSpent(socket);
+        return scheduler.isSpent(socket);
       },
-      defer: (work) => share.defer(work, { callbackTime: REQUEST_TIME }),
+      defer: (work) => scheduler.defer(work, { callbackTime: REQUEST_TIME }),
     },
   );
   return {

@@ -39,8 +39,8 @@ export class Random {
     return least * (most / least) ** this.next();
   }
 
-  chance(share: number): boolean {
-    return this.next() < share;
+  chance(fraction: number): boolean {
+    return this.next() < fraction;
   }
 
   pick<T>(from: readonly T[]): T {

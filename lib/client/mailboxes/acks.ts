@@ -10,7 +10,7 @@ import { nextTurn } from '../clock.js';
 const MAX_PER_FRAME = 512;
 /** How long an ack waits for others (ms). */
 const HOLD = 1;
-/** The share of the prefetch whose acks may be delayed. */
+/** The fraction of the prefetch whose acks may be delayed. */
 const HELD_PART = 0.25;
 
 /**

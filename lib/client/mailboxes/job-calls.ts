@@ -10,7 +10,7 @@ import type { ClientConsumer, ClientConsumers } from './consumers.js';
 import type { HandlerSlots } from './handler-slots.js';
 import type { WaitingJobs } from './waiting-jobs.js';
 
-/** A job's lease is renewed as its handler starts if this share of it has passed. */
+/** A job's lease is renewed as its handler starts if this fraction of it has passed. */
 export const SPENT_PART = 0.1;
 
 export class JobCalls {

@@ -16,7 +16,7 @@ import {
 } from '../receiving/subscriptions.js';
 import type { ClientConsumers } from './consumers.js';
 
-export class Shares {
+export class Memberships {
   private readonly consumers: ClientConsumers;
   private readonly calls: Calls;
   private readonly maxInFlight: number;

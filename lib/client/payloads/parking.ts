@@ -13,11 +13,11 @@ const ACTIVE_LINES = 64;
 /** Loads begin this many messages ahead in a line. */
 const DEPTH = 8;
 /**
- * The first message of a line loads while its lane holds less than the first share of `maxMessage`. Later messages
- * load only within the second share, so they never keep a first one from loading.
+ * The first message of a line loads while its lane holds less than the first portion of `maxMessage`. Later messages
+ * load only within the second portion, so they never keep a first one from loading.
  */
-const FIRST_SHARE = 0.5;
-const AHEAD_SHARE = 0.25;
+const FIRST_FRACTION = 0.5;
+const AHEAD_FRACTION = 0.25;
 /** Unpacking needs about this much memory (bytes), however small the payload is. */
 const LEAST_COST = 256 * 1024;
 
@@ -157,8 +157,8 @@ export class Parking<T extends Parked> {
         used[lane] ??= this.#usedBy(begun);
         const fits =
           depth === 1
-            ? used[lane] <= maxMessage * FIRST_SHARE
-            : used[lane] + costOf(load) <= maxMessage * AHEAD_SHARE;
+            ? used[lane] <= maxMessage * FIRST_FRACTION
+            : used[lane] + costOf(load) <= maxMessage * AHEAD_FRACTION;
         if (!fits || !this.#owner.hasRoomFor(entry)) break;
         begun.add(entry);
         used[lane] += costOf(load);

@@ -1,6 +1,6 @@
 /**
  * Received messages that wait for their handlers. Urgent messages (critical and high) overtake the rest,
- * which still gets a share. A stand-in whose turn has come moves to the parking until it has its payload.
+ * which still gets a portion. A stand-in whose turn has come moves to the parking until it has its payload.
  */
 
 import { Fifo } from '../../queues/fifo.js';

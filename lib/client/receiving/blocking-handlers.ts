@@ -19,7 +19,7 @@ const FAST_BYTES_PER_MS = 4096;
  */
 const BLOCKING_DEBT = 250;
 const MAX_DEBT = 2 * BLOCKING_DEBT;
-/** This share of the time in which no handler blocks the agent is taken off each debt. */
+/** This fraction of the time in which no handler blocks the agent is taken off each debt. */
 const RELIEF = 0.25;
 const REVIEW_EVERY = 100;
 

@@ -12,10 +12,10 @@ import type { Dispatch } from './dispatch.js';
 import type { ReplayQueue } from './replay-queue.js';
 
 /**
- * Messages behind a download cut the credit only beyond this share of `maxBuffered`, so that higher priorities still
- * arrive. Each part of a download adds some bytes to that, in case a flood has used the share up.
+ * Messages behind a download cut the credit only beyond this fraction of `maxBuffered`, so that higher priorities still
+ * arrive. Each part of a download adds some bytes to that, in case a flood has used the portion up.
  */
-const PARKED_SHARE = 0.25;
+const PARKED_FRACTION = 0.25;
 const CREDIT_PER_PART = 8 * 1024;
 
 /** What the agent's handlers may be waiting for. */
@@ -95,7 +95,7 @@ export class Credit {
     // Jobs that pass the credit must not use it up, or no live message would ever come.
     const inBacklog = line.isExpediting ? backlog.bytes - backlog.jobBytes : backlog.bytes;
     if (parking.length === 0) this.partsBefore = parts;
-    const forParked = maxBuffered * PARKED_SHARE + (parts - this.partsBefore) * CREDIT_PER_PART;
+    const forParked = maxBuffered * PARKED_FRACTION + (parts - this.partsBefore) * CREDIT_PER_PART;
     const passable = Math.min(parking.bytes, forParked, maxBuffered);
     const excess = inBacklog + windows.bytes - maxBuffered;
     this.hasGivenUp = excess > 0 && (this.hasGivenUp || this.isHeldTooLong || windows.hasStuck);

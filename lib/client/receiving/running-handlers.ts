@@ -28,7 +28,7 @@ export function extraForCritical(maxInFlight: number): number {
   return maxInFlight === 1 ? 0 : Math.min(maxInFlight, MAX_EXTRA);
 }
 
-/** A running handler's share of a `maxInFlight` limit. */
+/** A running handler's portion of a `maxInFlight` limit. */
 export interface HandlerSlot {
   /** The handler of `message` no longer needs its slot. */
   vacate(message: Message): void;

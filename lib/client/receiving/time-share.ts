@@ -11,7 +11,7 @@
 
 const TURN = 1000;
 
-export class TimeShare {
+export class TimeSplit {
   private backlogFirstUntil = 0;
   /** Null while no live message waits. */
   private jobsAdvanceAt: number | null = null;
@@ -23,7 +23,7 @@ export class TimeShare {
     return performance.now() < this.backlogFirstUntil;
   }
 
-  /** A job has ended while messages wait. `time` is its duration times its share of the slots. */
+  /** A job has ended while messages wait. `time` is its duration times its portion of the slots. */
   jobEnded(time: number, wasPrefetched: boolean): void {
     if (!wasPrefetched) {
       this.backlogFirstUntil = Math.max(this.backlogFirstUntil, performance.now()) + time;

@@ -22,8 +22,8 @@ const ABORTED_REASON = 'The request was aborted.';
 
 const OPTIONS: readonly (keyof ReplyOptions)[] = ['priority', 'ttl', 'headers', 'compress'];
 
-/** A missing reply is reported when this share of the request's time is over. */
-const LATE_SHARE = 0.9;
+/** A missing reply is reported when this fraction of the request's time is over. */
+const LATE_FRACTION = 0.9;
 /** A request without a time to live is assumed to wait this long (ms). */
 const LONGEST_WAIT = 60_000;
 const decoder = new TextDecoder();
@@ -132,7 +132,7 @@ export class Replies {
         if (message.awaitsReply && !message.hasAborted) this.events.error(new FlowbusError('NO_REPLY', text));
         else this.timer = undefined;
       },
-      Math.max(0, left * LATE_SHARE),
+      Math.max(0, left * LATE_FRACTION),
     );
     this.timer.unref?.();
   }

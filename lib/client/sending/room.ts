@@ -13,13 +13,13 @@ const BEGIN = 0.8;
 const END = 0.6;
 
 /**
- * The share of `maxBuffered` that all held topics may fill together. One topic may fill only as much as it
- * leaves free, so at most half of that share.
+ * The fraction of `maxBuffered` that all held topics may fill together. One topic may fill only as much as it
+ * leaves free, so at most half of that portion.
  */
 const HELD_PART = 0.75;
 
 /**
- * Messages from before the holds may already fill that share. A topic may then still use this share of the
+ * Messages from before the holds may already fill that portion. A topic may then still use this fraction of the
  * free room.
  */
 const LATE_PART = 0.25;

@@ -18,7 +18,7 @@ export interface Turn {
   readonly others: number;
 }
 
-/** The share of the slots that a cut leaves. A refusal comes at the first call too many, but a queue shows late. */
+/** The fraction of the slots that a cut leaves. A refusal comes at the first call too many, but a queue shows late. */
 const KEPT = { 'put-off': 0.75, failing: 0.75, slower: 0.5 };
 /** Durations have grown when they exceed the usual ones by this factor. */
 const SLOWER = 1.5;

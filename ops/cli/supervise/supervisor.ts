@@ -76,7 +76,7 @@ export class Supervisor {
       await this.#round();
       await this.#pause(this.#isEnding || this.#runs.size === 0 ? SHORT_INTERVAL : INTERVAL);
     }
-    // Without a last report, the broker would keep this supervisor's share from the others until it is forgotten.
+    // Without a last report, the broker would keep this supervisor's portion from the others until it is forgotten.
     if (this.#trouble === null) await this.#report([]).catch(() => undefined);
   }
 
@@ -142,7 +142,7 @@ export class Supervisor {
       key: this.#key,
       host: hostname().slice(0, MAX_WORDS),
       capability,
-      // Other supervisors take over the share of one that ends.
+      // Other supervisors take over the portion of one that ends.
       ...(this.#isEnding ? { min: 0, max: 0 } : { min, max }),
       slots: used.map(({ number }) => number),
       leaving: used.filter(({ isLeaving }) => isLeaving).map(({ number }) => number),

@@ -45,8 +45,8 @@ export interface Table<Row> {
 }
 
 const GAP = '  ';
-/** A cell may take this share of the width, so that one long name does not displace all other columns. */
-const CELL_SHARE = 0.4;
+/** A cell may take this fraction of the width, so that one long name does not displace all other columns. */
+const CELL_FRACTION = 0.4;
 const MIN_CELL = 12;
 
 /** cli-table3 draws every part of a border that is not set to nothing. */
@@ -87,7 +87,7 @@ export function table<Row>({ columns, rows, total = rows.length, rank, note, pai
       const heads = columns.map(({ head }) => head);
       if (keptRows.length < total)
         heads[0] += ` (${keptRows.length} of ${Number.isFinite(total) ? total : 'more'})`;
-      const cellWidth = Math.max(MIN_CELL, Math.floor(width * CELL_SHARE));
+      const cellWidth = Math.max(MIN_CELL, Math.floor(width * CELL_FRACTION));
       const cells = keptRows.map((row) => columns.map(({ cell }) => shown(cell(row), cellWidth)));
       const [head, ...body] = aligned([heads, ...cells], columns, width);
       return [

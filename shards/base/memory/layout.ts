@@ -46,8 +46,8 @@ const MIN_RING = 256 * KIB;
  * Rings shrink until the segment fits into this many bytes. The smallest rings of 64 workers take twice that.
  */
 export const LARGE_SEGMENT = 1024 * MIB;
-/** The share of free memory that a segment may take. Journals, sockets and heaps need the rest. */
-export const SHARE = 1 / 2;
+/** The fraction of free memory that a segment may take. Journals, sockets and heaps need the rest. */
+export const FRACTION = 1 / 2;
 
 export interface SegmentSizes {
   /** Workers, 1 to 64; their slots are 0 to workers - 1. */
@@ -195,7 +195,7 @@ export function sizeSegment(needs: SegmentNeeds): SegmentSizes {
   if (!Number.isInteger(workers) || workers < 1 || workers > MAX_WORKERS) {
     throw new RangeError(`workers must be 1 to ${MAX_WORKERS}, not ${workers}`);
   }
-  const most = Math.min(free * SHARE, largest);
+  const most = Math.min(free * FRACTION, largest);
   let bulkBytes = MAX_BULK;
   for (;;) {
     const urgentBytes = Math.min(Math.max(bulkBytes / 4, MIN_RING), MAX_URGENT);

@@ -6,7 +6,7 @@
 import { closeSync, write } from 'node:fs';
 import { promisify } from 'node:util';
 import { FlowbusError } from '../../../lib/errors.js';
-import { commonSpans, type SegmentSizes, SHARE, type Span, workerSpans } from './layout.js';
+import { commonSpans, FRACTION, type SegmentSizes, type Span, workerSpans } from './layout.js';
 import { roomForUnnamedFiles } from './unnamed.js';
 
 /** A span takes whole pages, so it may cost this many bytes more than its length. */
@@ -50,7 +50,7 @@ export class SegmentPages {
     if (this.#served.has(slot)) return;
     const spans = workerSpans(this.#sizes, slot, this.#served);
     if (this.#served.size === 0) spans.push(...commonSpans(this.#sizes));
-    const needed = Math.ceil(spans.reduce((sum, [start, end]) => sum + end - start + PAGE, 0) / SHARE);
+    const needed = Math.ceil(spans.reduce((sum, [start, end]) => sum + end - start + PAGE, 0) / FRACTION);
     // Ask first: beyond a container's limit, a write does not fail but kills a process.
     if (needed > roomForUnnamedFiles()) throw noRoomFor(needed);
     try {

@@ -17,7 +17,7 @@ import { Pressure, PressureState } from './pressure.js';
 export const FullnessState = { open: 0, underPressure: 1, emergency: 2 } as const;
 export type FullnessState = (typeof FullnessState)[keyof typeof FullnessState];
 
-/** Shares of the capacity. */
+/** Fractions of the capacity. */
 export const HIGH = 0.8;
 export const EMERGENCY = 0.95;
 /** The size of a full mailbox for `Pressure`, which counts in integers. */

@@ -61,7 +61,7 @@ class Generation {
     }
   }
 
-  /** Grows first if more than the share `maxLoad` of the slots would be taken. */
+  /** Grows first if more than the fraction `maxLoad` of the slots would be taken. */
   add(high: number, low: number, digest: number, maxLoad: number): void {
     if (2 * (this.count + 1) > maxLoad * this.words.length) this.#grow();
     const slot = this.find(high, low);

@@ -28,10 +28,10 @@ const SMALL_HEAP_GROWTH = 300;
 /** The limit of the heap follows the node's memory, see `memoryPlanFor`. */
 const AMPLE_LIMIT = 2 * 1024 ** 3;
 /**
- * A heap counts as small up to this share of the node's memory, between `LARGE_HEAP` and `HUGE_HEAP`. `LARGE_HEAP` alone would
+ * A heap counts as small up to this fraction of the node's memory, between `LARGE_HEAP` and `HUGE_HEAP`. `LARGE_HEAP` alone would
  * be too tight: shard 0 begins with 35 MiB if it has the mesh worker.
  */
-const SMALL_SHARE = 1 / 32;
+const SMALL_FRACTION = 1 / 32;
 /** From this size on, a heap is compacted only if most of it is unused (bytes). */
 const LARGE_HEAP = 48 * 1024 * 1024;
 /** Milliseconds between two looks at the heap. */
@@ -62,7 +62,7 @@ export function tuneCollector(memory: number): void {
   // Leave marking to the helper thread. Otherwise the worker would mark between turns and never sleep.
   setFlagsFromString('--no-incremental-marking-task');
   setGrowth(GROWTH);
-  followHeap(Math.max(LARGE_HEAP, Math.min(HUGE_HEAP, memory * SMALL_SHARE)));
+  followHeap(Math.max(LARGE_HEAP, Math.min(HUGE_HEAP, memory * SMALL_FRACTION)));
 }
 
 /**
@@ -103,8 +103,8 @@ export function noteShortage(is: boolean): void {
   giveMemoryBack();
 }
 
-/** A full collection stops the worker, so `giveMemoryBack` takes at most this share of its time. */
-const RELIEF_SHARE = 1 / 20;
+/** A full collection stops the worker, so `giveMemoryBack` takes at most this fraction of its time. */
+const RELIEF_FRACTION = 1 / 20;
 let collect: (() => void) | undefined;
 let mallocTrim: ((pad: number) => unknown) | null | undefined;
 let reliefDue = 0;
@@ -126,7 +126,7 @@ export function giveMemoryBack(): boolean {
   collect();
   setFlagsFromString('--concurrent-array-buffer-sweeping');
   trim();
-  reliefDue = began + (performance.now() - began) / RELIEF_SHARE;
+  reliefDue = began + (performance.now() - began) / RELIEF_FRACTION;
   return true;
 }
 
@@ -135,7 +135,7 @@ function trim(): void {
   mallocTrim?.(0);
 }
 
-/** From this share of its limit on, a heap takes no new work. V8 ends a process whose live objects take four fifths. */
+/** From this fraction of its limit on, a heap takes no new work. V8 ends a process whose live objects take four fifths. */
 const FULL_HEAP = 0.7;
 
 /** On a large machine, the index of a shard's messages can fill its heap long before the node's memory. */

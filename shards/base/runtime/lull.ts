@@ -1,7 +1,7 @@
 /** Tells from a worker's processor time when it has come to rest after a burst of work. */
 
-/** A worker that uses more than this share of a core is busy. */
-const BUSY_SHARE = 0.05;
+/** A worker that uses more than this fraction of a core is busy. */
+const BUSY_FRACTION = 0.05;
 /** A burst has at least this much processor time, and a lull lasts at least this long (ms). */
 const BURST = 3000;
 const LULL = 6000;
@@ -21,7 +21,7 @@ export class Lull {
   begins(cpu: number, now: number, batch: number): boolean {
     const last = this.#last ?? { cpu, at: now };
     this.#last = { cpu, at: now };
-    if (cpu - last.cpu > (now - last.at) * BUSY_SHARE) {
+    if (cpu - last.cpu > (now - last.at) * BUSY_FRACTION) {
       this.#work += cpu - last.cpu;
       this.#busyAt = now;
     }

@@ -1,5 +1,5 @@
 /**
- * Input may wait for its share of a turn, or behind older last values. A shard lets it finish before it replaces the
+ * Input may wait for its portion of a turn, or behind older last values. A shard lets it finish before it replaces the
  * connection or stops. Otherwise it would lose messages that the agent has sent.
  */
 import { sleep } from '../../../lib/repeating.js';

@@ -14,11 +14,11 @@ import { listOnline } from './moves.js';
 /** A shard invites at most this many agents in a round, so that the directory shows each arrival before many follow. */
 const PER_ROUND = 4;
 /**
- * A node takes agents until it has `share` times the mean of the nodes, and `extra` more. The mesh bundles the calls of
+ * A node takes agents until it has `factor` times the mean of the nodes, and `extra` more. The mesh bundles the calls of
  * many agents, while each connection costs the mailbox's shard reads and writes of its own.
  */
-const CROWD = { share: 1.25, extra: 32 };
-/** Invited agents leave this share of `maxConnections` free, for those that have no other node. */
+const CROWD = { factor: 1.25, extra: 32 };
+/** Invited agents leave this fraction of `maxConnections` free, for those that have no other node. */
 const KEPT_FREE = 0.5;
 /** The pause before an agent that has stayed is considered again (ms). */
 const PAUSE = { first: 5000, longest: 3_600_000, factor: 4 };
@@ -35,7 +35,7 @@ export interface Facts extends Omit<Settings, 'node'> {
 export function verdictOn(facts: Facts): 'invite' | 'loses-jobs' | 'full' | 'crowded' {
   if (facts.resumeWindow <= ARRIVAL_TIME) return 'loses-jobs';
   if (facts.agentsThere >= facts.maxConnections * (1 - KEPT_FREE)) return 'full';
-  return facts.agentsThere >= facts.meanAgents * CROWD.share + CROWD.extra ? 'crowded' : 'invite';
+  return facts.agentsThere >= facts.meanAgents * CROWD.factor + CROWD.extra ? 'crowded' : 'invite';
 }
 
 export class Invitations {

@@ -62,8 +62,8 @@ const CELL_BITS = (1 << 22) - 1;
  * Cells of the largest value. This many stay free, because a value is written before the old one is freed.
  */
 const LARGEST = cellsFor(HEADER + 64 * 1024);
-/** The share of the cells that may remember cleared topics. */
-const CLEARED_SHARE = 1 / 16;
+/** The fraction of the cells that may remember cleared topics. */
+const CLEARED_FRACTION = 1 / 16;
 
 const WORDS = new Int32Array((LARGEST * CELL) >> 2);
 const BYTES = new Uint8Array(WORDS.buffer);
@@ -245,7 +245,7 @@ export class ValueStore {
     const cell = this.#search(TOPIC, 0, topicSize);
     const length = cellsFor(HEADER + topicSize + size);
     const freed = cell < 0 || (bytes[cell * CELL + FLAGS] & EMPTY) !== 0 ? 0 : this.#lengthAt(cell);
-    const room = count * (1 - CLEARED_SHARE) - LARGEST - this.#counts[LIVE];
+    const room = count * (1 - CLEARED_FRACTION) - LARGEST - this.#counts[LIVE];
     return this.#entry >= 0 && length - freed <= Math.max(0, room) && this.#hold(length);
   }
 
@@ -273,7 +273,7 @@ export class ValueStore {
     const length = cellsFor(HEADER + bytes.length);
     const before = this.#search(bytes, senderEnd, topicEnd);
     value.serial = ++marks[SERIAL];
-    const isTooMany = isEmpty && this.#counts[CLEARED] + length > this.#cells.count * CLEARED_SHARE;
+    const isTooMany = isEmpty && this.#counts[CLEARED] + length > this.#cells.count * CLEARED_FRACTION;
     if (isTooMany || this.#entry < 0 || !this.#hold(length)) {
       marks[DROPPED_SERIAL] = value.serial;
       marks[DROPPED_VERSION] = Math.max(marks[DROPPED_VERSION], value.version);

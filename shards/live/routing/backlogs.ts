@@ -8,12 +8,12 @@ import { releasePages } from '../../base/runtime/release-pages.js';
 /** Memory is tight when less than this fraction is free. */
 const TIGHT = 1 / 8;
 /** While memory is tight, one backlog may take this fraction of the free memory. */
-const TIGHT_SHARE = 1 / 32;
+const TIGHT_FRACTION = 1 / 32;
 /**
  * Once half of the memory is used, a backlog counts as full at this fraction of the free memory. It is far
- * below `TIGHT_SHARE`, where messages are dropped, because publishers cannot stop at once.
+ * below `TIGHT_FRACTION`, where messages are dropped, because publishers cannot stop at once.
  */
-const FAIR_SHARE = TIGHT_SHARE / 8;
+const FAIR_PORTION = TIGHT_FRACTION / 8;
 /** Every backlog may grow to this size as long as any memory is free. */
 export const SMALL_BACKLOG = 64 * 1024;
 
@@ -53,7 +53,7 @@ export class Backlogs {
   allows(bytes: number, isEvictable: boolean): boolean {
     if (
       bytes > SMALL_BACKLOG &&
-      (isEvictable ? this.#shedsStuck : this.#isTight && bytes > this.room * TIGHT_SHARE)
+      (isEvictable ? this.#shedsStuck : this.#isTight && bytes > this.room * TIGHT_FRACTION)
     )
       return false;
     return this.#pool.covers(this.#chunks.held + this.#chunks.largest);
@@ -61,11 +61,11 @@ export class Backlogs {
 
   /**
    * How many times each byte counts in a backlog of `bytes` that holds publishers from `high` on. The weight is
-   * above 1 when the fair share is below `high`, because the limits of all backlogs may exceed the memory.
+   * above 1 when the fair portion is below `high`, because the limits of all backlogs may exceed the memory.
    */
   weightOf(bytes: number, high: number): number {
     if (bytes <= SMALL_BACKLOG || this.#isHalfFree) return 1;
-    return Math.ceil(high / Math.max(SMALL_BACKLOG, this.room * FAIR_SHARE));
+    return Math.ceil(high / Math.max(SMALL_BACKLOG, this.room * FAIR_PORTION));
   }
 
   /** Whether other queues may borrow more. Half of the memory stays for subscribers. */

@@ -13,10 +13,10 @@ const SOON_TIME = 2;
 /** It gets at least this many flushes, so that a small turn ends in the same way on a slow machine. */
 const SURE_FLUSHES = 8;
 /**
- * The second queue gets this share of the time that the turn has taken before, within these bounds (ms). The
- * share adds little to a short turn. A busy shard still serves the queue.
+ * The second queue gets this fraction of the time that the turn has taken before, within these bounds (ms). The
+ * portion adds little to a short turn. A busy shard still serves the queue.
  */
-const LATER_SHARE = 1 / 3;
+const LATER_FRACTION = 1 / 3;
 const LEAST_LATER_TIME = 0.5;
 const MOST_LATER_TIME = 2;
 
@@ -67,7 +67,7 @@ export class Flushes {
     }
   }
 
-  /** Flushes both queues for their shares, and returns the number of flushes. `Turn` explains each argument. */
+  /** Flushes both queues for their portions, and returns the number of flushes. `Turn` explains each argument. */
   run(now: number, turnBegan: number, pass: number): number {
     // A flush may queue its session again, for the next turn.
     const soon = pass === this.#soonSpentIn ? Math.min(1, this.#soon.length) : this.#soon.length;
@@ -98,7 +98,7 @@ export class Flushes {
     if (all === 0) return 0;
     const began = monotonic();
     const end =
-      began + Math.min(Math.max((began - turnBegan) * LATER_SHARE, LEAST_LATER_TIME), MOST_LATER_TIME);
+      began + Math.min(Math.max((began - turnBegan) * LATER_FRACTION, LEAST_LATER_TIME), MOST_LATER_TIME);
     let count = 0;
     do {
       const session = later.shift()!;

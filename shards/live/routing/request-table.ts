@@ -109,11 +109,11 @@ export class RequestTable {
     while (slotCount < 4 * size && slotCount < 2 * MAX_REQUESTS) slotCount *= 2;
     const slots = new Int32Array(slotCount * CELLS);
     // Drop the surplus evenly. If only the last slots were freed, the first would fill up and searches get long.
-    for (let from = 0, share = 0; from < old.length; from += CELLS) {
+    for (let from = 0, portion = 0; from < old.length; from += CELLS) {
       if (!isKept(old, from, least, now, late)) continue;
-      share += size;
-      if (share < kept) continue;
-      share -= kept;
+      portion += size;
+      if (portion < kept) continue;
+      portion -= kept;
       const to = slotOf(slots, old[from + HIGH], old[from + LOW]);
       for (let cell = 0; cell < CELLS; cell++) slots[to + cell] = old[from + cell];
     }

@@ -249,7 +249,7 @@ export class Session implements LanesOwner, Flushable {
       this.#host.turn.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
   }
 
-  /** Moves chunks from the lanes to the connection, until it is full or has had its share of this turn. */
+  /** Moves chunks from the lanes to the connection, until it is full or has had its portion of this turn. */
   #drain(sink: Sink, now: number): void {
     const lanes = this.lanes;
     const before = lanes.bytes;

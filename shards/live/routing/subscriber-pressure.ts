@@ -18,8 +18,8 @@ import type { Turn } from './turn.js';
  * While the subscriber is behind, each topic of a sender may add this fraction of the limit before it is
  * held.
  */
-const SHARE = 1 / 64;
-/** This many topics of a sender may add their share. If it has more, each is held at its next message. */
+const PORTION = 1 / 64;
+/** This many topics of a sender may add their portion. If it has more, each is held at its next message. */
 const SHARING = 64;
 /**
  * A sender with more topics than this is held as a whole, requests included. It may be using each topic only
@@ -59,7 +59,7 @@ export class SubscriberPressure extends Pressure {
   overtaking: Overtaking | null = null;
   /** The bytes that arrived while the subscriber was behind, by sender and topic. */
   #fed: Map<SenderId, Map<string, number>> | null = null;
-  readonly #share: number;
+  readonly #portion: number;
   /** The size of the backlog at the last call. */
   #bytes = 0;
   /** The pressure began below `high` because of a weight, and the backlog has stayed below it. */
@@ -75,7 +75,7 @@ export class SubscriberPressure extends Pressure {
   constructor(parts: PressureParts, limit: number) {
     super(limit, parts.settings.stallLimit);
     this.held = new Holds(parts);
-    this.#share = limit * SHARE;
+    this.#portion = limit * PORTION;
     this.#limit = limit;
     this.#parts = parts;
   }
@@ -124,7 +124,7 @@ export class SubscriberPressure extends Pressure {
     if (topic === null || this.overtaking?.spares(topic)) return;
     const sum = (topics.get(topic) ?? 0) + bytes;
     topics.set(topic, sum);
-    const mayAdd = topics.size > SHARING ? 0 : this.#share;
+    const mayAdd = topics.size > SHARING ? 0 : this.#portion;
     if (sum > mayAdd && !this.held.has(from, topic)) this.held.add(from, topic);
   }
 
@@ -165,12 +165,12 @@ export class SubscriberPressure extends Pressure {
     this.#full ??= Math.min(this.#bytes, FULL * this.#limit);
     const room = (this.#full - this.#bytes) / this.held.size;
     if (room < ROUND) return;
-    const part = Math.min(room, this.#share);
+    const part = Math.min(room, this.#portion);
     for (const [from, held] of [...this.held.entries()]) {
       const sums = this.#fed?.get(from);
       if (sums === undefined) continue;
       const topics = [...held];
-      for (const topic of topics) sums.set(topic, this.#share - part / topics.length);
+      for (const topic of topics) sums.set(topic, this.#portion - part / topics.length);
       this.held.release(from);
     }
   }

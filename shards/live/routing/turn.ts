@@ -88,7 +88,7 @@ export class Turn {
     if (!this.#isInTurn) this.tick();
   }
 
-  /** Flushes the queues. Sessions beyond this turn's share wait for the next. */
+  /** Flushes the queues. Sessions beyond this turn's portion wait for the next. */
   end(): void {
     this.#isInTurn = false;
     if (this.#unsettled) {

@@ -2,9 +2,9 @@
 
 import { gainsFromOwnCore } from './mesh-core.js';
 
-/** The share of the time from which a loop needs help. */
+/** The fraction of the time from which a loop needs help. */
 export const BUSY = 0.5;
-/** A loop that works this share of the time cannot show how much more work there is. */
+/** A loop that works this fraction of the time cannot show how much more work there is. */
 export const SATURATED = 0.85;
 
 /**
@@ -26,9 +26,9 @@ const LEAST_WORK = 100;
 const PAIR_SATURATION = 1500;
 
 export interface BusyReport {
-  /** The loop has worked for at least this share of the last `period` ms. */
+  /** The loop has worked for at least this fraction of the last `period` ms. */
   busy: number;
-  /** The mesh worker has worked for this share of that period. 0 in any shard but the first. */
+  /** The mesh worker has worked for this fraction of that period. 0 in any shard but the first. */
   mesh: number;
   period: number;
   /** How long the loop has been BUSY (ms). A calm sample halves this, so a load in pulses adds up too. */
@@ -45,8 +45,8 @@ export class BusyWatch {
   #saturation = 0;
 
   /**
-   * Takes the share of a period in which the loop did not sleep, and the processor time of the process in it
-   * (ms). Reports the lower share of the last two samples. Returns null if the loop needs no help, or if it has
+   * Takes the fraction of a period in which the loop did not sleep, and the processor time of the process in it
+   * (ms). Reports the lower fraction of the last two samples. Returns null if the loop needs no help, or if it has
    * too few `connections` to share. `mesh` is the mesh worker's part of `busy`.
    */
   sample(busy: number, period: number, work: number, connections: number, mesh = 0): BusyReport | null {
@@ -61,12 +61,12 @@ export class BusyWatch {
     if (samples.push(busy) > BUSY_SAMPLES) samples.shift();
     this.#duration += period;
     this.#work += work;
-    const share = Math.min(...samples.slice(-SATURATED_SAMPLES));
-    const needed = share < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
+    const fraction = Math.min(...samples.slice(-SATURATED_SAMPLES));
+    const needed = fraction < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
     if (samples.length < needed || this.#work < LEAST_WORK) return null;
     // A second shard cannot share the work of one agent, but it can part that agent from the mesh worker.
-    const fewest = gainsFromOwnCore(mesh, share - mesh, 2) ? 1 : 2;
+    const fewest = gainsFromOwnCore(mesh, fraction - mesh, 2) ? 1 : 2;
     if (connections < (this.#saturation < PAIR_SATURATION ? 3 : fewest)) return null;
-    return { busy: share, mesh, period, duration: this.#duration };
+    return { busy: fraction, mesh, period, duration: this.#duration };
   }
 }

@@ -14,7 +14,7 @@ import type { MemoryMessage } from './worker-protocol.js';
 
 const MIB = 1024 * 1024;
 
-/** By level: the share of the limit at which it begins. */
+/** By level: the fraction of the limit at which it begins. */
 const MARKS = [0, 0.8, 0.9];
 /** A level ends this far below its mark, or after any use below the mark for `CALM_TIME` ms. */
 const MARGIN = 0.05;
@@ -47,10 +47,10 @@ export class MemoryLevels {
   /** When the use was last at the mark of the level (ms). */
   #reachedAt = 0;
 
-  /** `share` is the use divided by the limit. */
-  next(share: number, now: number): MemoryLevel {
-    const reached = MARKS.findLastIndex((mark) => share >= mark) as MemoryLevel;
-    const hasFallen = share < MARKS[this.#level] - MARGIN || now - this.#reachedAt >= CALM_TIME;
+  /** `fraction` is the use divided by the limit. */
+  next(fraction: number, now: number): MemoryLevel {
+    const reached = MARKS.findLastIndex((mark) => fraction >= mark) as MemoryLevel;
+    const hasFallen = fraction < MARKS[this.#level] - MARGIN || now - this.#reachedAt >= CALM_TIME;
     if (reached >= this.#level || hasFallen) {
       this.#level = reached;
       this.#reachedAt = now;

@@ -3,7 +3,7 @@
  * costs a message between nodes one more wake-up on each node, so it pays only under load.
  */
 
-/** A mesh worker that needs less than this share of a core never gets one of its own. */
+/** A mesh worker that needs less than this fraction of a core never gets one of its own. */
 const LEAST_MESH = 0.15;
 /** It keeps the core until it has needed less than half of what won it, for this many checks in a row. */
 const PATIENCE = 10;

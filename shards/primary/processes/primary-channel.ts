@@ -140,7 +140,7 @@ function dieWithParent(): void {
   prctl?.(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
 }
 
-/** The true length of an interval (ms), the share of it that the loop was awake, and the mesh worker's part of that. */
+/** The true length of an interval (ms), the fraction of it that the loop was awake, and the mesh worker's part of that. */
 type OnSample = (period: number, awake: number, mesh: number) => void;
 
 /** Calls `onSample` after each interval (ms). */
@@ -277,8 +277,8 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
         const work = processorTime() - before;
         before += work;
         // No shard can help with one mailbox, so that time counts as calm.
-        const share = isOneMailbox(work) ? 0 : awake;
-        const report = watch.sample(share, period, work, listener.connections(), mesh);
+        const fraction = isOneMailbox(work) ? 0 : awake;
+        const report = watch.sample(fraction, period, work, listener.connections(), mesh);
         if (report === null) return;
         // The last whole second may have been calm.
         [busy, meshBusy] = [awake, mesh];

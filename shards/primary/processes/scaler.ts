@@ -31,7 +31,7 @@ const LEAST_DURATION = { busy: 1500, saturated: 600 };
 /** The pause before agents that could not move are tried again (ms). It doubles from the first to the last. */
 const FIRST_RETRY = 20;
 const LAST_RETRY = 2000;
-/** Agents move to their mailbox until its shard uses this share of its file descriptors. */
+/** Agents move to their mailbox until its shard uses this fraction of its file descriptors. */
 const MOST_FILES = 0.75;
 /** The pause before a shard gets another turn that it has asked for, if some agents could not move (ms). */
 const ASKED_RETRY = 500;

@@ -92,7 +92,7 @@ export interface SupervisorOptions {
   listener: SupervisorListener;
 }
 
-/** The shards' share of the drain time. The mesh worker needs the rest to forward their last messages. */
+/** The shards' portion of the drain time. The mesh worker needs the rest to forward their last messages. */
 const SHARDS_PART = 0.8;
 
 /** A shard's start counts as failed after this many crashes without a reported reason. */

@@ -142,7 +142,7 @@ export class WorkerProcess {
   error: WorkerError | null = null;
   /** Pings since its last pong. */
   unanswered = 0;
-  /** The share of a recent second that its event loop worked, and the mesh worker's part of that. */
+  /** The fraction of a recent second that its event loop worked, and the mesh worker's part of that. */
   busy = 0;
   meshBusy = 0;
   offered: Offered = { all: 0, low: 0 };

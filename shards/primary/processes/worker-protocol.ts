@@ -179,7 +179,7 @@ export type WorkerMessage =
   /**
    * Sent about once a second, and when connections have come or closed. `connections` counts the open ones.
    * `adopted` is the serial of the last `connections` message. The primary counts later ones as open too.
-   * `busy` is the share of the last second that the event loop worked, and `meshBusy` the mesh worker's part of
+   * `busy` is the fraction of the last second that the event loop worked, and `meshBusy` the mesh worker's part of
    * that. `resident` is its memory in bytes.
    */
   | {

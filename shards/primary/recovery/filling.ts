@@ -11,9 +11,9 @@ const WINDOWS = [
 ] as const;
 /** A window is judged by the lowest level of each of its parts. Bursts and the teeth of a saw do not move these. */
 const PARTS = 6;
-/** In a steady rise, each part adds at least this share of the average. */
+/** In a steady rise, each part adds at least this fraction of the average. */
 const LEAST_STEP = 0.25;
-/** A level may pass an earlier peak by this share of the fall after it, and still count as the same pattern. */
+/** A level may pass an earlier peak by this fraction of the fall after it, and still count as the same pattern. */
 const PEAK_MARGIN = 0.1;
 /** From here on a level cannot go on rising, and that is no good news. */
 export const NEARLY_FULL = 0.95;

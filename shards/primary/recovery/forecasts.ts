@@ -16,7 +16,7 @@ const SAMPLES_PER_SAVE = 10;
 export interface Gauges {
   /** Of each shard that has run. Null while one of them has none. */
   readonly usages: () => Usage[] | null;
-  /** The share of the node's limit of connections that is in use. */
+  /** The fraction of the node's limit of connections that is in use. */
   readonly connections: () => number;
 }
 

@@ -1,12 +1,12 @@
 /** Follows the load of low priorities on this node, to tell when emergency mode has something to shed. */
 import type { Offered } from '../../serving/admin/emergency.js';
 
-/** Shedding less than this share of the messages cannot relieve a saturated shard. */
+/** Shedding less than this fraction of the messages cannot relieve a saturated shard. */
 const REAL_PART = 1 / 3;
 /** A flood exceeds the rate of calm times by this factor, and has at least so many messages a second. */
 const ABOVE_CALM = 1.25;
 const LEAST_RATE = 20;
-/** A flood has ended below this share of the rate at which the shedding began. */
+/** A flood has ended below this fraction of the rate at which the shedding began. */
 const EBBED = 0.1;
 
 interface Sample extends Offered {
@@ -44,7 +44,7 @@ export class LowLoad {
     if (!isShedding) this.#floodRate = rate;
     if (!isShedding && samples.every(({ isCalm }) => isCalm)) this.#calmRate = rate;
     this.hasEnded = rate < Math.max(LEAST_RATE, ABOVE_CALM * this.#calmRate, EBBED * this.#floodRate);
-    // A share near the limit must not make proposals come and go.
+    // A fraction near the limit must not make proposals come and go.
     const part = this.isSheddable ? REAL_PART / 2 : REAL_PART;
     this.isSheddable = !this.hasEnded && low >= part * growthOf('all');
   }

@@ -9,14 +9,14 @@ import { LowLoad } from './low-load.js';
 import { ended } from './progress.js';
 import type { RecoveryRecord } from './record.js';
 
-/** A shard is overloaded while it works this share of the time. The overload ends below the second share. */
+/** A shard is overloaded while it works this fraction of the time. The overload ends below the second fraction. */
 const OVERLOADED = 0.9;
 const RELIEVED = 0.7;
 /** A node that has just started may need this long (ms) to learn of the others. */
 const TIME_TO_JOIN = 60_000;
 
 export interface ShardLoad {
-  /** The share of the last second that the shard has worked. */
+  /** The fraction of the last second that the shard has worked. */
   readonly busy: number;
   readonly offered: Offered;
 }

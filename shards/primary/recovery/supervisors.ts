@@ -8,7 +8,7 @@ import type { SeenReport } from '../../live/control/queries/supervisors.js';
 import type { RecoveryRecord } from './record.js';
 
 const MAX_SUPERVISORS = 500;
-/** A supervisor is forgotten after this long (ms) without a report. Its share then goes to the others. */
+/** A supervisor is forgotten after this long (ms) without a report. Its portion then goes to the others. */
 export const SILENCE = 15_000;
 
 type Sharer = Pick<SeenReport, 'id' | 'min' | 'max' | 'slots'>;
@@ -57,9 +57,9 @@ export class Supervisors {
     const slotOf = (agentId: string): number | undefined =>
       slots.find((slot) => isWorker(agentId, report, slot));
     const sharers = crew.filter((one) => one === report || !one.isFailing);
-    const share = shareOf(id, total - unsupervised(crew), sharers);
+    const portion = portionOf(id, total - unsupervised(crew), sharers);
     const standIns =
-      share === 0 ? 0 : slots.filter((slot) => avoided.some((name) => isWorker(name, report, slot))).length;
+      portion === 0 ? 0 : slots.filter((slot) => avoided.some((name) => isWorker(name, report, slot))).length;
 
     const cause = floor > load.needed ? 'A scale action asks for' : 'Its tasks need';
     this.#known.delete(id);
@@ -70,7 +70,7 @@ export class Supervisors {
 
     const states = crew.flatMap((one) => one.states);
     return {
-      wanted: Math.min(max, share + standIns),
+      wanted: Math.min(max, portion + standIns),
       fellows: states.length + unsupervised(crew),
       failing: states.filter((state) => state === 'stuck' || state === 'offline').length,
       restarts: this.#record.open.flatMap(({ id: entry, subject, steps }) => {
@@ -96,7 +96,7 @@ export class Supervisors {
  * Divides `total` workers among supervisors, and returns the part of one. Each gets its `min`. Workers that run stay
  * where they are, and further ones go to the supervisor that has the fewest.
  */
-function shareOf(id: string, total: number, sharers: readonly Sharer[]): number {
+function portionOf(id: string, total: number, sharers: readonly Sharer[]): number {
   const parts = sharers
     .map((sharer) => ({ ...sharer, count: sharer.min }))
     .sort((a, b) => (a.id < b.id ? -1 : 1));

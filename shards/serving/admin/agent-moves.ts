@@ -32,15 +32,15 @@ export interface AgentMove {
   readonly count: number;
 }
 
-/** Plans the fewest moves that give each node its share. `surplus` also counts agents that have no node to go to. */
+/** Plans the fewest moves that give each node its portion. `surplus` also counts agents that have no node to go to. */
 export function planAgentMoves(nodes: readonly NodeAgents[]): { moves: AgentMove[]; surplus: number } {
   const total = nodes.reduce((sum, { agents }) => sum + agents, 0);
   // The fullest nodes keep the remainder.
   const excesses = nodes
     .toSorted((a, b) => b.agents - a.agents)
     .map((one, i) => {
-      const share = Math.floor(total / nodes.length) + (i < total % nodes.length ? 1 : 0);
-      return { ...one, excess: one.agents - share };
+      const portion = Math.floor(total / nodes.length) + (i < total % nodes.length ? 1 : 0);
+      return { ...one, excess: one.agents - portion };
     });
   const surplus = excesses.reduce((sum, { excess }) => sum + Math.max(0, excess), 0);
   const moves: AgentMove[] = [];

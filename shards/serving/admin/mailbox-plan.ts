@@ -31,8 +31,8 @@ export function planMoves(mailboxes: readonly PlacedMailbox[], nodes: readonly s
 function addEvenly(mailboxes: readonly PlacedMailbox[], counts: Map<string, number>): MailboxMove[] {
   const add = (node: string, count: number) => counts.set(node, counts.get(node)! + count);
   for (const { node } of mailboxes) add(node, 1);
-  const shares = sharesOf(counts);
-  const surplusOf = (node: string): number => (counts.get(node) ?? 0) - (shares.get(node) ?? 0);
+  const portions = portionsOf(counts);
+  const surplusOf = (node: string): number => (counts.get(node) ?? 0) - (portions.get(node) ?? 0);
   const nodes = [...counts.keys()];
   const moves: MailboxMove[] = [];
   for (const { name, node: from, copyOn = from } of mailboxes) {
@@ -46,7 +46,7 @@ function addEvenly(mailboxes: readonly PlacedMailbox[], counts: Map<string, numb
 }
 
 /** How many mailboxes each node should have. The remainder stays on nodes that are above the average already. */
-function sharesOf(counts: ReadonlyMap<string, number>): Map<string, number> {
+function portionsOf(counts: ReadonlyMap<string, number>): Map<string, number> {
   const total = counts.values().reduce((sum, count) => sum + count, 0);
   const least = Math.floor(total / counts.size);
   const fullFirst = [...counts].sort(([, a], [, b]) => Number(b > least) - Number(a > least));

@@ -21,7 +21,7 @@ const FILE = 'mailboxes';
  * thousands of mailboxes the interval grows, so that writing takes at most a quarter of the time.
  */
 const INTERVAL = 1000;
-const MAX_TIME_SHARE = 0.25;
+const MAX_TIME_FRACTION = 0.25;
 
 export class AbsentMailboxes {
   /** Null unless the file is being flushed. */
@@ -135,7 +135,7 @@ export class AbsentMailboxes {
     } catch {
       // The disk may be full. The next write tries again.
     }
-    this.#dueAt = now + Math.max(INTERVAL, (performance.now() - begun) / MAX_TIME_SHARE);
+    this.#dueAt = now + Math.max(INTERVAL, (performance.now() - begun) / MAX_TIME_FRACTION);
   }
 
   async #replace(path: string, changes: number): Promise<void> {

@@ -94,7 +94,7 @@ export class BinaryConnection extends SocketConnection implements Sink {
 
   /** Handles the runs and control frames of a batch. Returns the part that must wait for a later turn. */
   #readBatch(session: Session, reader: BatchReader, data: Buffer): Buffer | null {
-    const { exchange, share } = this.context;
+    const { exchange, scheduler } = this.context;
     let published = 0;
     let runs = 0;
     let rest: Buffer | null = null;
@@ -122,7 +122,7 @@ export class BinaryConnection extends SocketConnection implements Sink {
         step = reader.next();
       }
       exchange.tick();
-      if (step === Step.end || step === Step.broken || !share.isSpent(this)) continue;
+      if (step === Step.end || step === Step.broken || !scheduler.isSpent(this)) continue;
       rest = data.subarray(reader.start);
       break;
     }

@@ -179,14 +179,14 @@ export async function admit(
     return gone() || isOvertaken ? null : openSession(context, hello, identity, cameAt);
   };
   // Many waits for tokens or earlier input may end together, so spread their sessions over several turns.
-  const admitted = authorise === null && !hasEarlier ? open() : await context.share.run(open);
+  const admitted = authorise === null && !hasEarlier ? open() : await context.scheduler.run(open);
   if (admitted === null) return welcome(null);
   const { opened, rights, withdrawn } = admitted;
   const { session } = opened;
   // An agent that returns may be fleeing from a dead node, and its jobs must not wait for that node.
   await (hello.resume === null ? context.barrier.recordsKnown() : context.interest.settled());
   // Thousands of hellos may have waited for the same shard, so spread their welcomes over several turns.
-  await context.share.run(() => {
+  await context.scheduler.run(() => {
     if (gone()) sessions.lost(session, opened.resumed);
     // Two shards may each have admitted the agent. By now the loser has heard of the winner.
     else if (session.ended) checkNotTaken(context, hello, session.id);
@@ -208,7 +208,7 @@ export function subscribe(
   whenSlow: WhenSlow = 'hold',
   valuesReference = 0,
 ): Promise<void> {
-  const { sessions, interest, retained, exchange, share } = context;
+  const { sessions, interest, retained, exchange, scheduler } = context;
   const { sink } = session;
   const fresh = patterns.filter((pattern) => valuesReference !== 0 || !session.patterns.has(pattern));
   sessions.subscribe(session, patterns, whenSlow);
@@ -220,7 +220,7 @@ export function subscribe(
     return session.ids.announces ? given : undefined;
   };
   // One answer of a slow shard may release thousands of subscriptions, so they take turns.
-  return session.stayUntil(interest.settled().then(() => share.run(giveValues)));
+  return session.stayUntil(interest.settled().then(() => scheduler.run(giveValues)));
 }
 
 /** Shortens and quotes untrusted text for an error message. */

@@ -26,7 +26,7 @@ import type { TokenWatch } from '../security/token-watch.js';
 import type { Gate } from './http/gate.js';
 import type { MoveMessage } from './moved-socket.js';
 import type { Publishing } from './publishing.js';
-import type { TurnShare } from './turn-share.js';
+import type { InputScheduler } from './turn-share.js';
 
 /** Rejects with UNAUTHORIZED or TOKEN_REVOKED unless `agentId` may use the token. HTTP passes null for any agent. */
 export type TokenCheck = (token: string | null | undefined, agentId: string | null) => Promise<Identity>;
@@ -50,7 +50,7 @@ export interface ConnectionContext {
   readonly limiter: Limiter;
   readonly tokens: TokenWatch;
   readonly exchange: Exchange;
-  readonly share: TurnShare;
+  readonly scheduler: InputScheduler;
   readonly sessions: Sessions;
   readonly arrivals: Arrivals;
   readonly interest: Interest;

@@ -41,7 +41,7 @@ export async function openDownload(
       const keep = (part: Part): void => void parts.push({ ...part, data: Buffer.from(part.data) });
       try {
         // Parts of this shard come at once. Without turns, a fast client would stop the shard for its whole payload.
-        await context.share.run(() => context.payloads.read(client, address, offset, length, keep));
+        await context.scheduler.run(() => context.payloads.read(client, address, offset, length, keep));
         return parts;
       } catch (error) {
         if (!isTroubleOfNode(error) || attempt === ATTEMPTS) throw error;

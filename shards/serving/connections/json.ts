@@ -306,11 +306,11 @@ export class JsonConnection extends SocketConnection implements Sink {
   }
 
   #publishHeldSoon(): void {
-    if (!this.#isResuming) this.context.share.defer(() => this.#publishHeld());
+    if (!this.#isResuming) this.context.scheduler.defer(() => this.#publishHeld());
     this.#isResuming = true;
   }
 
-  /** Publishes the messages whose hold has ended, for one share of a turn. */
+  /** Publishes the messages whose hold has ended, for one portion of a turn. */
   #publishHeld(): void {
     this.#isResuming = false;
     // One system call for all acks.

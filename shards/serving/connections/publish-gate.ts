@@ -120,15 +120,15 @@ export class PublishGate {
     else if (!this.#isDraining || this.#held.isLarge) this.#held.hold(topic);
   }
 
-  /** Publishes messages whose hold has ended, for one share of `connection`. Returns whether more are due. */
+  /** Publishes messages whose hold has ended, for one portion of `connection`. Returns whether more are due. */
   publishHeld(connection: { readonly occupant: string }): boolean {
-    const { exchange, share } = this.#context;
+    const { exchange, scheduler } = this.#context;
     for (let publish = this.#held?.next(); publish !== undefined; publish = this.#held!.next()) {
       exchange.tick(connection);
       if (publish.message.retain && this.valueMustWait(publish.message.topic)) return true;
       this.#held!.remove(publish);
       this.#enter(this.#session, publish);
-      if (share.isSpent(connection)) return true;
+      if (scheduler.isSpent(connection)) return true;
     }
     return false;
   }

@@ -1,6 +1,6 @@
 /**
  * Shares a shard's turns among its connections. The event loop reads a busy socket up to 32 times before it
- * looks at another, and a query of forty bytes can cost a millisecond. Work beyond the share waits for a later turn.
+ * looks at another, and a query of forty bytes can cost a millisecond. Work beyond the portion waits for a later turn.
  *
  * A round through 500 busy connections takes half a second, and a quiet one must not wait for it. So the two kinds
  * wait in different queues. A connection with much input may have only one large message. It first gets a short visit
@@ -8,14 +8,14 @@
  */
 import { Fifo } from '../../../lib/queues/fifo.js';
 
-/** One connection's share of a turn (ms). */
-const SHARE = 1;
+/** One connection's portion of a turn (ms). */
+const PORTION = 1;
 /** A short visit is enough for a few messages (ms). */
 const SHORT_VISIT = 0.2;
 /** A connection with less waiting input is quiet (bytes). */
 const MUCH_INPUT = 16 * 1024;
-/** The share of a turn for all new input (ms). The waiting work gets the same again. */
-const ALL_SHARES = 2;
+/** The portion of a turn for all new input (ms). The waiting work gets the same again. */
+const ALL_PORTIONS = 2;
 
 /** The shard's clock and turns, see `Exchange`. */
 interface Turns {
@@ -26,13 +26,13 @@ interface Turns {
 
 interface Visit {
   readonly work: () => void;
-  /** The connection's share, and the time that the callbacks of `work` will take (ms). */
-  readonly share: number;
+  /** The connection's portion, and the time that the callbacks of `work` will take (ms). */
+  readonly portion: number;
   readonly callbackTime: number;
   readonly isBusy: boolean;
 }
 
-export class TurnShare {
+export class InputScheduler {
   readonly #turns: Turns;
   /** These two have at most three entries for each connection. */
   readonly #quiet = new Fifo<Visit>();
@@ -48,7 +48,7 @@ export class TurnShare {
   /** That connection was stopped after more than a short visit. */
   #hasUsedVisit = false;
   #turn = -1;
-  /** When that connection's share ends, and when the share of all connections ends. */
+  /** When that connection's portion ends, and when the portion of all connections ends. */
   #end = 0;
   #endOfAll = 0;
 
@@ -61,7 +61,7 @@ export class TurnShare {
     const { clock, began } = this.#turns;
     if (began !== this.#turn) {
       this.#turn = began;
-      this.#endOfAll = clock + ALL_SHARES;
+      this.#endOfAll = clock + ALL_PORTIONS;
     } else if (connection === this.#connection) {
       this.#hasUsedVisit = clock >= this.#end && clock >= this.#since + SHORT_VISIT;
       return clock >= this.#end;
@@ -70,11 +70,11 @@ export class TurnShare {
     this.#since = clock;
     this.#hasUsedVisit = false;
     if (this.#visit === null) {
-      this.#end = Math.min(clock + SHARE, this.#endOfAll);
+      this.#end = Math.min(clock + PORTION, this.#endOfAll);
       return clock >= this.#endOfAll;
     }
     // A connection that has waited gets its whole visit, and at least one message.
-    this.#end = clock + this.#visit.share;
+    this.#end = clock + this.#visit.portion;
     return false;
   }
 
@@ -87,8 +87,8 @@ export class TurnShare {
     // A busy connection stays so. Otherwise the ends of many bursts would fill the quiet queue together.
     const hasMuch = bytes >= MUCH_INPUT || this.#visit?.isBusy === true;
     const isBusy = hasMuch && this.#hasUsedVisit;
-    const share = hasMuch && !isBusy ? SHORT_VISIT : SHARE;
-    (isBusy ? this.#busy : this.#quiet).push({ work, share, callbackTime, isBusy });
+    const portion = hasMuch && !isBusy ? SHORT_VISIT : PORTION;
+    (isBusy ? this.#busy : this.#quiet).push({ work, portion, callbackTime, isBusy });
     this.#hasUsedVisit = false;
     this.#schedule();
   }
@@ -105,7 +105,7 @@ export class TurnShare {
       };
       this.#turns.tick();
       if (this.#calls.length === 0 && !this.isSpent(work)) return settle();
-      this.#calls.push({ work: settle, share: SHARE, callbackTime: 0, isBusy: false });
+      this.#calls.push({ work: settle, portion: PORTION, callbackTime: 0, isBusy: false });
       this.#schedule();
     });
   }
@@ -122,7 +122,7 @@ export class TurnShare {
     turns.tick();
     const queues = [this.#quiet, this.#calls, this.#busy].filter(({ length }) => length > 0);
     const counts = queues.map(({ length }) => length);
-    let end = turns.clock + ALL_SHARES;
+    let end = turns.clock + ALL_PORTIONS;
     this.#isScheduled = false;
     this.#turn = -1;
     for (const [index, queue] of queues.entries()) {

@@ -52,7 +52,7 @@ const kContext = Symbol('context');
 type WaitingInput = WaitingMessage | (() => void);
 
 /**
- * A WebSocket that keeps its connection within its share of a turn. A message beyond the share, or for a busy
+ * A WebSocket that keeps its connection within its portion of a turn. A message beyond the portion, or for a busy
  * connection, waits here. The bytes behind it wait unparsed in the paused socket.
  *
  * It overrides `emit` to save the memory of five listeners per connection. It overrides `close` to say why it
@@ -165,7 +165,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     this.#isDeferred = true;
     const [first] = this.#waiting;
     const bytes = this._socket.readableLength + (typeof first === 'object' ? first.data.length : 0);
-    this[kContext].share.defer(() => this.#handleWaiting(), { bytes });
+    this[kContext].scheduler.defer(() => this.#handleWaiting(), { bytes });
   }
 
   /** Passes a message to the connection, or queues it behind the input that is already waiting. */
@@ -189,11 +189,11 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     return this.#isSpent() ? data : this[kConnection].receive(data, binary);
   }
 
-  /** Notes a sign of life, and returns whether the connection has used up its share of this turn. */
+  /** Notes a sign of life, and returns whether the connection has used up its portion of this turn. */
   #isSpent(): boolean {
     const connection = this[kConnection];
     connection.alive();
-    return this[kContext].share.isSpent(connection);
+    return this[kContext].scheduler.isSpent(connection);
   }
 
   /** Stops reading for this turn. Returns the list of waiting input. Call `proceed` after adding to it. */
@@ -205,7 +205,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     return this.#waiting;
   }
 
-  /** Passes waiting input to the connection, until it is busy or its share of this turn is used up. */
+  /** Passes waiting input to the connection, until it is busy or its portion of this turn is used up. */
   #handleWaiting(): void {
     this.#isDeferred = false;
     const waiting = this.#waiting;
@@ -236,7 +236,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     if (!this.#paused) this.#parseBuffered();
   }
 
-  /** Parses the socket's buffered bytes now. Node would emit them in a later tick, outside this share. */
+  /** Parses the socket's buffered bytes now. Node would emit them in a later tick, outside this portion. */
   #parseBuffered(): void {
     const socket = this._socket;
     this.resume();

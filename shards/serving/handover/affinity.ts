@@ -21,8 +21,8 @@ const ROUND_CALLS = 16;
 export const MESSAGES_PER_CALL = 4;
 /** Fewer calls from this shard to another in ROUND_TIME are not worth a move. */
 const MANY_CALLS = 20;
-/** The share of an agent's traffic that gains a tie, and that keeps it. */
-const SHARE = { gain: 0.75, keep: 0.5 };
+/** The fraction of an agent's traffic that gains a tie, and that keeps it. */
+const FRACTION = { gain: 0.75, keep: 0.5 };
 /** The rounds in a row that move an agent to a shard, and that end its tie. */
 export const ROUNDS = { gain: 3, lose: 20 };
 
@@ -151,11 +151,11 @@ export class Affinity {
     const { session, calls, tie } = caller;
     const others = (messagesOf(session) - caller.messages) / MESSAGES_PER_CALL;
     if (calls.total + others < ROUND_CALLS) return;
-    const leader = calls.hasShare(SHARE.gain, others) ? calls.leader : null;
+    const leader = calls.hasFraction(FRACTION.gain, others) ? calls.leader : null;
     // Messages that take two ways could overtake each other, so an agent that has any stays on its node.
     this.#noteNode(caller, typeof leader === 'string' && others === 0 ? leader : null);
     const favourite = typeof leader === 'number' && hasManyCalls[leader] ? leader : null;
-    const isKept = calls.leader === tie && calls.hasShare(SHARE.keep, others);
+    const isKept = calls.leader === tie && calls.hasFraction(FRACTION.keep, others);
     caller.roundsFor = favourite === caller.favourite ? caller.roundsFor + 1 : 1;
     caller.roundsAgainst = tie === null || isKept ? 0 : caller.roundsAgainst + 1;
     caller.favourite = favourite;

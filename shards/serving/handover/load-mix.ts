@@ -3,9 +3,9 @@ import { C } from '../../base/telemetry/counters.js';
 import { MESSAGES_PER_CALL } from './affinity.js';
 import { MajorityVote } from './majority-vote.js';
 
-/** The share of the load from which a mailbox counts as all of it. */
-const SHARE = 0.9;
-/** Each sample keeps this share of the earlier ones. Calls come in batches, so one sample alone would mislead. */
+/** The fraction of the load from which a mailbox counts as all of it. */
+const FRACTION = 0.9;
+/** Each sample keeps this fraction of the earlier ones. Calls come in batches, so one sample alone would mislead. */
 const KEPT = 0.9;
 /**
  * A task call takes at most `call` ms of processor time, and V8 needs `compiling` ms once. Any more work comes from
@@ -46,7 +46,7 @@ export class LoadMix {
     this.#others = this.#others * KEPT + sum - this.#othersBefore;
     this.#othersBefore = sum;
     const explained = MOST_WORK.compiling + MOST_WORK.call * this.#calls.total;
-    const isOne = this.#work <= explained && this.#calls.hasShare(SHARE, this.#others);
+    const isOne = this.#work <= explained && this.#calls.hasFraction(FRACTION, this.#others);
     this.#calls.fade(KEPT);
     return isOne;
   }

@@ -1,6 +1,6 @@
 /**
  * Finds the choice that has most of the votes, in constant memory: each vote for another choice cancels one of the
- * leader's (Boyer and Moore). The leader has at least `lead` votes. A share `s` of all votes leads by at least `2s - 1`.
+ * leader's (Boyer and Moore). The leader has at least `lead` votes. A fraction `s` of all votes leads by at least `2s - 1`.
  */
 export class MajorityVote<Choice> {
   leader: Choice | null = null;
@@ -13,12 +13,12 @@ export class MajorityVote<Choice> {
     this.lead += choice === this.leader ? 1 : -1;
   }
 
-  /** Whether the leader has this share of the votes, if `against` further ones count for other choices. */
-  hasShare(share: number, against: number): boolean {
-    return this.lead - against > (2 * share - 1) * (this.total + against);
+  /** Whether the leader has this fraction of the votes, if `against` further ones count for other choices. */
+  hasFraction(fraction: number, against: number): boolean {
+    return this.lead - against > (2 * fraction - 1) * (this.total + against);
   }
 
-  /** Keeps only this share of the votes so far. */
+  /** Keeps only this fraction of the votes so far. */
   fade(kept: number): void {
     this.lead = Math.floor(this.lead * kept);
     this.total = Math.floor(this.total * kept);

@@ -32,7 +32,7 @@ import {
   viewOf,
 } from './rows.js';
 
-/** An input is large above this share of its row. */
+/** An input is large above this fraction of its row. */
 const LARGE_INPUT = 3 / 4;
 const INSERT_TASK = `INSERT INTO tasks VALUES (${Array(19).fill('?')})`;
 

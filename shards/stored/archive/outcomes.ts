@@ -82,7 +82,7 @@ export function summaryOf(
   const latest = newestFirst(sample).slice(0, SAMPLE_SIZE);
   const done = latest.filter(({ error }) => error === null);
   const times = done.map(({ createdAt, endedAt }) => Math.max(0, endedAt - createdAt)).sort((a, b) => a - b);
-  const quantile = (share: number): number => times[Math.ceil(share * times.length) - 1];
+  const quantile = (fraction: number): number => times[Math.ceil(fraction * times.length) - 1];
   const tokens = Math.round(done.reduce((sum, one) => sum + one.tokens, 0) / done.length);
   const last = latest.slice(0, FAILING.latest).filter(({ endedAt }) => now - endedAt < FAILING.maxAge);
   const failures = last.flatMap(({ error }) => error ?? []);

@@ -107,7 +107,7 @@ export function removedTurnsIn(
   return db.all<[Text]>(sql, [conversation, after, upTo]).map(([link]) => JSON.parse(link.toString()));
 }
 
-/** The last `rowid` of the links that may go: those that were added by the time `addedBy`, and those beyond their share of `limit` bytes. */
+/** The last `rowid` of the links that may go: those that were added by the time `addedBy`, and those beyond their portion of `limit` bytes. */
 export function lastSurplusLink(db: Database, addedBy: number, limit: number): number {
   const most = Math.floor(limit / 8 / LINK_SIZE) || LINKS_WITHOUT_ARCHIVE;
   const last = db.number('SELECT max(rowid) FROM removed_turns');

@@ -30,7 +30,7 @@ export interface LetterLimits {
 }
 
 /** The confirmed letters from one mailbox. */
-export interface LetterShare {
+export interface LetterPortion {
   readonly mailbox: string;
   count: number;
   bytes: number;
@@ -43,7 +43,7 @@ export class DeadLetters {
   readonly #byBox = new WeakMap<LetterBox, LargeMap<number, DeadLetter>>();
   readonly #all = new LetterList();
   readonly #unconfirmed = new LetterList();
-  readonly #shares = new Map<string, LetterShare>();
+  readonly #portions = new Map<string, LetterPortion>();
   #last = 0;
   /** New letters by kind, since the last `takeReport`. */
   readonly #unreported = new Map<LetterKind, number>();
@@ -59,8 +59,8 @@ export class DeadLetters {
     return this.#all.size;
   }
 
-  shareOf(mailbox: string): Readonly<LetterShare> | undefined {
-    return this.#shares.size === 0 ? undefined : this.#shares.get(mailbox);
+  portionOf(mailbox: string): Readonly<LetterPortion> | undefined {
+    return this.#portions.size === 0 ? undefined : this.#portions.get(mailbox);
   }
 
   /** Numbers rise with the time of death, so the oldest letters come first. */
@@ -128,13 +128,13 @@ export class DeadLetters {
 
   #count(letter: DeadLetter, change: 1 | -1): void {
     const { mailbox } = letter;
-    const share = this.#shares.get(mailbox) ?? { mailbox, count: 0, bytes: 0 };
+    const portion = this.#portions.get(mailbox) ?? { mailbox, count: 0, bytes: 0 };
     // All letters of a mailbox share one string, which saves memory.
-    letter.mailbox = share.mailbox;
-    share.count += change;
-    share.bytes += change * letter.bytes;
-    if (share.count > 0) this.#shares.set(mailbox, share);
-    else this.#shares.delete(mailbox);
+    letter.mailbox = portion.mailbox;
+    portion.count += change;
+    portion.bytes += change * letter.bytes;
+    if (portion.count > 0) this.#portions.set(mailbox, portion);
+    else this.#portions.delete(mailbox);
   }
 
   find(number: number): DeadLetter | null {

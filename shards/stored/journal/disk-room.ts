@@ -12,14 +12,14 @@ import { freeBytesIn } from '../../../lib/config/disk.js';
 import type { Pool } from '../../base/runtime/budget.js';
 import type { Segments } from './segments.js';
 
-/** The free shares of the space at which the three stages begin. */
+/** The free fractions of the space at which the three stages begin. */
 const SHORT = 1 / 2;
 const FULL = 1 / 4;
 const CRAMPED = 1 / 8;
 /** A little before stage 2, unread results are evicted, and then the journal warns. */
 const FREE_FOR_UNREAD = 0.3;
 const NEARLY_FULL = 0.28;
-/** Finished tasks keep this share all the same, so that askers get the results of the tasks that drain the disk. */
+/** Finished tasks keep this fraction all the same, so that askers get the results of the tasks that drain the disk. */
 const FOR_FINISHED = 1 / 16;
 /** Space comes back a segment at a time, so each shard divides a small disk into this many. */
 const SEGMENTS = 32;

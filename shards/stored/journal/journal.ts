@@ -56,7 +56,7 @@ const PIECE_BYTES = MAX_BLOCK;
 export const RESERVE_BYTES = 1024 * 1024;
 /** While the disk is full, a segment is compacted only if it has at most this many live bytes. */
 const MAX_REWRITE_WHEN_FULL = RESERVE_BYTES / 2;
-/** The journal warns when less than this share of its limit is left. */
+/** The journal warns when less than this fraction of its limit is left. */
 const NEARLY_FULL = 1 / 32;
 /** A refused write counts against the disk until a write succeeds, or for this long (ms). */
 const REFUSAL_MEMORY = 5000;

@@ -313,7 +313,7 @@ class Surplus {
 }
 
 /**
- * Picks the consumer to ask and the number of messages, so that idle consumers get their share. Returns null
+ * Picks the consumer to ask and the number of messages, so that idle consumers get their portion. Returns null
  * if there is none to ask. Call it only when the mailbox has no ready message. See also `Mailbox.holders`.
  */
 export function findSurplus(
@@ -343,6 +343,6 @@ export function findSurplus(
   }
   if (busiest === null) return null;
   const { inFlight } = busiest;
-  const share = Math.floor(inFlight / (idle + 1));
-  return { consumer: busiest, count: Math.min(room, inFlight - share) };
+  const portion = Math.floor(inFlight / (idle + 1));
+  return { consumer: busiest, count: Math.min(room, inFlight - portion) };
 }

@@ -3,7 +3,7 @@
  * skips the queue, but never two in a row. So at least half of all deliveries follow the lanes.
  */
 
-import type { Shares } from '../../../lib/mailbox.js';
+import type { LaneWeights } from '../../../lib/mailbox.js';
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import { DeadlineHeap } from '../../base/queues/deadline-heap.js';
 import type { Bypass } from './bypass.js';
@@ -77,7 +77,7 @@ export class EntryLanes {
   boosted = false;
   /** Hears of each message that becomes ready. */
   bypass: Bypass | null = null;
-  readonly #shares: Shares;
+  readonly #laneWeights: LaneWeights;
   readonly #index: EntryIndex;
   /** Lanes and deadlines are made when they are first used: most mailboxes need one lane and no deadline. */
   readonly #lanes: (ReadyLane | FairLane | null)[];
@@ -88,8 +88,8 @@ export class EntryLanes {
   /** The last message went ahead of its turn. */
   #jumped = false;
 
-  constructor(shares: Shares, index: EntryIndex = new OffsetIndex()) {
-    this.#shares = shares;
+  constructor(laneWeights: LaneWeights, index: EntryIndex = new OffsetIndex()) {
+    this.#laneWeights = laneWeights;
     this.#lanes = new Array<ReadyLane | FairLane | null>(LANE_COUNT).fill(null);
     this.#index = index;
   }
@@ -258,7 +258,7 @@ export class EntryLanes {
 
   /** A round ends when the lanes with messages have used up their weights. */
   #inTurn(withSetAside: boolean): MailboxEntry | null {
-    this.#left ??= [...this.#shares.weights];
+    this.#left ??= [...this.#laneWeights.weights];
     const entry = this.#inRound(this.#left, withSetAside);
     if (entry !== null) return entry;
     for (let lane = 0; lane < LANE_COUNT; lane++) this.#left[lane] = this.#weightOf(lane);
@@ -266,7 +266,7 @@ export class EntryLanes {
   }
 
   #weightOf(lane: number): number {
-    const { weights, boost } = this.#shares;
+    const { weights, boost } = this.#laneWeights;
     return this.boosted && lane >= FIRST_BOOSTED ? weights[lane] * boost : weights[lane];
   }
 

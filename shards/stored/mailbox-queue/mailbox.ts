@@ -35,8 +35,8 @@
  */
 
 import type { Cause, Outcome } from '../../../lib/dead-letter.js';
-import { DEFAULT_SHARES, type Shares } from '../../../lib/mailbox.js';
-import { type BreakerPolicy, SLOW_SHARE } from '../../../lib/queues/breaker.js';
+import { DEFAULT_LANE_WEIGHTS, type LaneWeights } from '../../../lib/mailbox.js';
+import { type BreakerPolicy, SLOW_FRACTION } from '../../../lib/queues/breaker.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
 import type { Balance } from '../../../lib/wire/control.js';
 import { NO_RETRY, RETRY_AS_USUAL } from '../../../lib/wire/delivery.js';
@@ -103,7 +103,7 @@ const REQUEUED_PER_STEP = 256;
  * (1998), designed for switch ports that share memory.
  */
 const ROOM_FACTOR = 3;
-export const LARGEST_SHARE: number = ROOM_FACTOR / (ROOM_FACTOR + 1);
+export const LARGEST_FRACTION: number = ROOM_FACTOR / (ROOM_FACTOR + 1);
 
 /** Milliseconds that a message rests when the only consumer with room declines it. */
 const DECLINED_REST = 1000;
@@ -216,12 +216,12 @@ export class Mailbox {
     policy: MailboxPolicy,
     owner: MailboxOwner,
     wheel: TimingWheel<MailboxEntry>,
-    shares: Shares = DEFAULT_SHARES,
+    laneWeights: LaneWeights = DEFAULT_LANE_WEIGHTS,
     jitter: () => number = Math.random,
   ) {
     this.policy = policy;
     this.#owner = owner;
-    this.#lanes = new EntryLanes(shares, this.#index);
+    this.#lanes = new EntryLanes(laneWeights, this.#index);
     this.#leases = new Leases(wheel);
     this.#pauses = new Pauses(wheel);
     this.#wheel = wheel;
@@ -246,7 +246,7 @@ export class Mailbox {
     return this.#leases.overdue;
   }
 
-  /** Gives the less urgent lanes a larger share, so that their messages do not fill the mailbox. */
+  /** Gives the less urgent lanes a larger portion, so that their messages do not fill the mailbox. */
   set boosted(boosted: boolean) {
     this.#lanes.boosted = boosted;
   }
@@ -1433,7 +1433,7 @@ export class Mailbox {
 
   /** Whether an ack now is late enough to count against the consumer. */
   #isSlow({ due, lease }: MailboxEntry, now: number): boolean {
-    return now > due - lease + (this.policy.breaker.slowAck || lease * SLOW_SHARE);
+    return now > due - lease + (this.policy.breaker.slowAck || lease * SLOW_FRACTION);
   }
 
   #fail(

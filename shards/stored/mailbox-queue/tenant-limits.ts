@@ -85,7 +85,7 @@ export class TenantLimit implements Party {
   #setByOffset = 0;
   #running = 0;
   #queued = 0;
-  /** Its share of `TenantLimits.excess`. */
+  /** Its portion of `TenantLimits.excess`. */
   #excess = 0;
   /** The leased jobs whose handlers only wait. Null until the first, like `#line`. */
   #idle: Set<Job> | null = null;

@@ -44,7 +44,7 @@ export function errorOfWrite(home: Home, code: ErrorCode): FlowbusError {
 export function fillsMemory({ notice }: Home): FlowbusError {
   return new FlowbusError(
     'MAILBOX_FULL',
-    `The open tasks of ${notice.name} take its whole share of the node's memory. Try again when some have ended, or give the node more memory.`,
+    `The open tasks of ${notice.name} take its whole portion of the node's memory. Try again when some have ended, or give the node more memory.`,
   );
 }
 

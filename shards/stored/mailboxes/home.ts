@@ -19,7 +19,7 @@
  */
 
 import type { Cause } from '../../../lib/dead-letter.js';
-import type { Shares } from '../../../lib/mailbox.js';
+import type { LaneWeights } from '../../../lib/mailbox.js';
 import { Breaker } from '../../../lib/queues/breaker.js';
 import { OFFSET_LANE } from '../../../lib/wire/frame.js';
 import { isOfTask } from '../../../lib/wire/task-mark.js';
@@ -66,7 +66,7 @@ import type { BegunJob } from './task-hooks.js';
  */
 const RESUME_MARGIN = 1000;
 /**
- * A mailbox fuller than this share is weighed at each check, because its limit shrinks as others fill the
+ * A mailbox fuller than this fraction is weighed at each check, because its limit shrinks as others fill the
  * journal.
  */
 const WATCHED_PART = 0.01;
@@ -83,7 +83,7 @@ export interface HomeResources {
   readonly journal: Journal;
   readonly letters: DeadLetters;
   readonly wheel: TimingWheel<MailboxEntry>;
-  readonly shares: Shares;
+  readonly laneWeights: LaneWeights;
   /** The broker's defaults for options that no consumer has set. */
   readonly policy: MailboxPolicy;
   readonly mailboxes: Mailboxes;
@@ -124,7 +124,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
    */
   isAwake = false;
   heapAt = -1;
-  /** Its current share of each gauge. Null until it is counted. */
+  /** Its current portion of each gauge. Null until it is counted. */
   gauged: number[] | null = null;
   /** See `HomeRecord.isUnserved`. */
   isUnserved = false;
@@ -201,7 +201,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
       policy = { ...policy, maxAge: this.#letters.limits.maxAge, maxBytes: Number.POSITIVE_INFINITY };
       this.#mailboxes.letterWriter.boxes.add(this);
     }
-    this.mailbox = new Mailbox(policy, this, resources.wheel, resources.shares);
+    this.mailbox = new Mailbox(policy, this, resources.wheel, resources.laneWeights);
     this.recent = recent;
     this.#awaySince = wall - this.clockShift;
     this.#writtenChange = resources.mailboxes.wall.lastChange;
@@ -338,12 +338,12 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
    * `maxMessages` can raise the node's limit, but not lower it.
    */
   isFullOfLetters(size: number): boolean {
-    const share = this.#letters.shareOf(this.notice.name);
-    const letters = this.dying + (share?.count ?? 0);
+    const portion = this.#letters.portionOf(this.notice.name);
+    const letters = this.dying + (portion?.count ?? 0);
     if (letters === 0) return false;
     const { mailbox } = this;
     const most = Math.max(mailbox.policy.maxMessages, this.#policy.maxMessages);
-    return mailbox.jobs + letters >= most || !mailbox.hasBytes(size + (share?.bytes ?? 0));
+    return mailbox.jobs + letters >= most || !mailbox.hasBytes(size + (portion?.bytes ?? 0));
   }
 
   /** The bytes in the journal by which begun tasks have taken it beyond `maxBytes` of frames. */

@@ -22,7 +22,7 @@
 import { dirname } from 'node:path';
 import { pagingDiskOf } from '../../../lib/config/disk.js';
 import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
-import type { Shares } from '../../../lib/mailbox.js';
+import type { LaneWeights } from '../../../lib/mailbox.js';
 import { showShortage } from '../../../lib/telemetry/waits.js';
 import type { BreakerChange } from '../../../lib/wire/control.js';
 import { type BreakerReason, MAX_PREFETCH } from '../../../lib/wire/control.js';
@@ -62,7 +62,7 @@ import { diskOf } from '../journal/directory.js';
 import { Journal, type JournalSettings } from '../journal/journal.js';
 import { Pager } from '../journal/pager.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
-import { LARGEST_SHARE, type MailboxPolicy } from '../mailbox-queue/mailbox.js';
+import { LARGEST_FRACTION, type MailboxPolicy } from '../mailbox-queue/mailbox.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import type { Copy } from './copy.js';
 import { Dispatcher, Expiry } from './dispatcher.js';
@@ -141,7 +141,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   readonly letters: DeadLetters;
   readonly letterWriter: LetterWriter;
   readonly lateAcks: LateAcks;
-  readonly #shares: Shares;
+  readonly #laneWeights: LaneWeights;
   #journal: Journal | null = null;
   /** The shard stops, and has closed its journal. */
   #isClosed = false;
@@ -185,7 +185,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     table: MailboxTable,
     host: MailboxHost,
     policy: MailboxPolicy,
-    shares: Shares,
+    laneWeights: LaneWeights,
     letters: DeadLetters,
     resumeWindow: number,
     replicate: (
@@ -202,7 +202,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     this.#table = table;
     this.host = host;
     this.#policy = policy;
-    this.#shares = shares;
+    this.#laneWeights = laneWeights;
     this.letters = letters;
     this.#ids = new IdAllowance(exchange.settings.knownIds);
     this.#homes = new Homes(exchange, table, host);
@@ -282,7 +282,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
       journal,
       letters: this.letters,
       wheel: this.#wheel,
-      shares: this.#shares,
+      laneWeights: this.#laneWeights,
       policy: this.#policy,
       mailboxes: this,
       stallLimit: this.#exchange.settings.stallLimit,
@@ -658,7 +658,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
 
   /** The most bytes that new work can give one mailbox. */
   get #largestMailbox(): number {
-    return Math.min(this.#policy.maxBytes, LARGEST_SHARE * this.#journal!.size);
+    return Math.min(this.#policy.maxBytes, LARGEST_FRACTION * this.#journal!.size);
   }
 
   #sumExcess(): number {

@@ -229,7 +229,7 @@ export class Restorer implements JournalVisitor {
 export interface Restored {
   /** Messages read so far, including the ones that have left their mailboxes. */
   messages: number;
-  /** The share of the bytes read, from 0 to 1, rounded to thousandths. */
+  /** The fraction of the bytes read, from 0 to 1, rounded to thousandths. */
   share: number;
 }
 

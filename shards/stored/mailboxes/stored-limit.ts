@@ -37,8 +37,8 @@ const FOR_OUTPUT = 2;
 const LASTING: ReadonlySet<StepKind> = new Set(['question', 'answer', 'note', 'child', 'checkpoint']);
 const OUTPUT: ReadonlySet<StepKind> = new Set(['text', 'progress']);
 
-/** Within a turn, a shard compares notes with the others whenever it has taken this share of a limit. */
-const UNTOLD_SHARE = 1 / 64;
+/** Within a turn, a shard compares notes with the others whenever it has taken this fraction of a limit. */
+const UNTOLD_FRACTION = 1 / 64;
 
 type Sent = Pick<MailboxEntry, 'from' | 'bytes' | 'start' | 'end'>;
 
@@ -179,7 +179,7 @@ export class StoredLimit {
 
   #fits(from: string, size: number, times: number): boolean {
     for (const { tally, most } of this.#senderOf(from).limits) {
-      if (tally.others === null || tally.bytes - tally.written + size > most * UNTOLD_SHARE) {
+      if (tally.others === null || tally.bytes - tally.written + size > most * UNTOLD_FRACTION) {
         this.#write(tally);
         tally.others = this.#othersOf(tally);
         this.#use(tally);

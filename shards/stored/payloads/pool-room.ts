@@ -1,5 +1,5 @@
 /**
- * Counts the bytes of a shard's pool against the limit of the node, and against each client's share of it. The
+ * Counts the bytes of a shard's pool against the limit of the node, and against each client's portion of it. The
  * requests of one HTTP client reach all shards, so each shard publishes its counts for the others.
  */
 import { FlowbusError } from '../../../lib/errors.js';
@@ -13,10 +13,10 @@ export interface PayloadLimits {
 }
 
 /** One client may fill this part of the pool. */
-const SHARE = 1 / 4;
+const FRACTION = 1 / 4;
 /** A payload counts as at least this many bytes, which bounds their number. */
 const LEAST_BYTES = 16 * 1024;
-/** A shard keeps up to this part of a client's share for its next payloads. Counting anew reads the counts of all shards. */
+/** A shard keeps up to this part of a client's portion for its next payloads. Counting anew reads the counts of all shards. */
 const SPARE = 1 / 32;
 /** The account of all clients together. No client has this name. */
 const ALL = '';
@@ -27,10 +27,10 @@ export class PoolRoom {
   readonly #exchange: Exchange;
   readonly #numbers: SharedNumbers;
   readonly #size: number;
-  readonly #share: number;
+  readonly #portion: number;
   readonly #maxMessage: number;
   /** Urgent payloads have room for one largest more, so they do not wait for the slow readers of others. */
-  readonly #urgentShare: number;
+  readonly #urgentPortion: number;
   /** The bytes on this shard, by account. */
   readonly #used = new Map<string, number>();
   /** The bytes of `#used` that no payload takes now, by client. */
@@ -41,8 +41,8 @@ export class PoolRoom {
     this.#numbers = numbers;
     this.#size = payloadPool;
     this.#maxMessage = maxMessage;
-    this.#share = Math.max(maxMessage, Math.floor(payloadPool * SHARE));
-    this.#urgentShare = this.#share + maxMessage;
+    this.#portion = Math.max(maxMessage, Math.floor(payloadPool * FRACTION));
+    this.#urgentPortion = this.#portion + maxMessage;
   }
 
   /** Call this periodically. Returns the bytes of this shard's payloads. */
@@ -60,7 +60,7 @@ export class PoolRoom {
     else this.#takeOfNode(owner, bytes, isUrgent);
     return () => {
       const kept = (this.#spare.get(owner) ?? 0) + bytes;
-      if (kept <= this.#share * SPARE) this.#spare.set(owner, kept);
+      if (kept <= this.#portion * SPARE) this.#spare.set(owner, kept);
       else this.#count(owner, -bytes);
       bytes = 0;
     };
@@ -69,10 +69,10 @@ export class PoolRoom {
   #takeOfNode(owner: string, bytes: number, isUrgent: boolean): void {
     // A shard writes before it reads. Of two shards that want the last room, at least one sees the other.
     this.#count(owner, bytes);
-    const isOverShare = this.#usedOnNode(owner) > (isUrgent ? this.#urgentShare : this.#share);
+    const isOverPortion = this.#usedOnNode(owner) > (isUrgent ? this.#urgentPortion : this.#portion);
     // An upload does not say whether it is a result. Results must go on, so one largest payload always fits.
     const { isShort } = this.#exchange.memory;
-    if (!isOverShare && this.#usedOnNode(ALL) <= (isShort ? this.#maxMessage : this.#size)) return;
+    if (!isOverPortion && this.#usedOnNode(ALL) <= (isShort ? this.#maxMessage : this.#size)) return;
     this.#count(owner, -bytes);
     if (this.#spare.size > 0) {
       this.settle();
@@ -80,8 +80,8 @@ export class PoolRoom {
       return;
     }
     if (isShort) throw new FlowbusError('POOL_FULL', SHORT_OF_MEMORY);
-    const text = `Large payloads of ${owner} wait for their readers, and fill its share of payloadPool (${this.#share} bytes). Send this one later.`;
-    throw new FlowbusError('POOL_FULL', isOverShare ? text : undefined);
+    const text = `Large payloads of ${owner} wait for their readers, and fill its portion of payloadPool (${this.#portion} bytes). Send this one later.`;
+    throw new FlowbusError('POOL_FULL', isOverPortion ? text : undefined);
   }
 
   #count(owner: string, change: number): void {

@@ -1,6 +1,6 @@
 /**
  * The large payloads that this shard holds in memory: from their upload until their readers have them. All shards of
- * a node share one limit, and each client has a share of it. So a slow reader slows its publisher down.
+ * a node share one limit, and each client has a portion of it. So a slow reader slows its publisher down.
  */
 import { randomBytes } from 'node:crypto';
 import { FlowbusError } from '../../../lib/errors.js';
@@ -45,7 +45,7 @@ interface Sent {
 }
 
 interface UploadOptions {
-  /** It may exceed its owner's share. */
+  /** It may exceed its owner's portion. */
   readonly isUrgent?: boolean | undefined;
   /** It ends with the call of its task, so its memory is worth reusing. */
   readonly isBrief?: boolean;

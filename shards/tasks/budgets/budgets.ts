@@ -22,7 +22,7 @@ import { NO_BODY } from '../life/messages.js';
 import type { Tasks } from '../tasks.js';
 import { Counter, type State, type Stored } from './counter.js';
 import { BudgetList } from './list.js';
-import { judge, refusalOfTask, type Share, type Totals, usedOf, withLimit } from './rules.js';
+import { judge, type Portion, refusalOfTask, type Totals, usedOf, withLimit } from './rules.js';
 
 /** For each owner and tenant, so that one tenant cannot take the room of the others. */
 const MAX_BUDGETS = 100_000;
@@ -105,12 +105,13 @@ export class Budgets implements TaskPart {
   /** A budget that was erased stays so, whatever its tasks still report. */
   async #takeReport(counter: Counter, report: Report): Promise<true | undefined> {
     if (counter.totals === undefined) return undefined;
-    const known = counter.shareOf(report.task);
+    const known = counter.portionOf(report.task);
     const others = report.wish === undefined ? 0 : counter.reserved(this.#now, report.task);
-    const { totals, share, mustWait, refusal } = judge(counter.totals, known, report, others);
-    const isIdle = share.isConfirmed && share.begun <= share.ended && share.guess === 0;
+    const { totals, share: portion, mustWait, refusal } = judge(counter.totals, known, report, others);
+    const isIdle = portion.isConfirmed && portion.begun <= portion.ended && portion.guess === 0;
     // A repeated guess must be written too, because it ages from its write.
-    if (known ? share.guess > 0 || !isSame(known, share) : !isIdle) await this.#write(counter, totals, share);
+    if (known ? portion.guess > 0 || !isSame(known, portion) : !isIdle)
+      await this.#write(counter, totals, portion);
     if (refusal) throw refusal;
     return mustWait;
   }
@@ -128,8 +129,13 @@ export class Budgets implements TaskPart {
   }
 
   /** Resolves when the change is safe. Without a `payer`, even a full mailbox takes it. */
-  #write(counter: Counter, totals: Totals, share?: Share, payer: string | null = null): Promise<void> {
-    const state: State = { version: (counter.stored?.state.version ?? 0) + 1, at: this.#now, totals, share };
+  #write(counter: Counter, totals: Totals, portion?: Portion, payer: string | null = null): Promise<void> {
+    const state: State = {
+      version: (counter.stored?.state.version ?? 0) + 1,
+      at: this.#now,
+      totals,
+      share: portion,
+    };
     return this.#writer.write(counter, { budget: state }, NO_BODY, payer, (entry, isRefused) => {
       if (entry === null) counter.awaited = isRefused ? null : state.version;
       else if (this.#byHome.has(counter.home)) this.entered(counter.home, entry);
@@ -212,9 +218,9 @@ function keyOf({ owner, name }: Key): string {
   return `${owner}\n${name}`;
 }
 
-/** A stored share lacks its undefined fields. */
-function isSame(stored: Share, share: Share): boolean {
-  return isDeepStrictEqual({ run: undefined, ...stored }, share);
+/** A stored portion lacks its undefined fields. */
+function isSame(stored: Portion, portion: Portion): boolean {
+  return isDeepStrictEqual({ run: undefined, ...stored }, portion);
 }
 
 function shown(counter: Counter, now: number): BudgetOutcome['budget'] {

@@ -1,6 +1,6 @@
 /**
- * One named budget, as an index of kept messages. Each message has the totals and the share of at most one task, so
- * one write changes both. The latest message gives the totals. An older one stays while it has the latest share of a task.
+ * One named budget, as an index of kept messages. Each message has the totals and the portion of at most one task, so
+ * one write changes both. The latest message gives the totals. An older one stays while it has the latest portion of a task.
  */
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import type { DeadlineHeap, HeapItem } from '../../base/queues/deadline-heap.js';
@@ -8,7 +8,7 @@ import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import type { Home } from '../../stored/mailboxes/home.js';
 import type { Kept } from '../kept/kept-writer.js';
 import { totalOf } from '../life/tallies.js';
-import { lifeOf, reservedBy, type Share, type Totals } from './rules.js';
+import { lifeOf, type Portion, reservedBy, type Totals } from './rules.js';
 
 /** A budget expires this long (ms) after its latest change. */
 const BUDGET_AGE = 400 * 86_400_000;
@@ -19,7 +19,7 @@ export interface State {
   /** The time of the write. */
   readonly at: number;
   readonly totals: Totals;
-  readonly share?: Share | undefined;
+  readonly share?: Portion | undefined;
 }
 
 export interface Stored extends HeapItem {
@@ -40,8 +40,8 @@ export class Counter implements Kept {
   /** When a task last brought a limit. `totals` omits a limit that changes nothing. */
   submittedAt = 0;
   /** By task. */
-  readonly #shares = new Map<string, Stored>();
-  /** The shares that may have a reservation. */
+  readonly #portions = new Map<string, Stored>();
+  /** The portions that may have a reservation. */
   readonly #reserving = new Set<Stored>();
   readonly #expiries: DeadlineHeap<Stored>;
 
@@ -56,22 +56,22 @@ export class Counter implements Kept {
 
   /** The latest one comes last, so that a crash in the middle of their removal cannot bring older totals back. */
   get messages(): Stored[] {
-    const older = [...this.#shares.values()].filter((one) => one !== this.stored);
+    const older = [...this.#portions.values()].filter((one) => one !== this.stored);
     return this.stored === null ? older : [...older, this.stored];
   }
 
-  shareOf(task: string): Share | undefined {
-    return this.#shares.get(task)?.state.share;
+  portionOf(task: string): Portion | undefined {
+    return this.#portions.get(task)?.state.share;
   }
 
   /** The tokens that all tasks but `except` have reserved. */
   reserved(now: number, except?: string): number {
     let sum = 0;
     for (const one of this.#reserving) {
-      const { share, at } = one.state;
-      const tokens = reservedBy(share!, now - at);
+      const { share: portion, at } = one.state;
+      const tokens = reservedBy(portion!, now - at);
       if (tokens === 0) this.#reserving.delete(one);
-      else if (share!.task !== except) sum += tokens;
+      else if (portion!.task !== except) sum += tokens;
     }
     return sum;
   }
@@ -80,11 +80,11 @@ export class Counter implements Kept {
   add(state: State, entry: MailboxEntry): void {
     const added: Stored = { counter: this, state, entry, heapAt: -1 };
     const latest = this.stored;
-    const former = state.share && this.#shares.get(state.share.task);
+    const former = state.share && this.#portions.get(state.share.task);
     if (state.version === this.awaited) this.awaited = null;
     if (latest === null || isLater(state, latest.state)) this.stored = added;
     if (state.share && (former === undefined || isLater(state, former.state))) {
-      this.#shares.set(state.share.task, added);
+      this.#portions.set(state.share.task, added);
       if (reservedBy(state.share, 0) > 0) this.#reserving.add(added);
     }
     for (const one of new Set([former, latest, added])) if (one) this.#review(one);
@@ -93,22 +93,22 @@ export class Counter implements Kept {
   remove(one: Stored): void {
     this.#expiries.delete(one);
     this.#reserving.delete(one);
-    if (this.#hasShare(one)) this.#shares.delete(one.state.share!.task);
+    if (this.#hasPortion(one)) this.#portions.delete(one.state.share!.task);
     if (this.stored === one) this.stored = null;
     this.home.remove(one.entry);
   }
 
   #review(one: Stored): void {
-    const { share, at } = one.state;
+    const { share: portion, at } = one.state;
     this.#expiries.delete(one);
-    if (!this.#hasShare(one)) this.#reserving.delete(one);
+    if (!this.#hasPortion(one)) this.#reserving.delete(one);
     if (one === this.stored) this.#expiries.push(one, at + BUDGET_AGE);
-    else if (this.#hasShare(one)) this.#expiries.push(one, at + lifeOf(share!));
+    else if (this.#hasPortion(one)) this.#expiries.push(one, at + lifeOf(portion!));
     else this.remove(one);
   }
 
-  #hasShare(one: Stored): boolean {
-    return one.state.share !== undefined && this.#shares.get(one.state.share.task) === one;
+  #hasPortion(one: Stored): boolean {
+    return one.state.share !== undefined && this.#portions.get(one.state.share.task) === one;
   }
 }
 

@@ -2,7 +2,7 @@
  * The rules of a named budget, as functions from its state to the next one.
  *
  * A task reports its running total, and the budget adds the part that it has not counted yet. The budget stores the
- * counted total in the task's `Share`. The task then stores it too, as `settled`. The share stays until a report shows
+ * counted total in the task's `Portion`. The task then stores it too, as `settled`. The portion stays until a report shows
  * that the task has done so. So each call counts once, whichever side crashes.
  */
 import { FlowbusError } from '../../../lib/errors.js';
@@ -19,7 +19,7 @@ const SMALL_CALL = 1000;
 const USEFUL_PART = 0.01;
 /** A guess ends after this time (ms). Its call may never come, while the task waits for a subtask that needs the tokens. */
 const GUESS_AGE = 2 * 60_000;
-/** A confirmed share outlasts the reports that are still on their way. Another outlasts any outage of its task's home. */
+/** A confirmed portion outlasts the reports that are still on their way. Another outlasts any outage of its task's home. */
 const CONFIRMED_AGE = 5 * 60_000;
 const UNCONFIRMED_AGE = 30 * 86_400_000;
 
@@ -34,7 +34,7 @@ export interface Totals extends Omit<Limit, 'isRetry' | 'declaredAt'> {
 }
 
 /** The part of one task in a budget. */
-export interface Share {
+export interface Portion {
   readonly task: string;
   /** The usage that is part of the totals, and whether the task has stored that it is. */
   readonly models: ByModel;
@@ -48,7 +48,7 @@ export interface Share {
 
 export interface Verdict {
   readonly totals: Totals;
-  readonly share: Share;
+  readonly share: Portion;
   /** See `BudgetOutcome`. */
   readonly mustWait?: true | undefined;
   readonly refusal?: FlowbusError | undefined;
@@ -59,15 +59,15 @@ export function usedOf({ models }: Totals): number {
   return input + output;
 }
 
-/** `age` is the time since the share has changed (ms). */
-export function reservedBy({ begun, ended, guess }: Share, age: number): number {
+/** `age` is the time since the portion has changed (ms). */
+export function reservedBy({ begun, ended, guess }: Portion, age: number): number {
   return (age < RESERVATION_AGE ? Math.max(0, begun - ended) : 0) + (age < GUESS_AGE ? guess : 0);
 }
 
-/** How long (ms) the share must stay after its latest change. */
-export function lifeOf(share: Share): number {
-  if (!share.isConfirmed) return UNCONFIRMED_AGE;
-  return reservedBy(share, 0) > 0 ? RESERVATION_AGE : CONFIRMED_AGE;
+/** How long (ms) the portion must stay after its latest change. */
+export function lifeOf(portion: Portion): number {
+  if (!portion.isConfirmed) return UNCONFIRMED_AGE;
+  return reservedBy(portion, 0) > 0 ? RESERVATION_AGE : CONFIRMED_AGE;
 }
 
 /**
@@ -94,7 +94,7 @@ export function refusalOfTask(totals: Totals): FlowbusError | undefined {
 }
 
 /** `others` are the tokens that other tasks have reserved. */
-export function judge(before: Totals, known: Share | undefined, report: Report, others: number): Verdict {
+export function judge(before: Totals, known: Portion | undefined, report: Report, others: number): Verdict {
   const { task, run, wish, settled } = report;
   const old = laterOf(known?.models ?? {}, settled);
   const models = laterOf(old, report.models);
@@ -102,7 +102,7 @@ export function judge(before: Totals, known: Share | undefined, report: Report, 
   const held = run !== undefined && known?.run === run ? known : { begun: 0, ended: 0, guess: 0 };
   const sums = typeof wish === 'object' ? wish : held;
   const wants = wish === 'guess' || (wish !== undefined && wish.tokens > 0);
-  const share: Share = {
+  const portion: Portion = {
     task,
     models,
     isConfirmed: laterOf(settled, models) === settled,
@@ -111,21 +111,21 @@ export function judge(before: Totals, known: Share | undefined, report: Report, 
     ended: Math.max(held.ended, sums.ended),
     guess: wants || models !== old ? 0 : held.guess,
   };
-  if (!wants) return { totals, share };
+  if (!wants) return { totals, share: portion };
 
   const left = leftOf(totals);
   const tokens = wish === 'guess' ? Math.max(1, Math.min(meanOf(totals), left)) : wish.tokens;
-  const begun = wish === 'guess' ? share.begun : wish.begun + tokens;
-  const isRepeat = wish !== 'guess' && share.begun >= begun;
-  if (isRepeat) return { totals, share };
+  const begun = wish === 'guess' ? portion.begun : wish.begun + tokens;
+  const isRepeat = wish !== 'guess' && portion.begun >= begun;
+  if (isRepeat) return { totals, share: portion };
   if (tokens > left)
     return {
       totals,
-      share,
+      share: portion,
       refusal: spent(totals, left > 0 ? `, and the call may need ${exactly(tokens)}` : ''),
     };
-  const next = { ...share, begun, guess: wish === 'guess' ? tokens : 0 };
-  if (others + reservedBy(next, 0) > left) return { totals, share, mustWait: true };
+  const next = { ...portion, begun, guess: wish === 'guess' ? tokens : 0 };
+  if (others + reservedBy(next, 0) > left) return { totals, share: portion, mustWait: true };
   const least = wish === 'guess' ? totals.least : Math.min(totals.least ?? tokens, tokens);
   return { totals: { ...totals, least }, share: next };
 }

@@ -17,14 +17,14 @@ import { inPartsOf } from '../../stored/mailboxes/part-frames.js';
 import type { Forward } from '../forward.js';
 import { isDone } from '../life/life.js';
 import type { Task } from '../life/task.js';
-import { AskerShares } from '../space/asker-shares.js';
+import { AskerPortions } from '../space/asker-shares.js';
 import { Parents } from './parents.js';
 
-/** Read tasks are evicted when less than this share of the node's journal is free. That keeps compaction cheap. */
+/** Read tasks are evicted when less than this fraction of the node's journal is free. That keeps compaction cheap. */
 const FREE_FOR_READ = 0.5;
-/** Unread ones are evicted below this share. A mailbox can refuse messages from a quarter on, see `ROOM_FACTOR`. */
+/** Unread ones are evicted below this fraction. A mailbox can refuse messages from a quarter on, see `ROOM_FACTOR`. */
 const FREE_FOR_UNREAD = 0.3;
-/** Finished tasks keep this share all the same. Otherwise a result would vanish as it arrives, while jobs fill the journal. */
+/** Finished tasks keep this fraction all the same. Otherwise a result would vanish as it arrives, while jobs fill the journal. */
 const FOR_NEWEST = 1 / 64;
 /** With its part of the task, each message takes about 700 bytes of the shard's heap. */
 const MAX_MESSAGES = 400_000;
@@ -80,7 +80,7 @@ export class Eviction {
   /** By the task's `serial`. */
   readonly #evictable = new FleetingMap<number, Evictable>();
   readonly #inShard = new Order();
-  readonly #ofAskers = new AskerShares();
+  readonly #ofAskers = new AskerPortions();
   readonly #inMailbox = new WeakMap<Home, Order>();
   /** The tasks whose result is being fetched, each with the end of its time. The oldest come first. */
   readonly #fetching = new Map<Task, number>();
@@ -191,7 +191,7 @@ export class Eviction {
     this.update(child);
   }
 
-  /** See `AskerShares.recount`. */
+  /** See `AskerPortions.recount`. */
   recount(): Steps {
     return this.#ofAskers.recount(this.#evictable.values());
   }

@@ -146,7 +146,7 @@ export class TaskIndex {
   readonly #strays = new Strays();
   /** Null until the first task with `replace`. */
   #replacements: Replacements | null = null;
-  /** The share of the dormant tasks in each gauge. Null if it has none. */
+  /** The portion of the dormant tasks in each gauge. Null if it has none. */
   #dormantGauges: readonly [cell: number, count: number][] | null = null;
   readonly #archivedKeys: KeyFilter;
   readonly #services: TaskServices;

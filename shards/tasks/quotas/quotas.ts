@@ -9,7 +9,7 @@ import type { Holder } from '../../live/control/queries/quotas.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
 import { heaviest } from '../../live/control/rendezvous.js';
 import type { AgentRecord } from '../../live/directory.js';
-import { SettledTickets, Shares } from './shares.js';
+import { Portions, SettledTickets } from './shares.js';
 import { type Liveness, TicketQueue } from './ticket-queue.js';
 
 /** A page must fit into one answer between shards. */
@@ -29,7 +29,7 @@ export interface QuotaParts {
 
 interface Entry {
   readonly queue: TicketQueue;
-  /** The quota counts towards the share of this agent. */
+  /** The quota counts towards the portion of this agent. */
   readonly creator: string;
   timer?: NodeJS.Timeout;
 }
@@ -37,8 +37,8 @@ interface Entry {
 export class Quotas {
   readonly #parts: QuotaParts;
   readonly #entries = new Map<string, Entry>();
-  readonly #quotaShares = new Shares('quotas', 1024, 8192);
-  readonly #ticketShares = new Shares('tickets of quotas', 16_384, 131_072);
+  readonly #quotaPortions = new Portions('quotas', 1024, 8192);
+  readonly #ticketPortions = new Portions('tickets of quotas', 16_384, 131_072);
   readonly #settled = new SettledTickets();
   #nodes: readonly string[];
   /** The nodes before one was lost. They reveal a takeover when an agent's first take has no epoch to compare. */
@@ -133,13 +133,13 @@ export class Quotas {
   }
 
   #create(name: string, creator: string, now: number): Entry {
-    this.#quotaShares.add(creator);
+    this.#quotaPortions.add(creator);
     const former = this.#former;
     const isTakenOver =
       former !== null &&
       now < former.until &&
       (former.nodes.length === 0 || heaviest(name, former.nodes) !== this.#parts.node);
-    const entry = { queue: new TicketQueue(this.#ticketShares, isTakenOver, now), creator };
+    const entry = { queue: new TicketQueue(this.#ticketPortions, isTakenOver, now), creator };
     this.#entries.set(name, entry);
     return entry;
   }
@@ -154,7 +154,7 @@ export class Quotas {
     clearTimeout(timer);
     queue.close();
     this.#entries.delete(name);
-    this.#quotaShares.remove(creator);
+    this.#quotaPortions.remove(creator);
   }
 
   #livenessOf({ agentId, session }: Holder): Liveness {

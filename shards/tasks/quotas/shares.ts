@@ -1,7 +1,7 @@
-/** Bounds on what a home remembers. Each agent has a share, so that one cannot use up the room of all. */
+/** Bounds on what a home remembers. Each agent has a portion, so that one cannot use up the room of all. */
 import { FlowbusError } from '../../../lib/errors.js';
 
-export class Shares {
+export class Portions {
   readonly #what: string;
   readonly #maxPerAgent: number;
   readonly #maxTotal: number;

@@ -5,7 +5,7 @@ import { LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
 import { MAX_TAKE_WAIT, QUOTA_PERIOD, type QuotaCall, TICKET_LEASE } from '../../../lib/wire/quota.js';
 import type { Holder } from '../../live/control/queries/quotas.js';
 import { RateLimiter } from './rate-limiter.js';
-import type { Shares } from './shares.js';
+import type { Portions } from './shares.js';
 
 /** A waiter keeps its place this long between two takes. Otherwise smaller calls could starve a large one. */
 const REPEAT_WITHIN = 500;
@@ -39,17 +39,17 @@ interface Ticket {
 export class TicketQueue {
   readonly epoch = randomUUID();
   readonly #limiter: RateLimiter;
-  readonly #shares: Shares;
+  readonly #portions: Portions;
   readonly #isTakenOver: boolean;
   readonly #tickets = new Map<string, Ticket>();
   /** In the order of their turns. */
   #waiters: Ticket[] = [];
   #calledAt: number;
 
-  constructor(shares: Shares, isTakenOver: boolean, now: number) {
+  constructor(portions: Portions, isTakenOver: boolean, now: number) {
     this.#limiter = new RateLimiter(now);
     this.#isTakenOver = isTakenOver;
-    this.#shares = shares;
+    this.#portions = portions;
     this.#calledAt = now;
   }
 
@@ -155,7 +155,7 @@ export class TicketQueue {
     { tokens, lane = LANE_NORMAL, waited = 0, task }: QuotaCall,
     now: number,
   ): Ticket {
-    this.#shares.add(holder.agentId);
+    this.#portions.add(holder.agentId);
     const since = now - waited;
     const ticket: Ticket = {
       key,
@@ -198,7 +198,7 @@ export class TicketQueue {
 
   #forget(ticket: Ticket): void {
     this.#tickets.delete(ticket.key);
-    this.#shares.remove(ticket.holder.agentId);
+    this.#portions.remove(ticket.holder.agentId);
     answer(ticket, false);
   }
 }

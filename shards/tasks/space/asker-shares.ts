@@ -6,24 +6,24 @@ import type { Steps } from '../../base/queues/chores.js';
 import type { Task } from '../life/task.js';
 
 /** The finished tasks of one agent or type, oldest first. */
-class Share {
+class Portion {
   readonly read = new Set<Task>();
   /** Unread ones, and the subtasks of open parents. */
   readonly wanted = new Set<Task>();
   bytes = 0;
 }
 
-export class AskerShares {
+export class AskerPortions {
   /** By the key of the account. The number of finished tasks bounds these three collections. */
-  readonly #shares = new Map<number, Share>();
-  readonly #overLimit = new Set<Share>();
+  readonly #portions = new Map<number, Portion>();
+  readonly #overLimit = new Set<Portion>();
   /** Each undoes the `add` of its task. */
   readonly #releases = new Map<Task, () => void>();
 
-  /** The next task to evict. The last of a share stays, however large it is. */
+  /** The next task to evict. The last of a portion stays, however large it is. */
   get surplus(): Task | undefined {
-    const [share] = this.#overLimit;
-    return share && (share.read.size > 0 ? share.read : share.wanted).values().next().value;
+    const [portion] = this.#overLimit;
+    return portion && (portion.read.size > 0 ? portion.read : portion.wanted).values().next().value;
   }
 
   /** The task can be evicted from now on. Its messages have `bytes`. */
@@ -36,14 +36,14 @@ export class AskerShares {
     const count = (change: 1 | -1): void => {
       limit.add(asker, -change * bytes);
       for (const { tally, most } of limits) {
-        const share = this.#shares.get(tally.key) ?? new Share();
-        if (change === 1) share[kind].add(task);
-        else share[kind].delete(task);
-        share.bytes += change * bytes;
-        if (share.bytes > most && share.read.size + share.wanted.size > 1) this.#overLimit.add(share);
-        else this.#overLimit.delete(share);
-        if (share.bytes > 0) this.#shares.set(tally.key, share);
-        else this.#shares.delete(tally.key);
+        const portion = this.#portions.get(tally.key) ?? new Portion();
+        if (change === 1) portion[kind].add(task);
+        else portion[kind].delete(task);
+        portion.bytes += change * bytes;
+        if (portion.bytes > most && portion.read.size + portion.wanted.size > 1) this.#overLimit.add(portion);
+        else this.#overLimit.delete(portion);
+        if (portion.bytes > 0) this.#portions.set(tally.key, portion);
+        else this.#portions.delete(tally.key);
       }
     };
     count(1);

@@ -19,8 +19,8 @@ import type { Crowding } from './crowding.js';
 import { FrontRunners } from './front-runners.js';
 import { Overdrafts } from './overdrafts.js';
 
-/** Begun tasks may take this share of a full mailbox. So a node exceeds its limits by about as much. */
-const BEGUN_SHARE = 1 / 8;
+/** Begun tasks may take this fraction of a full mailbox. So a node exceeds its limits by about as much. */
+const BEGUN_FRACTION = 1 / 8;
 /** Begun tasks may always take this much, so that a small mailbox goes on when others have filled the node. */
 const LEAST_BYTES = 1024 * 1024;
 const LEAST_MESSAGES = 1024;
@@ -68,7 +68,7 @@ export class BegunWork implements Gate {
     return this.#byJob.size + (unloaded?.jobs ?? 0) + messages - jobs - spareMessages + this.#subtasks;
   }
 
-  /** Whether the mailbox has used up its share of the node's memory. */
+  /** Whether the mailbox has used up its portion of the node's memory. */
   get fillsMemory(): boolean {
     return this.#allMessages >= this.#parts.crowding.maxMessages;
   }
@@ -76,13 +76,13 @@ export class BegunWork implements Gate {
   get #hasManyMessages(): boolean {
     // Many small mailboxes can fill the node too.
     const least = this.#parts.crowding.exceeds(OVERGROWN) ? 1 : LEAST_MESSAGES;
-    return this.#messages + this.#subtasks >= Math.max(least, this.#allMessages * BEGUN_SHARE);
+    return this.#messages + this.#subtasks >= Math.max(least, this.#allMessages * BEGUN_FRACTION);
   }
 
   get #hasManyBytes(): boolean {
     const { bytes, spareBytes, policy } = this.#home.mailbox;
-    const least = Math.min(LEAST_BYTES, policy.maxBytes * BEGUN_SHARE);
-    return this.#bytes + this.#subtaskBytes >= Math.max(least, (bytes - spareBytes) * BEGUN_SHARE);
+    const least = Math.min(LEAST_BYTES, policy.maxBytes * BEGUN_FRACTION);
+    return this.#bytes + this.#subtaskBytes >= Math.max(least, (bytes - spareBytes) * BEGUN_FRACTION);
   }
 
   /** Whether begun tasks take so much of the mailbox that new ones wait when room is short. */

@@ -1,5 +1,5 @@
 /**
- * Counts the begun tasks of all mailboxes of a shard. Each mailbox may be within its own share while together they
+ * Counts the begun tasks of all mailboxes of a shard. Each mailbox may be within its own portion while together they
  * outgrow the memory. A task then needs a place among the shard's front-runners too, see front-runners.ts.
  */
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -8,8 +8,8 @@ import { isAsking, isRunning } from '../life/life.js';
 import type { Task } from '../life/task.js';
 import { FrontRunners } from './front-runners.js';
 
-/** By the node's `MemoryLevel`: the share of `taskMessages` that begun tasks keep. */
-const SHARE_BY_LEVEL = [1, 1 / 8, 1 / 64];
+/** By the node's `MemoryLevel`: the fraction of `taskMessages` that begun tasks keep. */
+const FRACTION_BY_LEVEL = [1, 1 / 8, 1 / 64];
 /**
  * Until the memory is nearly gone, a shard has the places of this many mailboxes. Fewer tasks cannot keep it busy.
  * More would use up the reserve before the first has ended, because they grow side by side.
@@ -35,7 +35,7 @@ export class Crowding {
 
   /** The messages that begun tasks may have now. */
   get allowance(): number {
-    return SHARE_BY_LEVEL[this.#exchange.memory.level] * this.maxMessages;
+    return FRACTION_BY_LEVEL[this.#exchange.memory.level] * this.maxMessages;
   }
 
   /** Whether the memory is nearly gone, and begun tasks have a part in that. */

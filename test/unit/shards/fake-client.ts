@@ -54,7 +54,7 @@ export function contextOf(shard: Shard, slot: number, config: BrokerConfig): Con
 /** A context whose turns are never used up, so that a slow machine cannot change the order of events. */
 export function unhurried(shard: Shard): ConnectionContext {
   const context = contextOf(shard, shard.exchange.settings.slot, makeConfig({}));
-  context.share.isSpent = () => false;
+  context.scheduler.isSpent = () => false;
   return context;
 }
 
@@ -154,7 +154,7 @@ export class FakeClient {
   /** Sends one message and ends the turn. A closed connection reads nothing more. */
   receive(bytes: Uint8Array, binary = true): void {
     let rest: Buffer | null = Buffer.from(bytes);
-    // On a busy machine a message may take more than its share of a turn.
+    // On a busy machine a message may take more than its portion of a turn.
     while (rest !== null && this.closeReason === null) {
       this.connection.alive();
       rest = this.connection.receive(rest, binary);

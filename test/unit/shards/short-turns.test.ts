@@ -10,7 +10,7 @@ import type { Session } from '../../../shards/live/routing/session.js';
 import { subscribe } from '../../../shards/serving/connections/commands.js';
 import type { JsonConnection } from '../../../shards/serving/connections/json.js';
 import { shardOfSession } from '../../../shards/serving/connections/sockets.js';
-import { TurnShare } from '../../../shards/serving/connections/turn-share.js';
+import { InputScheduler } from '../../../shards/serving/connections/turn-share.js';
 import { openConnections } from '../../../shards/serving/open-connections.js';
 import type { Shard } from '../../../shards/serving/shard.js';
 import { aloneShard, contextOf, FakeClient, turn } from './fake-client.js';
@@ -95,10 +95,10 @@ describe('a shard with many agents and patterns', () => {
     context.retained.give = async () => {
       served++;
     };
-    const share = new TurnShare(context.exchange.turn);
+    const scheduler = new InputScheduler(context.exchange.turn);
     // The first subscription uses up the turn.
-    share.isSpent = () => served > 0;
-    const subscribed = sessions.map((session) => subscribe({ ...context, share }, session, ['state']));
+    scheduler.isSpent = () => served > 0;
+    const subscribed = sessions.map((session) => subscribe({ ...context, scheduler }, session, ['state']));
     await turn();
     wires.run([0, 1]);
     await subscribed[0];
@@ -416,7 +416,7 @@ describe('the connections of a shard', () => {
     session.credit.hold('t');
     for (let i = 0; i < MANY; i++)
       client.receive(Buffer.from('{"op":"publish","topic":"t","data":1}'), false);
-    context.share.isSpent = () => true;
+    context.scheduler.isSpent = () => true;
     client.leave();
     await turn();
     assert.ok(reader.frames <= 1 && session.sink?.hasWaitingInput);
@@ -425,7 +425,7 @@ describe('the connections of a shard', () => {
     assert.equal(reader.frames, MANY);
   });
 
-  it('check their share of the turn after each broadcast', async () => {
+  it('check their portion of the turn after each broadcast', async () => {
     const { shard, context } = aloneShard();
     const publisher = await FakeClient.join(context, 'p');
     for (let i = 0; i < 2 * MANY; i++) open(shard, `a${i}`, ['t']);
@@ -435,7 +435,7 @@ describe('the connections of a shard', () => {
       encoding: Encoding.bytes,
       payload: Buffer.of(1),
     });
-    context.share.isSpent = () => true;
+    context.scheduler.isSpent = () => true;
     const rest = publisher.connection.receive(Buffer.concat(new Array(10).fill(frame)), true);
     assert.equal(rest?.length, 9 * frame.length);
   });

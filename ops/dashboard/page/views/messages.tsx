@@ -13,12 +13,12 @@ import { Conversation, type Followed, followedFrom, useRelated } from './convers
 import { MessageDialog } from './message.js';
 
 const MAX_ROWS = 50;
-const MAX_SHARES = 6;
+const MAX_PORTIONS = 6;
 /** On a touch screen, `:hover` stays on the last element that was tapped. */
 const HELD = `.opener:focus-visible${matchMedia('(hover: hover)').matches ? ', tbody:hover, li:hover' : ''}`;
 
 /** The most frequent values among the latest messages. A click makes one the filter. */
-function Shares({
+function Portions({
   title,
   values,
   onPick,
@@ -29,7 +29,7 @@ function Shares({
 }) {
   const counts = new Map<string, number>();
   for (const value of values) counts.set(value, (counts.get(value) ?? 0) + 1);
-  const most = [...counts].sort((a, b) => b[1] - a[1]).slice(0, MAX_SHARES);
+  const most = [...counts].sort((a, b) => b[1] - a[1]).slice(0, MAX_PORTIONS);
   return (
     <Panel title={title}>
       {most.length === 0 && <Note>None yet.</Note>}
@@ -109,9 +109,9 @@ export function Messages() {
         />
       </Panel>
       <aside>
-        <Shares title="Topics" values={messages.map(patternOf)} onPick={setPattern} />
-        <Shares title="Senders" values={messages.map(({ from }) => from)} onPick={setAgent} />
-        <Shares title="Lanes" values={messages.map((one) => one.lane)} onPick={setLane} />
+        <Portions title="Topics" values={messages.map(patternOf)} onPick={setPattern} />
+        <Portions title="Senders" values={messages.map(({ from }) => from)} onPick={setAgent} />
+        <Portions title="Lanes" values={messages.map((one) => one.lane)} onPick={setLane} />
       </aside>
       {opened && (
         <MessageDialog

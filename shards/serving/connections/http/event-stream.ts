@@ -188,9 +188,9 @@ export class EventStream implements Sink {
 
   /** Resolves when every live shard knows the session's patterns, and starts sending their last values. */
   async subscribed(patterns: readonly string[]): Promise<void> {
-    const { interest, exchange, retained, share } = this.#context;
+    const { interest, exchange, retained, scheduler } = this.#context;
     await interest.settled();
-    await share.run(() => {
+    await scheduler.run(() => {
       if (!this.session.ended) retained.give(exchange, this.session, patterns);
     });
   }

@@ -11,8 +11,8 @@ import { openDownload } from '../downloads.js';
 import type { AuthorisedCall } from './answer.js';
 import { ACCESS_TOKEN, checkNames, fromPath } from './query.js';
 
-/** One client may have this share of a shard's downloads. */
-const CLIENT_SHARE = 1 / 4;
+/** One client may have this portion of a shard's downloads. */
+const CLIENT_FRACTION = 1 / 4;
 
 export interface DownloadLimits {
   /** Downloads of a shard at a time; default 512. Each holds about 384 KiB. */
@@ -38,7 +38,7 @@ export class HttpDownloads {
     checkNames(call.query, [ACCESS_TOKEN]);
     const client = clientOfRequest(call.rights);
     const own = [...this.#open.values()].filter((name) => name === client.name).length;
-    if (this.#open.size >= this.#most || own >= this.#most * CLIENT_SHARE)
+    if (this.#open.size >= this.#most || own >= this.#most * CLIENT_FRACTION)
       throw new FlowbusError('OVERLOADED', 'Too many downloads are under way. Try again when one has ended.');
     this.#open.set(call, client.name);
     try {

@@ -67,7 +67,7 @@ export async function listRevocations({ query }: HttpCall, { context }: HttpApi)
   const cursor = query.get('cursor') || '0';
   if (!/^\d{1,9}$/.test(cursor)) throw new FlowbusError('BAD_OPTION', 'The cursor is not from this list.');
   const end = Number(cursor) + limitOf(query);
-  return context.share.run(() => {
+  return context.scheduler.run(() => {
     const all = [...context.tokens.revocations].filter((one) => !isRetirement(one));
     return {
       revocations: all.slice(Number(cursor), end).map(summaryOf),

@@ -227,7 +227,9 @@ async function listAgents({ query, admin }: RouteCall, { context }: HttpApi) {
   const { filter, limit, slow } = agentQueryOf(query);
   // Everybody may read the directory. The slow agents come with the topics and publishers of all teams.
   if (slow) refuse(admin.refusal('cluster', 'read'));
-  const page = await context.share.run(() => jsonPage(context.sessions.directory, filter, PAGE_BYTES, limit));
+  const page = await context.scheduler.run(() =>
+    jsonPage(context.sessions.directory, filter, PAGE_BYTES, limit),
+  );
   return slow ? { ...page, ...expectAnswer(await context.queries.all({ op: 'slow' }), 'slow').page } : page;
 }
 
@@ -412,7 +414,7 @@ async function readiness(
 }
 
 /**
- * The shards that are still reading their journals, with the messages and the share (0 to 1) read so far.
+ * The shards that are still reading their journals, with the messages and the fraction (0 to 1) read so far.
  * The figures come from their gauges, because a restoring shard answers no questions.
  */
 export function restoringShards(

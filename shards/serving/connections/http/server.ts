@@ -52,7 +52,7 @@ export interface HttpServerOptions {
   first?: number;
   /** Milliseconds for each further request to arrive; default 80,000. */
   idle?: number;
-  /** Whether a connection has used its share of this turn. If so, its input waits. Default: never. */
+  /** Whether a connection has used its portion of this turn. If so, its input waits. Default: never. */
   isSpent?: (socket: Duplex) => boolean;
   /** Runs `work` in a later turn. Default: `setImmediate`. */
   defer?: (work: () => void) => void;

@@ -20,8 +20,8 @@ import type { Copies } from '../copies.js';
 import { randomId } from '../placements.js';
 import { digestWith } from './comparing.js';
 
-/** Standbys leave this share of the journal free. With less, the limits of the node's own mailboxes would shrink. */
-const FREE_SHARE = 1 / 3;
+/** Standbys leave this fraction of the journal free. With less, the limits of the node's own mailboxes would shrink. */
+const FREE_FRACTION = 1 / 3;
 /** A standby is dropped if no home has compared it for this long (ms). */
 const ABANDONED = 60_000;
 /** After a lack of room, no standby begins for up to this long (ms). */
@@ -149,7 +149,7 @@ export class Standbys {
 
   #hasRoom(bytes: number): boolean {
     const { room, size, disk } = this.#journal!;
-    return room - bytes >= size * FREE_SHARE && disk.canSpare(bytes) && !this.#exchange.memory.isShort;
+    return room - bytes >= size * FREE_FRACTION && disk.canSpare(bytes) && !this.#exchange.memory.isShort;
   }
 
   /** Called periodically. */

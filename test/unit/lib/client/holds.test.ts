@@ -319,7 +319,7 @@ describe('A held topic', () => {
     );
   });
 
-  it('accepts a message even when other held topics have filled their share', async () => {
+  it('accepts a message even when other held topics have filled their portion', async () => {
     await start({ window: 0 }, { maxBuffered: 256 * KIB });
     const payload = new Uint8Array(KIB);
     while (agent.publish('slow', payload));

@@ -532,7 +532,7 @@ describe('a link that is stuck', () => {
     shards[0].sessions.attach(late, new Counter());
     wires.full = false;
     for (const peer of shards[0].exchange.peers) peer?.touch();
-    // The other shard sends its agent one turn's share at a time, and has control messages to send.
+    // The other shard sends its agent one turn's portion at a time, and has control messages to send.
     for (let turn = 0; turn < 400; turn++) {
       for (const shard of shards) shard.exchange.endTurn();
       wires.run([0, 1]);

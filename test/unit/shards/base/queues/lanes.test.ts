@@ -156,7 +156,7 @@ describe('Lanes', () => {
     assert.ok(next.findIndex((frame) => frame.lane === 0) >= 0);
   });
 
-  it('gives every lane its share while all are backlogged, and starves none', () => {
+  it('gives every lane its portion while all are backlogged, and starves none', () => {
     const setup = new Setup();
     for (let i = 0; i < 20_000; i++) setup.add(i % 5, message(i % 5, i));
     const share = [0, 0, 0, 0, 0];

@@ -17,7 +17,7 @@ describe('WorkQueue', () => {
   });
   afterEach(() => chores.stop());
 
-  it('runs the first jobs at once, and the others in order, a share in each turn', async () => {
+  it('runs the first jobs at once, and the others in order, a portion in each turn', async () => {
     queue.addEach(upTo(100), (i) => done.push(i));
     queue.add(() => done.push(100));
     for (let turns = 1; !chores.isIdle; turns++, await turn())

@@ -34,7 +34,7 @@ describe('holds by topic', () => {
     const payload = new Uint8Array(8);
     writeU64(payload, 0, limit);
     client.receive(controlFrame(FrameType.credit, 0, Encoding.bytes, payload));
-    // A connection gets only a share of its backlog in each turn.
+    // A connection gets only a portion of its backlog in each turn.
     while (!context.exchange.turn.flushes.isEmpty) context.exchange.endTurn();
   }
 
@@ -204,7 +204,7 @@ describe('holds by topic', () => {
     );
     assert.equal(other.messages.length, 1);
     // On a busy machine, the held messages would need more than one turn.
-    context.share.isSpent = () => false;
+    context.scheduler.isSpent = () => false;
     handles(slow, Number.MAX_SAFE_INTEGER);
     await turn();
     handles(slow, Number.MAX_SAFE_INTEGER);

@@ -13,7 +13,7 @@ import {
 import { TopicIds } from '../../../../../shards/live/routing/topic-ids.js';
 
 const LIMIT = 64_000;
-/** A message just larger than the share that a topic may add before it is held. */
+/** A message just larger than the portion that a topic may add before it is held. */
 const LARGE = 1000;
 const SMALL = 100;
 
@@ -94,7 +94,7 @@ describe('SubscriberPressure', () => {
     assert.equal(calls.at(-1), 'hold bob ');
   });
 
-  it('holds hundreds of topics one by one, before each has added its share', () => {
+  it('holds hundreds of topics one by one, before each has added its portion', () => {
     const { calls, ann, feed } = rig();
     const topics = Array.from({ length: 500 }, (_, i) => `robots.${i}`);
     for (let round = 0; round < 2; round++) for (const topic of topics) feed(HIGH, ann, topic, SMALL);

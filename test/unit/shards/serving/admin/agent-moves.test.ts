@@ -13,7 +13,7 @@ function plan(counts: number[], silent = ''): [moves: string[], surplus: number]
 }
 
 describe('the plan that evens out agents', () => {
-  it('gives each node its share with the fewest moves', () => {
+  it('gives each node its portion with the fewest moves', () => {
     assert.deepEqual(plan([0, 10, 0]), [['3 b>a', '3 b>c'], 6]);
     assert.deepEqual(plan([7, 6, 0]), [['2 a>c', '2 b>c'], 4]);
   });

@@ -40,7 +40,7 @@ describe('the sample of a tap', () => {
     assert.deepEqual(sampleOf(messages), messages);
   });
 
-  it('gives busy topics equal shares, whichever came first', () => {
+  it('gives busy topics equal portions, whichever came first', () => {
     const sample = sampleOf([...times(5000, () => 'a'), ...times(500, () => 'b')]);
     assert.deepEqual([countOf(sample, 'a'), countOf(sample, 'b')], [50, 50]);
   });

@@ -112,7 +112,7 @@ describe('a burst of work takes several turns', () => {
     credit.hold('news');
     NAMES.slice(0, -1).forEach(publish);
     let published = 0;
-    context.share.isSpent = () => ++published % 10 === 0;
+    context.scheduler.isSpent = () => ++published % 10 === 0;
     credit.unhold('news');
     await cluster.step();
     credit.hold('news');

@@ -18,10 +18,10 @@ describe('BinaryConnection', () => {
     assert.deepEqual(marks, [now]);
   });
 
-  it('defers the queries of a batch that exceed its share of a turn', async () => {
+  it('defers the queries of a batch that exceed its portion of a turn', async () => {
     const { context } = aloneShard();
     const { connection } = await FakeClient.join(context, 'asker');
-    context.share.isSpent = () => true;
+    context.scheduler.isSpent = () => true;
     const none = { id: null, type: null, capability: null, online: null, cursor: null };
     const question = encodeControl(avroControl, 'query', 1, { kind: 'agents', ...none });
     const left: number[] = [];

@@ -11,7 +11,7 @@ import { type AdoptedSocket, isLent, socketOf } from '../../../../../shards/base
 import { handleOf, stopReading } from '../../../../../shards/base/runtime/socket-handle.js';
 import { C } from '../../../../../shards/base/telemetry/counters.js';
 import type { ConnectionContext } from '../../../../../shards/serving/connections/context.js';
-import { TurnShare } from '../../../../../shards/serving/connections/turn-share.js';
+import { InputScheduler } from '../../../../../shards/serving/connections/turn-share.js';
 import { WebSocketAcceptor } from '../../../../../shards/serving/connections/websocket.js';
 import { until } from '../../../../support/until.js';
 import { aloneShard, FakeClient, turn } from '../../fake-client.js';
@@ -79,16 +79,16 @@ describe('a socket that reads into the shared buffer', () => {
     await send(other, Buffer.alloc(1000, 0xff));
   }
 
-  async function agent(): Promise<{ pair: Pair; share: TurnShare; context: ConnectionContext }> {
+  async function agent(): Promise<{ pair: Pair; scheduler: InputScheduler; context: ConnectionContext }> {
     const { context } = aloneShard();
     const pair = await open();
-    const share = new TurnShare(context.exchange.turn);
-    new WebSocketAcceptor({ ...context, share }).adopt(pair.adopted, HELLO);
+    const scheduler = new InputScheduler(context.exchange.turn);
+    new WebSocketAcceptor({ ...context, scheduler }).adopt(pair.adopted, HELLO);
     await until('the welcome', () => pair.answers !== '');
-    return { pair, share, context };
+    return { pair, scheduler, context };
   }
 
-  async function jsonAgent(): Promise<{ pair: Pair; share: TurnShare }> {
+  async function jsonAgent(): Promise<{ pair: Pair; scheduler: InputScheduler }> {
     const { context } = aloneShard();
     const pair = await open();
     const headers = {
@@ -104,7 +104,7 @@ describe('a socket that reads into the shared buffer', () => {
       hello,
     );
     await answer(pair, 'welcome');
-    return { pair, share: context.share };
+    return { pair, scheduler: context.scheduler };
   }
 
   function answer(pair: Pair, text: string): Promise<unknown> {
@@ -168,17 +168,17 @@ describe('a socket that reads into the shared buffer', () => {
   });
 
   it('keeps the text of a JSON client for a later turn', async () => {
-    const { pair, share } = await jsonAgent();
-    share.isSpent = () => true;
+    const { pair, scheduler } = await jsonAgent();
+    scheduler.isSpent = () => true;
     await sendAndOverwrite(pair, masked(First.text, Buffer.from('{"op":"ping","ref":7}')));
-    share.isSpent = () => false;
+    scheduler.isSpent = () => false;
     await answer(pair, '{"op":"pong","ref":7}');
   });
 
-  it('tells `TurnShare` how much of its input waits', async () => {
-    const { pair, share } = await jsonAgent();
-    const deferred = mock.method(share, 'defer', () => {}).mock;
-    share.isSpent = () => true;
+  it('tells `InputScheduler` how much of its input waits', async () => {
+    const { pair, scheduler } = await jsonAgent();
+    const deferred = mock.method(scheduler, 'defer', () => {}).mock;
+    scheduler.isSpent = () => true;
     const text = Buffer.from('{"op":"ping"}');
     const message = masked(First.text, text);
     await send(pair, Buffer.concat(new Array(100).fill(message)));
@@ -283,39 +283,39 @@ describe('a socket that reads into the shared buffer', () => {
   });
 
   it('keeps a message that waits for a later turn', async () => {
-    const { pair, share } = await agent();
+    const { pair, scheduler } = await agent();
     const deferred: (() => void)[] = [];
-    share.isSpent = () => true;
-    share.defer = (work) => deferred.push(work);
+    scheduler.isSpent = () => true;
+    scheduler.defer = (work) => deferred.push(work);
     await sendAndOverwrite(pair, masked(First.binary, ping('deferred'), ZERO_MASK));
-    share.isSpent = () => false;
+    scheduler.isSpent = () => false;
     deferred[0]();
     await answer(pair, 'deferred');
   });
 
   it('handles the messages that wait for a later turn, although their socket has broken', async () => {
-    const { pair, share, context } = await agent();
+    const { pair, scheduler, context } = await agent();
     const subscriber = await FakeClient.join(context, 'subscriber', ['news']);
     const [{ sender }] = context.sessions.all();
     const fields = { topic: 'news', from: 'a', sender: sender.number, lane: 2, encoding: Encoding.bytes };
     const message = masked(First.binary, new FrameWriter(1000).publish({ ...fields, payload: MASK }));
     const deferred: (() => void)[] = [];
-    share.isSpent = () => true;
-    share.defer = (work) => deferred.push(work);
+    scheduler.isSpent = () => true;
+    scheduler.defer = (work) => deferred.push(work);
     await send(pair, Buffer.concat([message, message]));
     pair.adopted.destroy();
     await once(pair.adopted, 'close');
-    share.isSpent = () => false;
+    scheduler.isSpent = () => false;
     deferred[0]();
     await until('both messages', () => subscriber.messages.length === 2);
   });
 
   it('handles the rest of a read after a write has failed', async () => {
-    const { pair, share, context } = await agent();
+    const { pair, scheduler, context } = await agent();
     const parsed = (): number => context.exchange.counters[C.batchesIn];
     const before = parsed();
-    share.isSpent = () => {
-      share.isSpent = () => false;
+    scheduler.isSpent = () => {
+      scheduler.isSpent = () => false;
       pair.adopted._write = (_bytes, _encoding, done) => done(new Error('EPIPE'));
       pair.adopted.write('an answer');
       return true;
@@ -325,43 +325,43 @@ describe('a socket that reads into the shared buffer', () => {
   });
 
   it('goes on writing answers while the input of an ended client waits', async () => {
-    const { pair, share, context } = await agent();
+    const { pair, scheduler, context } = await agent();
     const [session] = context.sessions.all();
-    share.isSpent = () => true;
+    scheduler.isSpent = () => true;
     pair.client.end(Buffer.concat([masked(First.binary, ping('one')), masked(First.binary, ping('two'))]));
     await until('the end of input', () => (pair.adopted as AdoptedSocket).hasEnded);
     const { isClosing } = session.sink!;
-    share.isSpent = () => false;
+    scheduler.isSpent = () => false;
     assert.equal(isClosing, false);
     await until('the loss of the connection', () => session.sink === null);
   });
 
   it('answers a close frame only after the messages that wait before it', async () => {
-    const { pair, share } = await agent();
+    const { pair, scheduler } = await agent();
     const deferred: (() => void)[] = [];
-    share.isSpent = () => true;
-    share.defer = (work) => deferred.push(work);
+    scheduler.isSpent = () => true;
+    scheduler.defer = (work) => deferred.push(work);
     const written = pair.adopted.bytesWritten;
     await send(
       pair,
       Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]),
     );
     assert.equal(pair.adopted.bytesWritten, written);
-    share.isSpent = () => false;
+    scheduler.isSpent = () => false;
     deferred[0]();
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
 
   it('leaves the rest of a read unparsed behind a message that waits', async () => {
-    const { pair, share, context } = await agent();
+    const { pair, scheduler, context } = await agent();
     const parsed = (): number => context.exchange.counters[C.batchesIn];
     const before = parsed();
     const texts = Array.from({ length: 100 }, (_, i) => `<${i}>`);
-    share.isSpent = () => true;
+    scheduler.isSpent = () => true;
     await sendAndOverwrite(pair, Buffer.concat(texts.map((text) => masked(First.binary, ping(text)))));
     assert.equal(parsed() - before, 1);
     let calls = 0;
-    share.isSpent = () => ++calls % 7 === 0;
+    scheduler.isSpent = () => ++calls % 7 === 0;
     await answer(pair, texts.at(-1)!);
     assert.deepEqual(pair.answers.match(/<\d+>/g), texts);
   });
@@ -386,11 +386,11 @@ describe('a socket that reads into the shared buffer', () => {
     });
 
   it('answers the close frame of a client that ends its side while its messages wait', async () => {
-    const { pair, share } = await agent();
-    share.isSpent = () => true;
+    const { pair, scheduler } = await agent();
+    scheduler.isSpent = () => true;
     pair.client.end(Buffer.concat([masked(First.binary, ping('last')), masked(First.close, NORMAL_CLOSURE)]));
     await until('the end of input', () => (pair.adopted as AdoptedSocket).hasEnded);
-    share.isSpent = () => false;
+    scheduler.isSpent = () => false;
     await answer(pair, String.fromCharCode(First.close, 2, ...NORMAL_CLOSURE));
   });
 

@@ -123,7 +123,7 @@ describe('the gate for publishes', () => {
 
   beforeEach(async () => {
     server = await TestApi.open();
-    server.context.share.isSpent = () => false;
+    server.context.scheduler.isSpent = () => false;
   });
 
   afterEach(async () => {

@@ -1,30 +1,30 @@
 import assert from 'node:assert/strict';
-import { TurnShare } from '../../../../../shards/serving/connections/turn-share.js';
+import { InputScheduler } from '../../../../../shards/serving/connections/turn-share.js';
 
-describe('TurnShare', () => {
+describe('InputScheduler', () => {
   const one = {};
   const other = {};
 
   it('is spent after a millisecond, for that connection and that turn alone', () => {
     const turns = { clock: 1000, began: 1, tick: () => 0 };
-    const share = new TurnShare(turns);
-    assert.equal(share.isSpent(one), false);
+    const scheduler = new InputScheduler(turns);
+    assert.equal(scheduler.isSpent(one), false);
     turns.clock += 0.75;
-    assert.equal(share.isSpent(one), false);
+    assert.equal(scheduler.isSpent(one), false);
     turns.clock += 0.25;
-    assert.equal(share.isSpent(one), true);
-    assert.equal(share.isSpent(other), false);
-    assert.equal(share.isSpent(other), false);
+    assert.equal(scheduler.isSpent(one), true);
+    assert.equal(scheduler.isSpent(other), false);
+    assert.equal(scheduler.isSpent(other), false);
     turns.clock += 10;
-    assert.equal(share.isSpent(other), true);
+    assert.equal(scheduler.isSpent(other), true);
     turns.began++;
-    assert.equal(share.isSpent(other), false);
+    assert.equal(scheduler.isSpent(other), false);
   });
 
   it('counts the time that deferred work will take in later callbacks', async () => {
-    const share = new TurnShare({ clock: 1000, began: 1, tick: () => 0 });
+    const scheduler = new InputScheduler({ clock: 1000, began: 1, tick: () => 0 });
     let served = 0;
-    for (let i = 0; i < 6; i++) share.defer(() => served++, { callbackTime: 0.5 });
+    for (let i = 0; i < 6; i++) scheduler.defer(() => served++, { callbackTime: 0.5 });
     await new Promise(setImmediate);
     assert.equal(served, 4);
     await new Promise(setImmediate);
@@ -33,25 +33,25 @@ describe('TurnShare', () => {
 
   it('bounds all connections together, serves them in order, and lets a quiet one pass the queue', async () => {
     const turns = { clock: 1000, began: 1, tick: () => 0 };
-    const share = new TurnShare(turns);
+    const scheduler = new InputScheduler(turns);
     const served: number[] = [];
     for (let i = 0; i < 6; i++)
-      void share.run(() => {
+      void scheduler.run(() => {
         turns.clock++;
         served.push(i);
       });
     assert.deepEqual(served, [0, 1]);
-    assert.equal(share.isSpent(one), true);
+    assert.equal(scheduler.isSpent(one), true);
     await new Promise(setImmediate);
     assert.deepEqual(served, [0, 1, 2, 3]);
-    assert.equal(share.isSpent(other), false);
+    assert.equal(scheduler.isSpent(other), false);
     await new Promise(setImmediate);
     assert.deepEqual(served, [0, 1, 2, 3, 4, 5]);
   });
 
   describe('with a hundred busy connections', () => {
     let turns: { clock: number; began: number; tick(): number };
-    let share: TurnShare;
+    let scheduler: InputScheduler;
     let isOver: boolean;
     let floods: Promise<number>[];
 
@@ -62,23 +62,23 @@ describe('TurnShare', () => {
       let left = messages;
       return new Promise((resolve) => {
         const visit = (): void => {
-          for (; left > 0 && !share.isSpent(connection); left--) turns.clock += 0.1;
+          for (; left > 0 && !scheduler.isSpent(connection); left--) turns.clock += 0.1;
           if (left === 0 || isOver) resolve(turns.clock - began);
-          else share.defer(visit, { bytes: left * bytesEach });
+          else scheduler.defer(visit, { bytes: left * bytesEach });
         };
         visit();
       });
     }
 
-    /** Uses up the share for new input. */
+    /** Uses up the portion for new input. */
     function spendTurn(): void {
-      share.isSpent(one);
+      scheduler.isSpent(one);
       turns.clock += 2;
     }
 
     beforeEach(async () => {
       turns = { clock: 1000, began: 1, tick: () => 0 };
-      share = new TurnShare(turns);
+      scheduler = new InputScheduler(turns);
       isOver = false;
       floods = Array.from({ length: 100 }, () => read(10_000, 100));
       // A round takes 100 ms. By now each connection has had its short visit.
@@ -119,7 +119,7 @@ describe('TurnShare', () => {
     it('runs a call in the next turn', async () => {
       spendTurn();
       const began = turns.clock;
-      assert.ok((await share.run(() => turns.clock - began)) < 3);
+      assert.ok((await scheduler.run(() => turns.clock - began)) < 3);
     });
 
     it('serves the busy connections between many quiet ones and calls', async () => {
@@ -128,7 +128,7 @@ describe('TurnShare', () => {
       let callsLeft = 5000;
       for (let i = 0; i < callsLeft; i++) {
         void read(1, 100);
-        void share.run(() => {
+        void scheduler.run(() => {
           turns.clock += 0.1;
           callsLeft--;
         });

@@ -175,7 +175,7 @@ describe('the retention of archived tasks', () => {
     }
   });
 
-  it('keeps the links of evicted turns within their share, and without their names, until archiveAge', async () => {
+  it('keeps the links of evicted turns within their portion, and without their names, until archiveAge', async () => {
     const disk = new Disk(LIMIT);
     const endedAt = Date.now() - 3 * DAY;
     const turns = Array.from({ length: 600 }, (_, i) =>

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { Rig } from './mailbox-rig.js';
 
 describe('Mailbox, with lanes and deadlines', () => {
-  it('gives every lane its share: background is one of 31 at least', () => {
+  it('gives every lane its portion: background is one of 31 at least', () => {
     const rig = new Rig({ maxMessages: 1_000_000, maxBytes: 100_000_000 });
     for (let i = 0; i < 310; i++) for (let lane = 0; lane < 5; lane++) rig.put(lane);
     const consumer = rig.consumer(10_000);

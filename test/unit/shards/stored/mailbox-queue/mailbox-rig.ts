@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { Cause } from '../../../../../lib/dead-letter.js';
-import { DEFAULT_SHARES, type Shares } from '../../../../../lib/mailbox.js';
+import { DEFAULT_LANE_WEIGHTS, type LaneWeights } from '../../../../../lib/mailbox.js';
 import { Breaker } from '../../../../../lib/queues/breaker.js';
 import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
 import { TICK, TimingWheel } from '../../../../../shards/base/queues/timing-wheel.js';
@@ -56,7 +56,7 @@ export class Rig {
   readonly mailbox: Mailbox;
   readonly wheel: TimingWheel<MailboxEntry>;
 
-  constructor(policy: Partial<MailboxPolicy> = {}, shares: Shares = DEFAULT_SHARES) {
+  constructor(policy: Partial<MailboxPolicy> = {}, shares: LaneWeights = DEFAULT_LANE_WEIGHTS) {
     this.wheel = new TimingWheel(0, (entry) => entry.mailbox?.due(entry, this.now, this.wall));
     this.mailbox = new Mailbox({ ...POLICY, ...policy }, this.owner, this.wheel, shares, () => 1);
   }

@@ -8,7 +8,7 @@ describe('the surplus of a consumer', () => {
     return made;
   }
 
-  it('is requested from the busiest consumer, with an equal share for each idle one', () => {
+  it('is requested from the busiest consumer, with an equal portion for each idle one', () => {
     const [some, most] = [consumer(5), consumer(90)];
     const found = findSurplus([some, consumer(0), most, consumer(0)], 0);
     assert.equal(found?.consumer, most);

@@ -5,7 +5,7 @@ import { restoringShards } from '../../../../../shards/serving/connections/http/
 import { type Restored, RestoreProgress } from '../../../../../shards/stored/mailboxes/recovery.js';
 
 describe('RestoreProgress', () => {
-  it('reports the share read once a second', () => {
+  it('reports the portion read once a second', () => {
     let now = 5000;
     const told: Restored[] = [];
     const progress = new RestoreProgress(

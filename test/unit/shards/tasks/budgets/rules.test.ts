@@ -5,9 +5,9 @@ import type { Report } from '../../../../../shards/live/control/queries/budgets.
 import {
   judge,
   lifeOf,
+  type Portion,
   refusalOfTask,
   reservedBy,
-  type Share,
   type Totals,
   usedOf,
   type Verdict,
@@ -22,7 +22,7 @@ const calls = (count: number): ByModel => ({
 
 describe('The rules of a named budget', () => {
   let totals: Totals;
-  let share: Share | undefined;
+  let share: Portion | undefined;
 
   beforeEach(() => {
     totals = withLimit(undefined, { ...KEY, tokens: 1000 }, 0, 0);
@@ -43,7 +43,7 @@ describe('The rules of a named budget', () => {
     assert.deepEqual(totals.models, calls(3));
   });
 
-  it('keeps a share until its task has stored what is settled, and then relies on the task', () => {
+  it('keeps a portion until its task has stored what is settled, and then relies on the task', () => {
     report({ models: calls(2) });
     assert.ok(lifeOf(share!) > 86_400_000);
     report({ models: calls(2), settled: calls(2) });
