@@ -28,8 +28,8 @@ export function sleep(milliseconds: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, milliseconds));
 }
 
-/** Resolves in the next turn of the event loop. */
-export function turn(): Promise<void> {
+/** Resolves in the next cycle of the event loop. */
+export function cycle(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 

@@ -66,10 +66,10 @@ async function deliver({ sender, receiver }: Agents, publish: () => Promise<unkn
   return { sent, received, took: now() - began.at };
 }
 
-export function atFullSpeed(payload: number, perTurn: number): Exchange {
-  const flood = { topic: TOPIC, topics: 1, payload, burst: perTurn, duration: BURST };
+export function atFullSpeed(payload: number, perCycle: number): Exchange {
+  const flood = { topic: TOPIC, topics: 1, payload, burst: perCycle, duration: BURST };
   return {
-    conditions: { 'payload bytes': payload, 'messages per turn': perTurn },
+    conditions: { 'payload bytes': payload, 'messages per cycle': perCycle },
     warmup: WARMUP.messages,
     figures: [{ name: 'delivered', unit: 'per second' }],
     listen: (receiver) => receiver.ask('subscribe', { pattern: TOPIC, timed: false }),

@@ -61,7 +61,7 @@ const LABELS: Readonly<Record<string, string>> = {
   p95: 'latency P95',
   p99: 'latency P99',
   p999: 'latency P99.9',
-  longTurns: 'turns of more than 10 ms',
+  longTurns: 'cycles of more than 10 ms',
   max: 'latency max',
   jitter: 'jitter (mean change from one to the next)',
   requests: 'answers',

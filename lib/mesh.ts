@@ -21,7 +21,7 @@ export function brokenAfter(failoverAfter: number): number {
 }
 
 /**
- * A node's primary sends `text` to this port of a linked node while the mesh worker is held up, for example by a long turn
+ * A node's primary sends `text` to this port of a linked node while the mesh worker is held up, for example by a long cycle
  * of shard 0. That node then takes the silence for no failure.
  */
 export interface Excuse {

@@ -27,8 +27,8 @@ export function writeAtOnce(socket: Socket, bytes: Uint8Array, start: number, en
   }
 }
 
-/** Each write may wake the peer. After this call, the further writes of the turn leave in one. */
-export function corkForTurn(socket: Socket): void {
+/** Each write may wake the peer. After this call, the further writes of the cycle leave in one. */
+export function corkForCycle(socket: Socket): void {
   if (socket.writableCorked > 0) return;
   socket.cork();
   process.nextTick(() => socket.uncork());

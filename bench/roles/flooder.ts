@@ -13,7 +13,7 @@ const GRANT = { publish: ['flood.**'], subscribe: ['flood.**'] };
 /** Connections, and subscriptions, that are under way at a time. */
 const CONNECTING = 64;
 const SUBSCRIBING = 256;
-/** Messages per turn of the event loop. */
+/** Messages per cycle of the event loop. */
 const BURST = 1000;
 const TINY = new Uint8Array(1);
 
@@ -59,7 +59,7 @@ async function asAgent(
   }
 }
 
-function turn(): Promise<void> {
+function cycle(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 
@@ -77,7 +77,7 @@ const FLOODS = {
         agent
           .subscribe(`flood.*.${count}`, () => {})
           .then((subscription) => subscription.unsubscribe())
-          .catch(turn),
+          .catch(cycle),
       ),
     ),
 
@@ -88,7 +88,7 @@ const FLOODS = {
       let count = 0;
       while (now() < end) {
         if (!agent.publish('flood.tiny', TINY)) await Promise.race([agent.drained(), over]);
-        if (++count % BURST === 0) await turn();
+        if (++count % BURST === 0) await cycle();
       }
       return count;
     }),

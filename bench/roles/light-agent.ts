@@ -56,7 +56,7 @@ function helloFrame(agentId: string, subscriptions: string[]): Uint8Array {
 /** The heartbeat that the SDK sends after a silent interval. */
 const PING = clientMessage(Opcode.binary, controlFrame(FrameType.ping, 1, Encoding.bytes, new Uint8Array(0)));
 
-/** All agents share one reader, which is safe because each batch is read in one turn. */
+/** All agents share one reader, which is safe because each batch is read in one cycle. */
 const reader = new BatchReader();
 
 const NOTHING = Buffer.alloc(0);

@@ -2,7 +2,7 @@
 import type { Priority } from '../../lib/client/index.js';
 import { type AssuredClient, type BusClient, objectsOf } from '../buses/bus.js';
 import { type Connecting, clientOf } from '../buses/index.js';
-import { now, sleep, turn } from '../clock.js';
+import { cycle, now, sleep } from '../clock.js';
 import { type Percentiles, Recorder } from './latency.js';
 import { type Said, Stamp, saidOf } from './payload.js';
 import { onSchedule, type Schedule } from './schedule.js';
@@ -31,7 +31,7 @@ export interface Flood {
   /** With 1, all messages go to `topic`. With more, they go to that many subtopics in shuffled order. */
   topics: number;
   payload: number;
-  /** Messages per turn of the event loop. With 1 there is nothing to batch. */
+  /** Messages per cycle of the event loop. With 1 there is nothing to batch. */
   burst: number;
   /** Sends text of `payload` characters instead of bytes. */
   text?: boolean;
@@ -82,7 +82,7 @@ async function publishAll(what: Flood): Promise<void> {
       if (++next === names.length) next = 0;
       published++;
     }
-    if (go) await turn();
+    if (go) await cycle();
     else await publisher.drained();
   }
 }
@@ -134,9 +134,9 @@ async function storePaced(pace: Pace): Promise<{ lateness: Percentiles; stored: 
       );
       return waiting < MAX_UNACKED;
     },
-    rest: turn,
+    rest: cycle,
   });
-  while (waiting > 0) await turn();
+  while (waiting > 0) await cycle();
   if (failure !== null) throw failure;
   return { lateness, stored: recorder.percentiles() };
 }

@@ -1,5 +1,5 @@
 /** Sends at a fixed rate in open loop. A slow bus makes messages late, but never makes them fewer. */
-import { now, turn } from '../clock.js';
+import { cycle, now } from '../clock.js';
 import { type Percentiles, Recorder } from './latency.js';
 
 /** `Atomics.wait` sleeps on this cell. Nothing ever notifies it. */
@@ -46,7 +46,7 @@ export async function onSchedule(
       if (next >= warmup) lateness.record(time - due);
       next++;
     }
-    if (go) await turn();
+    if (go) await cycle();
     else await rest();
   }
   return lateness.percentiles();

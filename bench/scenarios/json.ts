@@ -69,7 +69,7 @@ export const json: Scenario = {
   byDefault: false,
   flags: [
     payloadFlag(),
-    new Option('--burst <n>', 'messages published per turn of the event loop')
+    new Option('--burst <n>', 'messages published per cycle of the event loop')
       .argParser(integer(1, 100_000))
       .default(256),
   ],

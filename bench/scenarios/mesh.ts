@@ -51,7 +51,7 @@ export const mesh: Scenario = {
       .argParser(names(TASK_NAMES))
       .default(TASK_NAMES, TASK_NAMES.join(',')),
     payloadsFlag().default(undefined),
-    new Option('--burst <n>', 'messages published per turn of the event loop')
+    new Option('--burst <n>', 'messages published per cycle of the event loop')
       .argParser(integer(1, 100_000))
       .default(BURST),
     new Option('--rate <n>', 'messages per second in open loop')

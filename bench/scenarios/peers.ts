@@ -22,7 +22,7 @@ interface PeersTask extends Omit<Task, 'run' | 'conditions'> {
   run(stage: Stage, options: PeersOptions, index: number): Promise<Run>;
 }
 
-/** Messages per turn of the publisher's event loop. */
+/** Messages per cycle of the publisher's event loop. */
 const BURST = 256;
 /** A rate that most buses can sustain on a small machine (messages per second). */
 const RATE = 10_000;

@@ -28,7 +28,7 @@ const LEAD_TIME = 50;
 /** How long the publisher may overrun its schedule (ms). */
 const TIMEOUT = 60_000;
 
-/** Messages per turn of a flooder's event loop. */
+/** Messages per cycle of a flooder's event loop. */
 const BURST = 256;
 
 interface PriorityOptions extends CommonOptions {

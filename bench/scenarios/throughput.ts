@@ -23,7 +23,7 @@ const SECONDS = 4;
 /** Long enough for the JIT compilers of all processes to settle (s). */
 const WARMUP = 5;
 
-/** Messages per turn of the publisher's event loop. */
+/** Messages per cycle of the publisher's event loop. */
 export const BURST = 256;
 
 /** One case: how many publishers send which messages to how many subscribers. */
@@ -175,7 +175,7 @@ export const throughput: Scenario = {
     idleAgentsFlag(),
     new Option(
       '--burst <list>',
-      'messages published per turn of the event loop, a case for each; 1: no batching',
+      'messages published per cycle of the event loop, a case for each; 1: no batching',
     )
       .argParser(integers(1, 100_000))
       .default([BURST], String(BURST)),

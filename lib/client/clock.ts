@@ -62,8 +62,8 @@ function byMessages(): (callback: () => void) => void {
   };
 }
 
-/** Runs a callback in the next turn of the event loop, after new input has been read. */
-export const nextTurn: (callback: () => void) => void =
+/** Runs a callback in the next cycle of the event loop, after new input has been read. */
+export const nextCycle: (callback: () => void) => void =
   typeof setImmediate === 'function' ? setImmediate : byMessages();
 
 /** After the process was blocked, an answer gets at most this much extra time (ms). */
@@ -89,8 +89,8 @@ export class TimeLimit {
     this.timer = setTimeout(() => {
       const firedAt = performance.now();
       const grace = Math.min(Math.max(0, firedAt - due), MAX_GRACE);
-      this.afterTurn(() => {
-        this.timer = setTimeout(() => this.afterTurn(() => onOver(firedAt)), grace);
+      this.afterCycle(() => {
+        this.timer = setTimeout(() => this.afterCycle(() => onOver(firedAt)), grace);
         if (!this.holdsProcess) this.unref();
       });
     }, delay);
@@ -107,8 +107,8 @@ export class TimeLimit {
     this.timer.unref?.();
   }
 
-  private afterTurn(callback: () => void): void {
-    nextTurn(() => {
+  private afterCycle(callback: () => void): void {
+    nextCycle(() => {
       if (!this.isCancelled) callback();
     });
   }

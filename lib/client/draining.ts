@@ -11,7 +11,7 @@ export interface DrainOptions {
 }
 
 /**
- * A pong overtakes the messages that the broker sends in the same turn. So one round trip without a message
+ * A pong overtakes the messages that the broker sends in the same cycle. So one round trip without a message
  * proves nothing.
  */
 const QUIET_ROUNDS = 2;

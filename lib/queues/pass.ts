@@ -1,5 +1,5 @@
 /**
- * Runs the work that follows a read, such as the end of a turn, in as few passes of the event loop as possible.
+ * Runs the work that follows a read, such as the end of a cycle, in as few passes of the event loop as possible.
  *
  * A busy process first gathers all its input, and does that work in a `setImmediate`. A process that was waiting has
  * nothing to gather, so it does the work right behind its read. A message between nodes then needs one pass on each node.

@@ -1,4 +1,4 @@
-/** Gives one kind of work a slice of each turn of the event loop, so that all other work goes on beside it. */
+/** Gives one kind of work a slice of each cycle of the event loop, so that all other work goes on beside it. */
 export class TimeSlice {
   readonly #length: number;
   readonly #work: () => void;

@@ -3,7 +3,7 @@ import { styleText } from 'node:util';
 import { columns, escapeControl, escapeLines } from './text.js';
 
 /**
- * The lines of one turn are written together, up to this size (UTF-16 units). A pipe frees one page of this
+ * The lines of one cycle are written together, up to this size (UTF-16 units). A pipe frees one page of this
  * size at a time, so small writes reveal that a slow reader is making progress.
  */
 const MAX_PENDING = 4 * 1024;
@@ -47,7 +47,7 @@ export class Output {
     return this.#out.isTTY === true;
   }
 
-  /** One line of result, written at the end of the turn. */
+  /** One line of result, written at the end of the cycle. */
   line(text: string): void {
     this.write(`${this.#escaped(text)}\n`);
   }

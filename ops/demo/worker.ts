@@ -48,7 +48,7 @@ async function employ({ url, fatalPiece }: Crew, agentId: string, stuck: boolean
   };
   const work = async (message: Message): Promise<object> => {
     tell('working');
-    // Messages of one turn travel together. Without this pause, both states would arrive at once.
+    // Messages of one cycle travel together. Without this pause, both states would arrive at once.
     await turn();
     const count = countWords(message.text());
     done++;

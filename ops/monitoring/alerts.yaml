@@ -213,5 +213,5 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Worker {{ $labels.worker }} of {{ $labels.instance }} often takes over 10 ms for a turn.'
+          summary: 'Worker {{ $labels.worker }} of {{ $labels.instance }} often takes over 10 ms for a cycle.'
           description: The machine may lack processor time, or its disk may be slow. The log names very long turns.

@@ -70,7 +70,7 @@ export function connectionContext(
     limiter: shard.limiter,
     tokens: shard.tokens,
     exchange,
-    scheduler: new InputScheduler(exchange.turn),
+    scheduler: new InputScheduler(exchange.cycle),
     sessions: shard.sessions,
     arrivals: shard.arrivals,
     interest: shard.interest,

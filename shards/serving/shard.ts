@@ -367,7 +367,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     const synced = new Promise<void>((resolve) => {
       this.#synced = resolve;
     });
-    this.exchange.turn.meter.forget();
+    this.exchange.cycle.meter.forget();
     await this.links.start(this.inbound);
     this.inbound.greet();
     this.exchange.tick();
@@ -465,7 +465,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.limiter.pacer.lift();
     this.mailboxes.stopTimers();
     this.exchange.chores.start('the last publishes', this.#sayFinished());
-    this.exchange.endTurn();
+    this.exchange.endCycle();
   }
 
   /** The other shards dismiss their subscribers after `finished`, so the publishes that wait go first. */
@@ -501,7 +501,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
    * Says goodbye to the agents that have all their messages. They must not wait for a slow agent, because this
    * shard no longer reads their publishes. Returns true if no agent is left.
    *
-   * All goodbyes go out in one turn. Otherwise the remaining agents would get a presence event for each goodbye.
+   * All goodbyes go out in one cycle. Otherwise the remaining agents would get a presence event for each goodbye.
    */
   dismissServed(): boolean {
     const connected = [...this.sessions.all()].filter(({ sink }) => sink !== null);
@@ -519,12 +519,12 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.tasks.storeLiveText();
     for (const session of [...this.sessions.all()]) this.#dismiss(session);
     this.mailboxes.relocation.replication?.passLeases();
-    this.exchange.endTurn();
+    this.exchange.endCycle();
     this.mailboxes.close();
     this.archive.close();
     if (this.mailboxes.letters.size > 0) return;
     this.exchange.gateway?.tell(encodeControlMessage({ t: 'no-letters' }));
-    this.exchange.endTurn();
+    this.exchange.endCycle();
   }
 
   // The shard as the host of its exchange.
@@ -568,7 +568,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   }
 
   settle(): void {
-    this.mailboxes.endTurn(() => this.assured.flush());
+    this.mailboxes.endCycle(() => this.assured.flush());
   }
 
   leave(session: Session, leaving: Leaving): void {

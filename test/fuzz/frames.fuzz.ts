@@ -38,7 +38,7 @@ const FATAL_EVERY = 8;
 /** The number of batches sent before waiting for the broker. */
 const WINDOW = 4;
 /** JSON messages per batch of frames of the same time. */
-const JSON_PER_TURN = 40;
+const JSON_PER_CYCLE = 40;
 const ANNOUNCED = 64;
 
 class Tally {
@@ -209,9 +209,9 @@ async function fuzzJson(node: RunningNode, index: number, tally: Tally): Promise
   let fuzzer = await Fuzzer.join(node, agentId, false, tally);
   let asked = 0;
   while (tally.damaged < FRAMES) {
-    for (let i = 0; i < JSON_PER_TURN; i++) fuzzer.ws.send(jsonMessage(random), { binary: false });
+    for (let i = 0; i < JSON_PER_CYCLE; i++) fuzzer.ws.send(jsonMessage(random), { binary: false });
     fuzzer.ws.send(settleText);
-    tally.jsonMessages += JSON_PER_TURN;
+    tally.jsonMessages += JSON_PER_CYCLE;
     asked++;
     try {
       await fuzzer.until('the answers', () => asked === fuzzer.pongs);

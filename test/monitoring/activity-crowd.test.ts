@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Session } from '../../shards/live/routing/session.js';
 import { activityPage } from '../../shards/serving/admin/activity-page.js';
 import { ROTATION_SIZE } from '../../shards/serving/admin/checkups.js';
-import { aloneShard, turn } from '../unit/shards/fake-client.js';
+import { aloneShard, cycle } from '../unit/shards/fake-client.js';
 import { Counter, HELLO } from '../unit/shards/wires.js';
 
 /** A generous price for one checkup, or for judging one agent (ms). */
@@ -41,7 +41,7 @@ describe('the activity of a crowd', () => {
     };
     const all = Array.from({ length: agents }, (_, i) => open(`agent-${agents - i}`));
     shard.check(0);
-    while (!exchange.chores.isIdle) await turn();
+    while (!exchange.chores.isIdle) await cycle();
     return { all, ask: (search: string, limit: number) => activityPage(queries, { search, limit }) };
   }
 
@@ -56,7 +56,7 @@ describe('the activity of a crowd', () => {
     });
     while (!isDone) {
       const before: { steps: number; checkups: number } = { steps, checkups: checked.length };
-      await turn();
+      await cycle();
       assert.ok((steps - before.steps) * COST < 10, `a turn took ${steps - before.steps} steps`);
       assert.ok(checked.length - before.checkups <= 10, 'the checkups came as a burst');
     }

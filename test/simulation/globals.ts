@@ -32,7 +32,7 @@ interface Running {
 
 let running: Running | null = null;
 
-const { setImmediate: nextTurn } = globalThis;
+const { setImmediate: nextCycle } = globalThis;
 
 /**
  * Calls `run` with `world` replacing the machine, and resolves with its result. The call comes straight from
@@ -40,7 +40,7 @@ const { setImmediate: nextTurn } = globalThis;
  */
 export function inWorld<T>(world: World, connect: Connect, run: () => T): Promise<T> {
   return new Promise((resolve, reject) => {
-    nextTurn(() => {
+    nextCycle(() => {
       const { seed } = world;
       running = {
         world,

@@ -7,7 +7,7 @@ import { Random } from './random.js';
 import type { Process, World } from './world.js';
 
 /** The most records that a reader takes in one turn. */
-const MAX_PER_TURN = 64;
+const MAX_PER_CYCLE = 64;
 
 interface LinkRecord {
   readonly kind: RecordKind;
@@ -147,7 +147,7 @@ export class NodeLinks {
     const delay = path.pace.between(0.002, path.pace.chance(slowShare) ? slowest : 0.1);
     const read = (): void => {
       path.isRung = false;
-      this.#read(path, readsAll ? MAX_PER_TURN : 1 + path.pace.below(MAX_PER_TURN));
+      this.#read(path, readsAll ? MAX_PER_CYCLE : 1 + path.pace.below(MAX_PER_CYCLE));
       this.#ring(path);
     };
     this.#world.after(delay, read, reading.process);

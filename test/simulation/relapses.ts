@@ -51,10 +51,10 @@ export const RELAPSES: Record<string, Relapse> = {
     seed: 4,
     file: 'shards/live/routing/peer.js',
     right: 'if (path.knownTopics.has(topic.index)) return;',
-    wrong: `        this.#turn.announced ??= new Set();
-        if (this.#turn.announced.has(topic.id))
+    wrong: `        this.#cycle.announced ??= new Set();
+        if (this.#cycle.announced.has(topic.id))
             return;
-        this.#turn.announced.add(topic.id);
+        this.#cycle.announced.add(topic.id);
 `,
   },
   /** A named budget relies on what the task has settled, and so counts a repeated report again. */

@@ -41,10 +41,10 @@ async function play(
   longest: Longest,
 ): Promise<void> {
   const phase = async (name: string, begin: () => Promise<unknown>): Promise<void> => {
-    world.longestTurn = 0;
+    world.longestCycle = 0;
     await begin();
     await world.sleep(SETTLING);
-    longest.set(name, world.longestTurn);
+    longest.set(name, world.longestCycle);
   };
   const ask = async (method: 'GET' | 'DELETE', path: string): Promise<string> => {
     const { status, text } = await call(world, PORT, method, path);
@@ -84,7 +84,7 @@ async function play(
   await phase('a returning node', () => back);
 }
 
-async function longestTurns(times: number): Promise<Longest> {
+async function longestCycles(times: number): Promise<Longest> {
   const size = {
     messages: SMALL.messages * times,
     mailboxes: SMALL.mailboxes * times,
@@ -120,8 +120,8 @@ async function longestTurns(times: number): Promise<Longest> {
 
 /** Returns the exit status. */
 export async function compareTurns(): Promise<number> {
-  const small = await longestTurns(1);
-  const large = await longestTurns(LARGER);
+  const small = await longestCycles(1);
+  const large = await longestCycles(LARGER);
   console.log(`Steps in the longest turn, with the base load and with ${LARGER} times as much data:`);
   let status = 0;
   for (const [name, before] of small) {

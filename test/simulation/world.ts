@@ -8,7 +8,7 @@ import { STEPS } from './steps.js';
 /** Node's internal function that runs pending `nextTick` and promise callbacks without the event loop. */
 const { _tickCallback: runPromises } = process as unknown as { _tickCallback: () => void };
 
-/** Each read advances the clock by this much (ms), so that no two turns of a shard start at the same time. */
+/** Each read advances the clock by this much (ms), so that no two cycles of a shard start at the same time. */
 const CLOCK_READ = 0.001;
 /**
  * The virtual time of a counted step (ms). Real steps are ten times faster, but at that speed chores would
@@ -29,7 +29,7 @@ export class Process {
   readonly name: string;
   /** As after `kill -9`. */
   isDead: boolean;
-  /** The process is paused until this time (ms), as after SIGSTOP or during a long turn. */
+  /** The process is paused until this time (ms), as after SIGSTOP or during a long cycle. */
   stillUntil: number;
   lastImmediate: number;
   /** When the other side last closed one of its connections (ms). A paused process notices only later. */
@@ -130,14 +130,14 @@ export class World {
   /** Tasks that have run. */
   steps: number;
   /** The most steps of the broker's code in one task of a serving process, see steps.ts. */
-  longestTurn: number;
+  longestCycle: number;
   #stepsSeen: number;
   /** Called for an uncaught error. */
   onCrash: (process: Process, error: unknown) => void;
   readonly test: Process;
   process: Process;
   readonly #queue: Queue;
-  readonly #turns: Random;
+  readonly #cycles: Random;
   #order: number;
   #fingerprint: number;
   readonly #isTraced: boolean;
@@ -147,13 +147,13 @@ export class World {
     this.#isTraced = isTraced;
     this.now = START;
     this.steps = 0;
-    this.longestTurn = 0;
+    this.longestCycle = 0;
     this.#stepsSeen = STEPS.count;
     this.onCrash = (process, error) => console.error(`${process.name} crashed:`, error);
     this.test = new Process('the test');
     this.process = this.test;
     this.#queue = new Queue();
-    this.#turns = new Random(seed, 'turns');
+    this.#cycles = new Random(seed, 'turns');
     this.#order = 0;
     this.#fingerprint = 0x811c9dc5;
   }
@@ -204,8 +204,8 @@ export class World {
   /** Simulates `setImmediate`: callbacks run soon, in the order of the calls. */
   soon(run: () => void): Task {
     const { process } = this;
-    const turn = this.now + this.#turns.next() * TURN;
-    process.lastImmediate = Math.max(process.lastImmediate + INSTANT, turn);
+    const cycle = this.now + this.#cycles.next() * TURN;
+    process.lastImmediate = Math.max(process.lastImmediate + INSTANT, cycle);
     return this.at(process.lastImmediate, run, process);
   }
 
@@ -262,7 +262,7 @@ export class World {
       const { count } = STEPS;
       const { isServing } = task.process;
       this.#carryOut(task.process, task.run);
-      if (isServing) this.longestTurn = Math.max(this.longestTurn, STEPS.count - count);
+      if (isServing) this.longestCycle = Math.max(this.longestCycle, STEPS.count - count);
       if (task.interval === 0 || task.isOff) continue;
       task.at = this.now + task.interval;
       task.order = this.#order++;

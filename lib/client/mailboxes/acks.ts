@@ -1,10 +1,10 @@
 /**
  * Batches outgoing acks. Consecutive offsets are sent as one run. An ack waits up to a millisecond for
- * others, unless it makes room for the next message: then it leaves in the same turn.
+ * others, unless it makes room for the next message: then it leaves in the same cycle.
  */
 import { ACK_SIZE, AT_WORK, NOT_BEGUN, nackPayload, writeAck } from '../../wire/delivery.js';
 import { FrameType } from '../../wire/frame.js';
-import { nextTurn } from '../clock.js';
+import { nextCycle } from '../clock.js';
 
 /** The most runs, and the most acked messages, in one frame. The broker handles a frame in one step. */
 const MAX_PER_FRAME = 512;
@@ -33,7 +33,7 @@ export class Acks {
   private gathered = 0;
   private scheduled = false;
   private timer: ReturnType<typeof setTimeout> | undefined = undefined;
-  private readonly onTurn = (): void => this.flush();
+  private readonly onCycle = (): void => this.flush();
 
   /** `prefetchOf`: how many unacked messages of a mailbox this agent may hold. */
   constructor(sendFrame: SendFrame, prefetchOf: (mailbox: number) => number) {
@@ -47,7 +47,7 @@ export class Acks {
     this.gathered++;
     // The next message with the key waits for this one.
     if (ordered || this.gathered >= this.prefetchOf(mailbox) * HELD_PART) this.schedule();
-    else if (!this.scheduled) this.timer ??= setTimeout(this.onTurn, HOLD);
+    else if (!this.scheduled) this.timer ??= setTimeout(this.onCycle, HOLD);
     if (this.length > 0 && mailbox === this.mailbox && offset === this.first + this.length) {
       this.length++;
       return;
@@ -104,7 +104,7 @@ export class Acks {
   private schedule(): void {
     if (this.scheduled) return;
     this.scheduled = true;
-    nextTurn(this.onTurn);
+    nextCycle(this.onCycle);
   }
 
   private endRun(): void {

@@ -73,9 +73,9 @@ export class HandlerSlots {
   }
 
   private invite(): void {
-    const { free, turn } = this.dispatch.handlers;
+    const { free, cycle } = this.dispatch.handlers;
     if (free <= 0 || this.isolation.isOn) return;
-    if ((turn.hasEnded || turn.isFull) && this.dispatch.isBacklogFirst) return;
+    if ((cycle.hasEnded || cycle.isFull) && this.dispatch.isBacklogFirst) return;
     for (const consumer of this.limited) {
       const { most, prefetch, inFlight, room, settings } = consumer;
       const allowed = Math.min(most, inFlight.owed + (settings.mayWait ? room : Math.min(free, room)));

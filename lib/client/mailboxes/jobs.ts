@@ -123,11 +123,11 @@ export class Jobs implements JobListener {
     if (consumer === null) return;
     const { dispatch, slots } = this;
     const { handlers, backlog } = dispatch;
-    const { turn } = handlers;
-    if (turn.pause > message.lease * (1 - SPENT_PART)) {
+    const { cycle } = handlers;
+    if (cycle.pause > message.lease * (1 - SPENT_PART)) {
       // The lease may have expired. If so, a recall follows the message, so read on first.
       slots.endReservation(consumer);
-      turn.end();
+      cycle.end();
     }
     const { standIn } = message;
     // An invited job passes the backlog, but must not pass older jobs of its mailbox. A download keeps no slot.
@@ -136,7 +136,7 @@ export class Jobs implements JobListener {
     const isInvited = slots.isInvited(consumer);
     const free = isInvited ? handlers.free + 1 : handlers.free;
     const deadline = message.expires
-      ? turn.deadlineIn(this.timeLeftOf(message, turn.batchBegan))
+      ? cycle.deadlineIn(this.timeLeftOf(message, cycle.batchBegan))
       : NO_DEADLINE;
     if (slots.isolation.isOn || dispatch.isDraining || (free <= 0 && !consumer.takesWaiting))
       this.waiting.refuse([{ consumer, message }]);
@@ -145,8 +145,8 @@ export class Jobs implements JobListener {
       dispatch.wait(message, FROM_MAILBOX, consumer, deadline, load);
       this.waiting.added(message);
     } else {
-      this.calls.run(message, turn.pause, deadline);
-      turn.endIfLong();
+      this.calls.run(message, cycle.pause, deadline);
+      cycle.endIfLong();
     }
   }
 

@@ -58,7 +58,7 @@ export class BlockingHandlers {
 
   /** Call this whenever a handler may be able to start again. */
   settle(): void {
-    if (this.current !== null && this.handlers.free > 0 && !this.handlers.turn.isFull) this.account();
+    if (this.current !== null && this.handlers.free > 0 && !this.handlers.cycle.isFull) this.account();
   }
 
   /** Lowers the debts, and lets the subscriptions that have none go back to the backlog. */

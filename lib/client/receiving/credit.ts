@@ -99,7 +99,7 @@ export class Credit {
     const passable = Math.min(parking.bytes, forParked, maxBuffered);
     const excess = inBacklog + windows.bytes - maxBuffered;
     this.hasGivenUp = excess > 0 && (this.hasGivenUp || this.isHeldTooLong || windows.hasStuck);
-    if (handlers.turn.isSuspended) return 0;
+    if (handlers.cycle.isSuspended) return 0;
     if (handlers.free <= 0 || inWindows > 0 || parking.bytes > passable) {
       // A replay begins only when the broker's backlog is empty.
       if (!replays.isEmpty) return 0;

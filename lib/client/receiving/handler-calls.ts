@@ -7,7 +7,7 @@ import { type Handler, isPromise, type Message } from '../message.js';
 import type { Settings } from '../options.js';
 import { FailureLog } from './failure-log.js';
 import { type HandlerSlot, RunningHandlers } from './running-handlers.js';
-import { Turn } from './turn.js';
+import { Cycle } from './turn.js';
 
 /** A subscription, as far as a call needs to know it. */
 export interface Callee {
@@ -19,7 +19,7 @@ export interface Callee {
 }
 
 export class HandlerCalls implements HandlerSlot {
-  readonly turn = new Turn();
+  readonly cycle = new Cycle();
   readonly runs: RunningHandlers;
   readonly maxInFlight: number;
   /** Slots that are kept free for a mailbox. */
@@ -57,7 +57,7 @@ export class HandlerCalls implements HandlerSlot {
   /** Takes a slot for an async handler that has started. */
   occupy(): HandlerSlot {
     this.inFlight++;
-    this.turn.countAsync();
+    this.cycle.countAsync();
     return this;
   }
 

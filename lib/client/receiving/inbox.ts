@@ -117,7 +117,7 @@ export class Inbox {
     // A batch that arrives before or with the welcome does not show that nothing was missed until then.
     const heardAt = connection.isGreeted && this.subscriptions.hasReplaying ? this.clock.now() : null;
     // Nothing can overtake a frame that comes alone.
-    this.dispatch.handlers.turn.beginBatch(isSlow && readU32(bytes, OFFSET_TOTAL) < bytes.length);
+    this.dispatch.handlers.cycle.beginBatch(isSlow && readU32(bytes, OFFSET_TOTAL) < bytes.length);
     this.dispatch.blocking.isSlow = isSlow;
     this.read(connection, bytes);
     if (heardAt !== null && connection.isUpToDate) this.heardAt = heardAt;

@@ -15,7 +15,7 @@ export type LoopOptions = Omit<SubscribeOptions, 'maxInFlight'>;
 export interface Messages extends Subscription, AsyncIterable<Message> {}
 
 /** One call of the handler, which lasts until `finish`. */
-interface Turn {
+interface Iteration {
   readonly message: Message;
   readonly finish: () => void;
 }
@@ -77,9 +77,9 @@ export class Loops {
 class Loop {
   readonly #line: Line;
   /** The handler's one slot bounds it. */
-  readonly #waiting: Turn[] = [];
-  /** The turn whose message the body of the loop has. */
-  #current: Turn | undefined;
+  readonly #waiting: Iteration[] = [];
+  /** The iteration whose message the body of the loop has. */
+  #current: Iteration | undefined;
   #isRead = false;
   #hasEnded = false;
   #wake: (() => void) | undefined;
@@ -102,12 +102,12 @@ class Loop {
     this.#isRead = true;
     try {
       while (!this.#hasEnded) {
-        const turn = this.#waiting.shift();
-        this.#current = turn;
-        if (turn === undefined) await new Promise<void>((resolve) => (this.#wake = resolve));
-        else yield turn.message;
+        const iteration = this.#waiting.shift();
+        this.#current = iteration;
+        if (iteration === undefined) await new Promise<void>((resolve) => (this.#wake = resolve));
+        else yield iteration.message;
         this.#current = undefined;
-        turn?.finish();
+        iteration?.finish();
       }
       this.#line.checkOpen();
     } catch (error) {
@@ -129,8 +129,8 @@ class Loop {
 
   /** An iterator cannot tell a `break` from a throw. So the job counts as failed, unless the body has acked it. */
   leave(): void {
-    const turn = this.#current;
-    void turn?.message.nack(LEFT);
-    turn?.finish();
+    const iteration = this.#current;
+    void iteration?.message.nack(LEFT);
+    iteration?.finish();
   }
 }

@@ -5,14 +5,14 @@ import type { Replaying } from './replaying.js';
 /** Half of the broker's limit per connection. It may still be busy with replays that were ended here. */
 const AT_ONCE = 32;
 
-interface Turn {
+interface Cycle {
   resolve(): void;
   reject(error: FlowbusError): void;
 }
 
 export class ReplayQueue {
   private readonly ask: (replaying: Replaying) => Promise<void>;
-  private readonly waiting = new Map<Replaying, Turn>();
+  private readonly waiting = new Map<Replaying, Cycle>();
   /** Replays that were requested and have not caught up. */
   private readonly underWay = new Set<Replaying>();
 

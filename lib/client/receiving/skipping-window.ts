@@ -5,7 +5,7 @@
  */
 
 import { LANE_CRITICAL } from '../../wire/frame.js';
-import { nextTurn } from '../clock.js';
+import { nextCycle } from '../clock.js';
 import type { Emitter } from '../events.js';
 import { isPromise, type Message } from '../message.js';
 import type { Load } from '../payloads/load.js';
@@ -16,10 +16,10 @@ import type { Callee, HandlerCalls } from './handler-calls.js';
 import { extraForCritical, type HandlerSlot } from './running-handlers.js';
 
 /**
- * A handler that blocks one turn of the event loop for this long (ms) counts as behind until the next turn.
+ * A handler that blocks one cycle of the event loop for this long (ms) counts as behind until the next cycle.
  */
 const LONGEST = 100;
-/** Less work (ms) is not worth waiting for the end of the turn. */
+/** Less work (ms) is not worth waiting for the end of the cycle. */
 const WORTH = 1;
 
 /** The memory that a kept message needs besides its frame (bytes). */
@@ -75,10 +75,10 @@ export class SkippingWindow implements HandlerSlot {
   private readonly running = new Set<string>();
   private pending = 0;
   /**
-   * How long the handler has blocked the process (ms) in this turn. One turn can bring hundreds of batches.
+   * How long the handler has blocked the process (ms) in this cycle. One cycle can bring hundreds of batches.
    */
   private blocked = 0;
-  private awaitsTurn = false;
+  private awaitsCycle = false;
   private closed = false;
   private readonly parking: Parking<Arrival>;
   /** The bytes of the large payloads in `newest`. They have a bound of their own, because one may exceed `maxBuffered`. */
@@ -209,10 +209,10 @@ export class SkippingWindow implements HandlerSlot {
       this.all.handlers.failed(message, cause);
     }
     this.blocked += performance.now() - began;
-    if (this.blocked < WORTH || this.awaitsTurn) return;
-    this.awaitsTurn = true;
-    nextTurn(() => {
-      this.awaitsTurn = false;
+    if (this.blocked < WORTH || this.awaitsCycle) return;
+    this.awaitsCycle = true;
+    nextCycle(() => {
+      this.awaitsCycle = false;
       this.blocked = 0;
       this.handOver();
     });

@@ -1,21 +1,21 @@
-/** Limits the handlers' work in one turn of the event loop, so that acks, credit and heartbeats can leave. */
-import { nextTurn } from '../clock.js';
+/** Limits the handlers' work in one cycle of the event loop, so that acks, credit and heartbeats can leave. */
+import { nextCycle } from '../clock.js';
 
-/** Handlers may block one turn for this long (ms). Further messages wait for the next turn. */
-const LONGEST_TURN = 25;
+/** Handlers may block one cycle for this long (ms). Further messages wait for the next cycle. */
+const LONGEST_CYCLE = 25;
 /** The clock is read after messages 1, 2, 4 and 8 of a batch, and then at most this many messages apart. */
 const CLOCK_EVERY = 16;
-/** How many async handlers may start in one turn: at first, and at most. They can block later in the same turn. */
+/** How many async handlers may start in one cycle: at first, and at most. They can block later in the same cycle. */
 const FIRST_BEGUN = 4;
 const MOST_BEGUN = 64;
 /** A process that was blocked needs about this long (ms) to read the messages that arrived meanwhile. */
 const CATCHING_UP = 50;
 
-export class Turn {
+export class Cycle {
   batchBegan = performance.now();
   /** The last pause between two batches (ms). If the process was blocked, jobs may have waited that long. */
   pause = 0;
-  /** Work continues in the next turn. One turn can bring many batches. */
+  /** Work continues in the next cycle. One cycle can bring many batches. */
   hasEnded = false;
   /** No handler starts, because the user has had no chance to add listeners yet. */
   isSuspended = false;
@@ -27,12 +27,12 @@ export class Turn {
   /** Messages of this batch that went straight to their handlers. */
   private direct = 0;
   private nextClockCheck = 1;
-  /** Async handlers started in this turn, when the first one started, and how many may start. */
+  /** Async handlers started in this cycle, when the first one started, and how many may start. */
   private begun = 0;
   private firstBegan = 0;
   private mostBegun: number = FIRST_BEGUN;
 
-  /** No further async handler may start in this turn. */
+  /** No further async handler may start in this cycle. */
   get isFull(): boolean {
     return this.begun >= this.mostBegun;
   }
@@ -71,17 +71,17 @@ export class Turn {
   countAsync(): void {
     if (this.begun++ > 0) return;
     this.firstBegan = performance.now();
-    nextTurn(this.fitMostBegun);
+    nextCycle(this.fitMostBegun);
   }
 
   endIfLong(): void {
-    if (performance.now() - this.batchBegan > LONGEST_TURN) this.end();
+    if (performance.now() - this.batchBegan > LONGEST_CYCLE) this.end();
   }
 
   end(): void {
     if (this.hasEnded) return;
     this.hasEnded = true;
-    nextTurn(this.begin);
+    nextCycle(this.begin);
   }
 
   private readonly begin = (): void => {
@@ -91,7 +91,8 @@ export class Turn {
 
   private readonly fitMostBegun = (): void => {
     const took = performance.now() - this.firstBegan;
-    const fitting = took > LONGEST_TURN ? Math.floor((this.begun * LONGEST_TURN) / took) : 2 * this.mostBegun;
+    const fitting =
+      took > LONGEST_CYCLE ? Math.floor((this.begun * LONGEST_CYCLE) / took) : 2 * this.mostBegun;
     this.mostBegun = Math.min(Math.max(1, fitting), MOST_BEGUN);
     this.begun = 0;
     this.onNext(false);

@@ -1,4 +1,4 @@
-/** Decides when to flush: at the end of the tick, or some turns later if the agent keeps publishing. */
+/** Decides when to flush: at the end of the tick, or some cycles later if the agent keeps publishing. */
 import type { SendQueues } from './send-queues.js';
 import type { Sender } from './sender.js';
 
@@ -14,7 +14,7 @@ const RESOLVED = Promise.resolve();
 
 /**
  * The least time between two flushes of a series (ms). Its messages leave together, which is quicker than a
- * system call for each. A pause of 40 or 80 µs would add 30 µs to the median latency. In browsers a turn
+ * system call for each. A pause of 40 or 80 µs would add 30 µs to the median latency. In browsers a cycle
  * takes longer anyway.
  */
 const PAUSE = 0.02;
@@ -25,7 +25,7 @@ const PAUSE = 0.02;
 const SERIES_TICKS = 4;
 /**
  * An agent floods if it publishes this many bytes within FLOOD_PAUSE (ms) of the last flush. Its batch then
- * stays open while each turn adds to it. Bursts of 256 messages need half the writes, and go a quarter faster.
+ * stays open while each cycle adds to it. Bursts of 256 messages need half the writes, and go a quarter faster.
  */
 const FLOOD = 8 * 1024;
 const FLOOD_PAUSE = 1;
@@ -43,10 +43,10 @@ export class FlushSchedule {
   private spentAtFlush = 0;
   /** Counts the ticks that came within PAUSE of the last flush. A later tick halves the count. */
   private quickTicks = 0;
-  /** `published` at the last `turn`. */
-  private seenAtTurn = 0;
+  /** `published` at the last `cycle`. */
+  private seenAtCycle = 0;
   private readonly onTick = (): void => this.tick();
-  private readonly onTurn = (): void => this.turn();
+  private readonly onCycle = (): void => this.cycle();
   private readonly queues: SendQueues;
   private readonly sender: Sender;
 
@@ -76,15 +76,15 @@ export class FlushSchedule {
     const isQuick = performance.now() - this.flushedAt < PAUSE;
     // One late tick does not end a long series.
     this.quickTicks = isQuick ? Math.min(this.quickTicks + 1, 2 * SERIES_TICKS) : this.quickTicks >> 1;
-    this.turn();
+    this.cycle();
   }
 
-  /** Flushes, or waits for the next turn of the event loop during a series or a flood. */
-  private turn(): void {
+  /** Flushes, or waits for the next cycle of the event loop during a series or a flood. */
+  private cycle(): void {
     const pause = this.isFlooding ? FLOOD_PAUSE : this.quickTicks >= SERIES_TICKS ? PAUSE : 0;
-    this.seenAtTurn = this.published;
+    this.seenAtCycle = this.published;
     if (canWait && performance.now() - this.flushedAt < pause) {
-      setImmediate(this.onTurn);
+      setImmediate(this.onCycle);
       return;
     }
     this.scheduled = false;
@@ -96,6 +96,6 @@ export class FlushSchedule {
   /** Urgent messages never wait for a batch to fill. */
   private get isFlooding(): boolean {
     const bytes = this.sender.spent - this.spentAtFlush + this.queues.bytes;
-    return bytes >= FLOOD && this.published !== this.seenAtTurn && this.queues.urgent.open === null;
+    return bytes >= FLOOD && this.published !== this.seenAtCycle && this.queues.urgent.open === null;
   }
 }

@@ -65,7 +65,7 @@ export class StateWrites {
   }
 
   async #drain(state: string, waiting: Waiting[]): Promise<void> {
-    // The writes of this turn go together.
+    // The writes of this cycle go together.
     await undefined;
     while (waiting.length > 0) await Promise.all(takeCalls(waiting).map((writes) => this.#sendAll(writes)));
     this.#waiting.delete(state);

@@ -14,7 +14,7 @@ import { beginRead, endRead, soon } from '../../../lib/queues/pass.js';
 
 const BYTE = new Uint8Array([1]);
 /**
- * Far more than the rings of one turn. After a full buffer libuv would read again, and that may block: on macOS,
+ * Far more than the rings of one cycle. After a full buffer libuv would read again, and that may block: on macOS,
  * each fork clears O_NONBLOCK of the descriptors that it passes on.
  */
 const BYTES_READ = 16 * 1024;

@@ -51,7 +51,7 @@ export interface LinkOut {
     end: number,
   ): boolean;
   /**
-   * Publishes the written records, and wakes the peer if it sleeps. Once per turn of the event loop is
+   * Publishes the written records, and wakes the peer if it sleeps. Once per cycle of the event loop is
    * enough.
    */
   flush(): void;
@@ -74,7 +74,7 @@ export interface LinkReader {
   /** Asked after each record. True if the records were costly, so that the caller should check its time. */
   isClockDue?(): boolean;
   /**
-   * Called in the same turn after each bounded batch of records, so the reader can flush their effects. It is
+   * Called in the same cycle after each bounded batch of records, so the reader can flush their effects. It is
    * also called when a full path has room again, and sometimes for no reason.
    */
   onBatchEnd(): void;
@@ -112,7 +112,7 @@ export interface Links {
   start(reader: LinkReader): Promise<void>;
   /**
    * Reads the records that worker `slot` left behind when its process ended. They come before those of its
-   * successor. `onDrained` is called after them, perhaps in a later turn. Do not call this from `onRecord`.
+   * successor. `onDrained` is called after them, perhaps in a later cycle. Do not call this from `onRecord`.
    */
   drain(slot: number, onDrained: () => void): void;
   /**

@@ -1,7 +1,7 @@
 /**
- * Links over rings in shared memory. In each turn a worker reads a bounded batch from the urgent rings of all
+ * Links over rings in shared memory. In each cycle a worker reads a bounded batch from the urgent rings of all
  * peers, then from the bulk ones. When all are empty it sleeps until its doorbell rings. Polling once more
- * would cost a turn, and seldom finds anything.
+ * would cost a cycle, and seldom finds anything.
  *
  * Most shards of a large machine never start. So a worker looks only at the rings of peers that have opened their links.
  */
@@ -13,9 +13,9 @@ import { RingReader, type RingSink, RingWriter } from '../queues/ring.js';
 import { ASLEEP, AWAKE, Doorbell, Ringer } from './doorbell.js';
 import { type LinkOut, type LinkReader, type Links, MAX_RECORD, type OnPoison, RecordKind } from './links.js';
 
-/** The most bytes read from one ring in one turn. That is about a millisecond of small messages. */
+/** The most bytes read from one ring in one cycle. That is about a millisecond of small messages. */
 const BATCH_LIMIT = 256 * 1024;
-/** The time per turn for all urgent rings (ms). The bulk rings get the same again. */
+/** The time per cycle for all urgent rings (ms). The bulk rings get the same again. */
 const READING = 1.5;
 /**
  * After this time (ms), the rest of a dead worker's rings is read at once. The barriers of all workers wait for that,
@@ -167,7 +167,7 @@ export class RingLinks implements Links {
   readonly #first: [number, number];
   readonly #drains: Drain[] = [];
   #reader: LinkReader | null = null;
-  readonly #onTurn: () => void;
+  readonly #onCycle: () => void;
   #immediate: NodeJS.Immediate | null = null;
   #asleep = false;
   #closed = false;
@@ -198,7 +198,7 @@ export class RingLinks implements Links {
     }
     this.#peers = segment.peersOf(slot);
     this.#first = [0, 0];
-    this.#onTurn = () => this.#turn();
+    this.#onCycle = () => this.#cycle();
   }
 
   to(slot: number): LinkOut {
@@ -275,7 +275,7 @@ export class RingLinks implements Links {
   }
 
   #schedule(): void {
-    this.#immediate = setImmediate(this.#onTurn);
+    this.#immediate = setImmediate(this.#onCycle);
   }
 
   #onRing(): void {
@@ -283,10 +283,10 @@ export class RingLinks implements Links {
     if (!this.#asleep || this.#closed) return;
     this.#asleep = false;
     this.#mark(AWAKE);
-    this.#turn();
+    this.#cycle();
   }
 
-  #turn(): void {
+  #cycle(): void {
     this.#immediate = null;
     try {
       this.#readBatch();
@@ -309,7 +309,7 @@ export class RingLinks implements Links {
     if (busy) this.#reader!.onBatchEnd();
   }
 
-  /** Reads the paths of dead workers, one after the other. They get the turn's whole time for rings. */
+  /** Reads the paths of dead workers, one after the other. They get the cycle's whole time for rings. */
   #readDrains(): void {
     const drains = this.#drains;
     const end = performance.now() + 2 * READING;
@@ -330,7 +330,7 @@ export class RingLinks implements Links {
   }
 
   /**
-   * Reads the urgent paths (0) or the bulk ones (1). If time runs out, the next turn begins with the next
+   * Reads the urgent paths (0) or the bulk ones (1). If time runs out, the next cycle begins with the next
    * path. Returns false if all were empty.
    */
   #readHalf(half: 0 | 1): boolean {
@@ -355,7 +355,7 @@ export class RingLinks implements Links {
     return busy;
   }
 
-  /** Sleeps, or schedules another turn if there is more to do. */
+  /** Sleeps, or schedules another cycle if there is more to do. */
   #sleep(): void {
     this.#mark(ASLEEP);
     // Set the mark before checking the rings. A writer does the opposite: it publishes, then checks the mark.

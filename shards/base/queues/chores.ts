@@ -10,7 +10,7 @@ export type Steps<T = void> = Generator<typeof LONG_STEP | undefined, T, undefin
 export const LONG_STEP = true;
 
 /**
- * Milliseconds of each turn for the chores of one queue. A message that arrives meanwhile waits this long.
+ * Milliseconds of each cycle for the chores of one queue. A message that arrives meanwhile waits this long.
  */
 const SLICE = 0.2;
 /**
@@ -39,7 +39,7 @@ interface Chore {
   readonly steps: Steps<unknown>;
 }
 
-/** Names the work that runs from now on, see `Turn.tick`. */
+/** Names the work that runs from now on, see `Cycle.tick`. */
 type Tick = (name: string) => void;
 
 /** A count that rises with each message that passes the worker. */
@@ -127,7 +127,7 @@ export class Chores {
     return this.#awaited.size + this.#paced.size + this.#background.size === 0;
   }
 
-  /** Starts work that a caller waits for. It gets a slice in each turn. */
+  /** Starts work that a caller waits for. It gets a slice in each cycle. */
   start(name: string, steps: Steps<unknown>): void {
     this.#awaited.start(name, steps);
   }
@@ -137,7 +137,7 @@ export class Chores {
     return new Promise((resolve, reject) => this.start(name, settling(steps, resolve, reject)));
   }
 
-  /** Resolves in a later turn: for work that awaits promises, and so cannot be a generator. */
+  /** Resolves in a later cycle: for work that awaits promises, and so cannot be a generator. */
   nextSlice(name: string): Promise<void> {
     return this.run(name, endOfSlice());
   }

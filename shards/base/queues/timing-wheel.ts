@@ -30,7 +30,7 @@ const SLOTS = 1 << BITS;
 const SLOT_MASK = SLOTS - 1;
 const WHEELS = 5;
 const TOP = WHEELS - 1;
-/** No timer is placed a whole turn of the top wheel ahead, where it would look due now. */
+/** No timer is placed a whole revolution of the top wheel ahead, where it would look due now. */
 const SPAN = 2 ** (BITS * WHEELS) - 2 ** (BITS * TOP) - 1;
 const TICK_MASK = 2 ** (BITS * WHEELS) - 1;
 

@@ -1,5 +1,5 @@
 /**
- * Spreads a burst of small jobs over several turns, and keeps their order. A chore for each job would not help,
+ * Spreads a burst of small jobs over several cycles, and keeps their order. A chore for each job would not help,
  * because each would end within its first steps. Jobs are counted, since no clock sees the promises they settle.
  */
 
@@ -7,34 +7,34 @@ import { Fifo } from '../../../lib/queues/fifo.js';
 import { type Chores, LONG_STEP, type Steps } from './chores.js';
 
 /** A job may take some 50 µs. */
-export const JOBS_PER_TURN = 32;
+export const JOBS_PER_CYCLE = 32;
 /** Beyond this many waiting entries, the oldest one runs at once. That delays the worker, but loses nothing. */
 export const MAX_ENTRIES = 2 ** 17;
 
-/** A job should not throw, because no caller is there to catch the error in a later turn. */
+/** A job should not throw, because no caller is there to catch the error in a later cycle. */
 type Job = () => void;
 
 export class WorkQueue {
   readonly #chores: Chores;
   readonly #name: string;
-  readonly #jobsPerTurn: number;
+  readonly #jobsPerCycle: number;
   readonly #waiting = new Fifo<Job | Iterator<Job>>();
-  #startedInTurn = 0;
+  #startedInCycle = 0;
   #hasChore = false;
   #isServing = false;
 
-  /** `name` appears in the log when the jobs make a turn long. */
-  constructor(chores: Chores, name: string, jobsPerTurn = JOBS_PER_TURN) {
+  /** `name` appears in the log when the jobs make a cycle long. */
+  constructor(chores: Chores, name: string, jobsPerCycle = JOBS_PER_CYCLE) {
     this.#chores = chores;
     this.#name = name;
-    this.#jobsPerTurn = jobsPerTurn;
+    this.#jobsPerCycle = jobsPerCycle;
   }
 
   get isEmpty(): boolean {
     return this.#waiting.length === 0;
   }
 
-  /** Runs `job` in this call, unless this turn has had its jobs. */
+  /** Runs `job` in this call, unless this cycle has had its jobs. */
   add(job: Job): void {
     this.#waiting.push(job);
     this.#serve();
@@ -47,7 +47,7 @@ export class WorkQueue {
   }
 
   /** Resolves when a job added now would run. Async functions await it. */
-  turn(): Promise<void> {
+  cycle(): Promise<void> {
     return new Promise((resolve) => this.add(resolve));
   }
 
@@ -55,11 +55,11 @@ export class WorkQueue {
     if (this.#isServing) return;
     this.#isServing = true;
     try {
-      while (this.#startedInTurn < this.#jobsPerTurn || this.#waiting.length > MAX_ENTRIES) {
+      while (this.#startedInCycle < this.#jobsPerCycle || this.#waiting.length > MAX_ENTRIES) {
         const job = this.#takeJob();
         if (job === undefined) return;
-        this.#startedInTurn++;
-        if (!this.#hasChore) this.#chores.start(this.#name, this.#laterTurns());
+        this.#startedInCycle++;
+        if (!this.#hasChore) this.#chores.start(this.#name, this.#laterCycles());
         job();
       }
     } finally {
@@ -77,11 +77,11 @@ export class WorkQueue {
     return undefined;
   }
 
-  *#laterTurns(): Steps {
+  *#laterCycles(): Steps {
     this.#hasChore = true;
-    while (this.#startedInTurn > 0) {
+    while (this.#startedInCycle > 0) {
       yield LONG_STEP;
-      this.#startedInTurn = 0;
+      this.#startedInCycle = 0;
       this.#serve();
     }
     this.#hasChore = false;

@@ -59,7 +59,7 @@ export function noteBatch(bytes: number): void {
 export function tuneCollector(memory: number): void {
   // A parallel scavenge would wait for helper threads, which wait for a core.
   setFlagsFromString('--no-parallel-scavenge');
-  // Leave marking to the helper thread. Otherwise the worker would mark between turns and never sleep.
+  // Leave marking to the helper thread. Otherwise the worker would mark between cycles and never sleep.
   setFlagsFromString('--no-incremental-marking-task');
   setGrowth(GROWTH);
   followHeap(Math.max(LARGE_HEAP, Math.min(HUGE_HEAP, memory * SMALL_FRACTION)));

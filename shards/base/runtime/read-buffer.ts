@@ -83,7 +83,7 @@ export interface Borrower {
 export class AdoptedSocket extends Socket {
   /** Without a borrower, each `data` event has its own copy. */
   borrower: Borrower | null = null;
-  /** The peer has ended its side. The `end` event may wait for a later turn. */
+  /** The peer has ended its side. The `end` event may wait for a later cycle. */
   hasEnded = false;
   /** Null without TLS, and during the handshake. */
   tls: TlsRecords | null = null;

@@ -35,7 +35,7 @@ export function handleOf(socket: object): StreamHandle | null {
   return (socket as { _handle?: StreamHandle | null })._handle ?? null;
 }
 
-/** Stops reading at once, even within this turn. Later data stays in the kernel for another process. */
+/** Stops reading at once, even within this cycle. Later data stays in the kernel for another process. */
 export function stopReading(socket: Socket): void {
   handleOf(socket)?.readStop?.();
   socket.pause();

@@ -35,7 +35,7 @@ export function farMachineAnswers(socket: Socket, within: number): boolean {
 /**
  * Unsent bytes that the kernel may hold for one socket. It sends in order, so a critical message waits behind
  * all of them: up to 4 MiB by default for a slow reader. With room for fewer than two writes, the buffer of a
- * fast reader would run empty between turns.
+ * fast reader would run empty between cycles.
  */
 const MAX_UNSENT = Int32Array.of(128 * 1024);
 

@@ -188,7 +188,7 @@ export class TlsRecords {
       state.reading = nextKeys(state.suite, state.reading);
       this.#reader = new RecordCipher(state.suite, state.reading);
     }
-    // A renegotiation ends here too. It would be a handshake outside the portion of a turn.
+    // A renegotiation ends here too. It would be a handshake outside the portion of a cycle.
     else state.input = 'broken';
     return NOTHING;
   }

@@ -1,6 +1,6 @@
 /**
- * Measures the turns of a worker, and names the chore or client that made one long. It allocates nothing
- * for a short turn.
+ * Measures the cycles of a worker, and names the chore or client that made one long. It allocates nothing
+ * for a short cycle.
  */
 import { C } from '../telemetry/counters.js';
 
@@ -11,15 +11,15 @@ interface Log {
   warn(fields: object, message: string): void;
 }
 
-/** A turn that exceeds this time (ms) is counted as long. */
-const LONG_TURN = 10;
-/** A turn that exceeds this time (ms) is logged. */
-const LOGGED_TURN = 50;
-/** The gauge shows the longest turn of this span (ms) and the previous one, so that a scrape misses none. */
+/** A cycle that exceeds this time (ms) is counted as long. */
+const LONG_CYCLE = 10;
+/** A cycle that exceeds this time (ms) is logged. */
+const LOGGED_CYCLE = 50;
+/** The gauge shows the longest cycle of this span (ms) and the previous one, so that a scrape misses none. */
 const SPAN = 60_000;
 /** The least time between two log lines (ms). */
 const LOG_INTERVAL = 10_000;
-/** A turn reads the processor time if the last reading is older than this (ms). Each reading is a system call. */
+/** A cycle reads the processor time if the last reading is older than this (ms). Each reading is a system call. */
 const CPU_INTERVAL = 10;
 const UNNAMED = 'other work';
 
@@ -29,28 +29,28 @@ function cpuTime(): number {
   return (user + system) / 1000;
 }
 
-/** The meter of the worker that runs now. The turns of shard 0 and the mesh worker overlap, because they share a thread. */
-let running: TurnMeter | null = null;
+/** The meter of the worker that runs now. The cycles of shard 0 and the mesh worker overlap, because they share a thread. */
+let running: CycleMeter | null = null;
 
 /** All times are monotonic milliseconds. */
-export class TurnMeter {
-  /** The sum of all turns, without the time that another worker took meanwhile. */
+export class CycleMeter {
+  /** The sum of all cycles, without the time that another worker took meanwhile. */
   worked = 0;
   readonly #counters: Float64Array;
   /** Without an initial number, V8 would allocate each fraction that is stored here. */
   #began = 0;
-  /** Null between two turns. */
+  /** Null between two cycles. */
   #occupant: Occupant | null = null;
   #occupiedAt = 0;
-  /** The occupant with the longest part of this turn, and the length of that part. */
+  /** The occupant with the longest part of this cycle, and the length of that part. */
   #greediest: Occupant = UNNAMED;
   #longestPart = 0;
   #spanBegan = 0;
   #longestOfSpan = 0;
-  /** The processor time shortly before this turn, and when it was read. */
+  /** The processor time shortly before this cycle, and when it was read. */
   #cpuBefore = 0;
   #cpuReadAt = Number.NEGATIVE_INFINITY;
-  /** The longest turn that has not been logged yet. */
+  /** The longest cycle that has not been logged yet. */
   #unlogged: { ms: number; by: string; byMs: number; cpuMs: number } | null = null;
   #loggedAt = Number.NEGATIVE_INFINITY;
 
@@ -76,8 +76,8 @@ export class TurnMeter {
       this.#longestOfSpan = ms;
       this.#counters[C.turnLongest] = Math.max(this.#counters[C.turnLongest], ms / 1000);
     }
-    if (ms > LONG_TURN) this.#counters[C.longTurns]++;
-    if (ms > (this.#unlogged?.ms ?? LOGGED_TURN)) {
+    if (ms > LONG_CYCLE) this.#counters[C.longTurns]++;
+    if (ms > (this.#unlogged?.ms ?? LOGGED_CYCLE)) {
       const by = typeof this.#greediest === 'string' ? this.#greediest : this.#greediest.occupant;
       const cpuMs = Math.ceil(Math.min(ms, cpuTime() - this.#cpuBefore));
       this.#unlogged = { ms: Math.round(ms), by, byMs: Math.round(this.#longestPart), cpuMs };
@@ -85,7 +85,7 @@ export class TurnMeter {
     this.forget();
   }
 
-  /** Discards the turn so far. A starting worker uses this, because it keeps no agent waiting. */
+  /** Discards the cycle so far. A starting worker uses this, because it keeps no agent waiting. */
   forget(): void {
     if (running === this) running = null;
     this.#occupant = null;
@@ -93,7 +93,7 @@ export class TurnMeter {
     this.#longestPart = 0;
   }
 
-  /** Updates the gauge and logs the longest turn. Call it periodically. */
+  /** Updates the gauge and logs the longest cycle. Call it periodically. */
   report(now: number, log: Log): void {
     if (now - this.#spanBegan >= SPAN) {
       this.#counters[C.turnLongest] = this.#longestOfSpan / 1000;
@@ -102,7 +102,7 @@ export class TurnMeter {
     }
     if (this.#unlogged === null || now - this.#loggedAt < LOG_INTERVAL) return;
     const { ms, by, byMs, cpuMs } = this.#unlogged;
-    // A limit on processor time stops a worker in any turn. The client of that turn is not to blame.
+    // A limit on processor time stops a worker in any cycle. The client of that cycle is not to blame.
     const hasWaited = cpuMs < ms / 2;
     log.warn(
       this.#unlogged,

@@ -251,7 +251,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   loopDelayMean: gauge('loop_delay_mean_seconds', 'Mean delay of the event loop in the last second.'),
   turnLongest: gauge(
     'turn_longest_seconds',
-    'Longest turn of the event loop in the last one to two minutes.',
+    'Longest cycle of the event loop in the last one to two minutes.',
   ),
   agentsReplaced: counter(
     'agents_replaced',
@@ -279,7 +279,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   limitedMailboxes: limited('mailboxes'),
   limitedStored: limited('stored'),
   limitedAddress: limited('address'),
-  longTurns: counter('long_turns', 'Turns of the event loop that took more than 10 ms.'),
+  longTurns: counter('long_turns', 'Cycles of the event loop that took more than 10 ms.'),
   rss: gauge('resident_memory_bytes', 'Resident memory.'),
   heapUsed: gauge('heap_used_bytes', 'Used part of the JavaScript heap.'),
   startedAt: gauge('start_time_seconds', 'When the process of this worker started (Unix time).'),

@@ -1,5 +1,5 @@
 /**
- * Input may wait for its portion of a turn, or behind older last values. A shard lets it finish before it replaces the
+ * Input may wait for its portion of a cycle, or behind older last values. A shard lets it finish before it replaces the
  * connection or stops. Otherwise it would lose messages that the agent has sent.
  */
 import { sleep } from '../../../lib/repeating.js';
@@ -38,7 +38,7 @@ export async function awaitInput(exchange: Exchange, session: Session, limit: nu
   let quiet = 0;
   let hadInput = sink.hasWaitingInput === true;
   while (quiet < QUIET_PASSES && session.sink === sink && exchange.clock < end) {
-    // This is no chore, because a thousand chores would need a thousand turns.
+    // This is no chore, because a thousand chores would need a thousand cycles.
     await new Promise((resolve) => setImmediate(resolve));
     quiet = sink.hasWaitingInput ? 0 : quiet + 1;
     hadInput ||= quiet === 0;

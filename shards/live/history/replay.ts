@@ -1,6 +1,6 @@
 /**
  * One replay. It merges the history rings of all shards into the lanes of one session, as fast as the session
- * drains them. When it catches up with every ring in the same turn, the session is subscribed. Earlier
+ * drains them. When it catches up with every ring in the same cycle, the session is subscribed. Earlier
  * messages were replayed, and later ones are live.
  *
  * Messages in flight from other shards at that moment arrive both ways. The reader drops the live copy: see

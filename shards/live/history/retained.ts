@@ -26,7 +26,7 @@ import { ValueStore } from './value-store.js';
 
 /** The most bytes that a `past` frame adds to its message. */
 const MARGIN = 512;
-/** The values of one turn get times this far apart (ms), so that the times keep their order. */
+/** The values of one cycle get times this far apart (ms), so that the times keep their order. */
 const TIME_STEP = 0.0001;
 /** The answer to a subscribe waits this long for its last values (ms). Clients give up after some seconds. */
 const PATIENCE = 1000;
@@ -218,7 +218,7 @@ export class Retained {
     ) {
       await sleep(CHECK_INTERVAL);
       // The timers of a whole fleet may fire together.
-      await exchange.bursts.turn();
+      await exchange.bursts.cycle();
       exchange.tick(name);
     }
   }
@@ -322,7 +322,7 @@ export class Retained {
     const { lateSerial } = this.#store;
     this.#startLate(exchange);
     yield* this.#giveAgain(exchange, [...this.order.again]);
-    // Another chore gives the late values. Wait for it, one turn at a time.
+    // Another chore gives the late values. Wait for it, one cycle at a time.
     while (this.#givenLateSerial < lateSerial) yield LONG_STEP;
   }
 

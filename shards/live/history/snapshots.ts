@@ -175,7 +175,7 @@ export class Snapshots {
   }
 
   *#give(session: Session, wasPaused: boolean): Steps {
-    // Many sessions may be flushed in one turn.
+    // Many sessions may be flushed in one cycle.
     if (wasPaused) yield LONG_STEP;
     const receiver = this.#receivers.get(session)!;
     if (wasPaused) receiver.given = session.window.handed + windowOf(session) / 2;

@@ -25,7 +25,7 @@ const LOG_STEP = 4;
 const LOG_PIECE = 16;
 /** One call of `mustWait` delivers older values for this long (ms). */
 const CATCH_UP_TIME = 0.5;
-/** The `Turn.work` of one value. A worker's first values take a millisecond each. */
+/** The `Cycle.work` of one value. A worker's first values take a millisecond each. */
 const VALUE_WORK = WORK_PER_CLOCK_READ / 4;
 
 export class ValueOrder {
@@ -53,7 +53,7 @@ export class ValueOrder {
   }
 
   /**
-   * Whether a local agent's value of `topic` must wait for a later turn, because older ones are in flight. Each
+   * Whether a local agent's value of `topic` must wait for a later cycle, because older ones are in flight. Each
    * call delivers some of them. It handles other workers' records on the way, and so may end a session.
    */
   mustWait(exchange: Exchange, topic: string): boolean {
@@ -87,7 +87,7 @@ export class ValueOrder {
   arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     const store = this.#store;
     const log = this.#log;
-    exchange.turn.work += VALUE_WORK;
+    exchange.cycle.work += VALUE_WORK;
     this.#holds.arrives(topic, from, exchange.clock);
     // Each message reads a little ahead, because a link holds more messages than the log.
     log.read(from.worker, Number.POSITIVE_INFINITY, LOG_STEP);
@@ -155,7 +155,7 @@ export class ValueOrder {
    * predecessors from the log. Other workers stored them while this one waited for the lock.
    */
   published(exchange: Exchange, value: RetainedValue, older: number): void {
-    exchange.turn.work += VALUE_WORK;
+    exchange.cycle.work += VALUE_WORK;
     this.#log.readAll(older);
     const inFlight = this.#inFlight;
     const { topic } = value;

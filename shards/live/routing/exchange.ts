@@ -1,6 +1,6 @@
 /**
  * The centre of a worker's live path. For each run of messages the exchange finds the route and queues the
- * run for the route's sessions and peers. The end of the turn flushes those queues to sockets and rings.
+ * run for the route's sessions and peers. The end of the cycle flushes those queues to sockets and rings.
  *
  * Nothing here waits, and nothing is allocated per message.
  */
@@ -37,7 +37,7 @@ import { type TopicId, TopicIds } from './topic-ids.js';
 import { TopicSearches } from './topic-searches.js';
 import { type Topic, TopicTable } from './topic-table.js';
 import { Traffic } from './traffic.js';
-import { Turn } from './turn.js';
+import { Cycle } from './turn.js';
 import { Whereabouts } from './whereabouts.js';
 
 /** A last value that was read from shared memory before its link brought it. See `RetainedValue`. */
@@ -58,7 +58,7 @@ export interface ExchangeHost extends RouterHost {
   readonly inbound: { begin(): void; deliverEarly(topic: string, value: EarlyValue): void };
   /** Stores live messages in the route's mailboxes on this worker. */
   storeLive(route: Route, run: Run): void;
-  /** Called at the end of a turn, after `Turn.unsettle`. Writes the journal and hands out assured messages. */
+  /** Called at the end of a cycle, after `Cycle.unsettle`. Writes the journal and hands out assured messages. */
   settle(): void;
   /** Returns a message to its mailbox: its deliver or relay frame was shed on the way to `session`. */
   giveBack(session: number, src: Uint8Array, start: number): void;
@@ -91,7 +91,7 @@ export class Exchange {
   readonly peers: (Peer | null)[] = [];
   readonly sleepers: Sleepers;
   readonly whereabouts: Whereabouts;
-  readonly turn: Turn;
+  readonly cycle: Cycle;
   readonly traffic: Traffic;
   /** The subscribers that are behind, and may hold publishers. */
   readonly underPressure = new Set<Pressure>();
@@ -101,7 +101,7 @@ export class Exchange {
   /** The clock for ages and times to live. */
   readonly wall = new WallClock();
   readonly chores: Chores;
-  /** Spreads the work over turns when one event, such as the end of a hold, concerns many agents. */
+  /** Spreads the work over cycles when one event, such as the end of a hold, concerns many agents. */
   readonly bursts: WorkQueue;
   readonly sampler = new LatencySampler();
   /** Sees each run that a client of this shard publishes. Null unless somebody reads a tap. */
@@ -116,8 +116,8 @@ export class Exchange {
     this.#telemetry = telemetry;
     this.counters = telemetry.counters;
     this.pool = new ChunkPool(settings.maxPayload);
-    this.turn = new Turn(this.pool, telemetry, () => host.settle());
-    this.chores = this.turn.chores;
+    this.cycle = new Cycle(this.pool, telemetry, () => host.settle());
+    this.chores = this.cycle.chores;
     this.topics = new TopicTable<Route>(settings.maxTopics);
     // Topics with ids never leave the table. They may fill half of it, so that other topics always find room.
     this.topicIds = new TopicIds(Math.floor(settings.maxTopics / 2), settings.slot, settings.incarnation);
@@ -192,8 +192,8 @@ export class Exchange {
   offer(route: Route, run: Run): void {
     const { sessions, skipping } = route;
     const subscribers = sessions.length + skipping.length;
-    const { mark } = this.turn.flushes;
-    this.turn.work += subscribers;
+    const { mark } = this.cycle.flushes;
+    this.cycle.work += subscribers;
     if (route.isLarge) route.beginSharing(run, this.pool);
     for (let i = 0; i < sessions.length; i++) {
       const session = sessions[i];
@@ -206,7 +206,7 @@ export class Exchange {
       if (session.takes(run)) session.skipping?.offer(run, keepsLatest);
     }
     if (run.copies !== null) route.endSharing(run);
-    if (subscribers >= BROADCAST && run.lane !== LANE_CRITICAL) this.turn.flushes.postponeFrom(mark);
+    if (subscribers >= BROADCAST && run.lane !== LANE_CRITICAL) this.cycle.flushes.postponeFrom(mark);
   }
 
   /** Sends a run to other workers. Only the worker where the run entered the node does this. */
@@ -214,25 +214,25 @@ export class Exchange {
     for (let i = 0; i < peers.length; i++) peers[i].forward(run);
   }
 
-  // Step 3, write the queues out when the turn ends. `Turn` does that, and explains these four.
+  // Step 3, write the queues out when the cycle ends. `Cycle` does that, and explains these four.
 
   get now(): number {
-    return this.turn.now;
+    return this.cycle.now;
   }
 
   get clock(): number {
-    return this.turn.clock;
+    return this.cycle.clock;
   }
 
   tick(occupant?: Occupant): number {
-    return this.turn.tick(occupant);
+    return this.cycle.tick(occupant);
   }
 
-  endTurn(): void {
-    this.turn.end();
+  endCycle(): void {
+    this.cycle.end();
   }
 
-  /** A link has room again. Retries the waiting records at the end of this turn. */
+  /** A link has room again. Retries the waiting records at the end of this cycle. */
   retry(): void {
     for (const peer of this.peers) if (peer !== null && peer.backlog !== 0) peer.touch();
   }
@@ -345,7 +345,7 @@ export class Exchange {
       run.origin = this.clock - (this.#host.sessionByNumber(run.from.number)?.liveness.oneWay() ?? 0);
   }
 
-  /** The time since `origin` (ms). It reads the clock, because a turn may have written to many sockets. */
+  /** The time since `origin` (ms). It reads the clock, because a cycle may have written to many sockets. */
   ageOf(origin: number): number {
     return monotonic() - origin;
   }

@@ -1,6 +1,6 @@
 /**
- * Decides which sessions a turn writes to. A write to a socket takes 10 to 300 µs, so one round through a thousand
- * sessions takes many turns. A message for an idle agent must not wait for that round.
+ * Decides which sessions a cycle writes to. A write to a socket takes 10 to 300 µs, so one round through a thousand
+ * sessions takes many cycles. A message for an idle agent must not wait for that round.
  *
  * So there are two queues, as in the packet scheduler FQ-CoDel (RFC 8290). A session with a new message is flushed
  * `soon`. A session with nothing but a broadcast, or with the rest of a backlog, is flushed `later`.
@@ -8,13 +8,13 @@
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { monotonic } from '../../base/runtime/monotonic.js';
 
-/** The first queue gets this time in a turn (ms). */
+/** The first queue gets this time in a cycle (ms). */
 const SOON_TIME = 2;
-/** It gets at least this many flushes, so that a small turn ends in the same way on a slow machine. */
+/** It gets at least this many flushes, so that a small cycle ends in the same way on a slow machine. */
 const SURE_FLUSHES = 8;
 /**
- * The second queue gets this fraction of the time that the turn has taken before, within these bounds (ms). The
- * portion adds little to a short turn. A busy shard still serves the queue.
+ * The second queue gets this fraction of the time that the cycle has taken before, within these bounds (ms). The
+ * portion adds little to a short cycle. A busy shard still serves the queue.
  */
 const LATER_FRACTION = 1 / 3;
 const LEAST_LATER_TIME = 0.5;
@@ -32,7 +32,7 @@ export class Flushes {
   /** Not a `Fifo`, which allocates a new array each time it runs empty. */
   readonly #soon: Flushable[] = [];
   readonly #later = new Fifo<Flushable>();
-  /** The last pass in which each queue used up its time. It gets only one flush in further turns of that pass. */
+  /** The last pass in which each queue used up its time. It gets only one flush in further cycles of that pass. */
   #soonSpentIn = -1;
   #laterSpentIn = -1;
 
@@ -67,13 +67,13 @@ export class Flushes {
     }
   }
 
-  /** Flushes both queues for their portions, and returns the number of flushes. `Turn` explains each argument. */
-  run(now: number, turnBegan: number, pass: number): number {
-    // A flush may queue its session again, for the next turn.
+  /** Flushes both queues for their portions, and returns the number of flushes. `Cycle` explains each argument. */
+  run(now: number, cycleBegan: number, pass: number): number {
+    // A flush may queue its session again, for the next cycle.
     const soon = pass === this.#soonSpentIn ? Math.min(1, this.#soon.length) : this.#soon.length;
     const later = pass === this.#laterSpentIn ? Math.min(1, this.#later.length) : this.#later.length;
     const first = this.#runSoon(soon, now);
-    const second = this.#runLater(later, now, turnBegan);
+    const second = this.#runLater(later, now, cycleBegan);
     if (first < soon) this.#soonSpentIn = pass;
     if (second < later) this.#laterSpentIn = pass;
     return first + second;
@@ -88,17 +88,17 @@ export class Flushes {
       soon[count].flush(now);
     }
     if (soon.length > count) soon.splice(0, count);
-    // Setting the length to 0 would free the array's memory, and each turn would allocate it again.
+    // Setting the length to 0 would free the array's memory, and each cycle would allocate it again.
     else while (soon.length > 0) soon.pop();
     return count;
   }
 
-  #runLater(all: number, now: number, turnBegan: number): number {
+  #runLater(all: number, now: number, cycleBegan: number): number {
     const later = this.#later;
     if (all === 0) return 0;
     const began = monotonic();
     const end =
-      began + Math.min(Math.max((began - turnBegan) * LATER_FRACTION, LEAST_LATER_TIME), MOST_LATER_TIME);
+      began + Math.min(Math.max((began - cycleBegan) * LATER_FRACTION, LEAST_LATER_TIME), MOST_LATER_TIME);
     let count = 0;
     do {
       const session = later.shift()!;

@@ -151,7 +151,7 @@ export class Inbound implements LinkReader {
   }
 
   isClockDue(): boolean {
-    return this.#exchange.turn.isClockDue();
+    return this.#exchange.cycle.isClockDue();
   }
 
   /** The next record is the first of its batch. */
@@ -162,7 +162,7 @@ export class Inbound implements LinkReader {
   onBatchEnd(): void {
     this.#begins = true;
     this.#exchange.retry();
-    this.#exchange.endTurn();
+    this.#exchange.endCycle();
   }
 
   /**
@@ -344,7 +344,7 @@ export class Inbound implements LinkReader {
 
   #onControl(peer: Peer, urgent: boolean, message: ControlMessage): void {
     // A message of a hundred bytes can start a chore, whose first steps take a millisecond.
-    this.#exchange.turn.work += WORK_PER_CLOCK_READ;
+    this.#exchange.cycle.work += WORK_PER_CLOCK_READ;
     switch (message.t) {
       case 'agent':
         if (peer !== this.#exchange.gateway) this.#exchange.whereabouts.note(message.record);

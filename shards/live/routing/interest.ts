@@ -42,7 +42,7 @@ export class Interest {
   readonly #barriers: PendingRequests<Barrier>;
   /** Peers that have not been sent all patterns yet. */
   readonly #unsynced = new Set<Peer>();
-  /** The barriers that this turn's callers wait for. A microtask sends each to the peers. */
+  /** The barriers that this cycle's callers wait for. A microtask sends each to the peers. */
   readonly #next: Record<Path, Barrier | null> = { urgent: null, bulk: null };
 
   readonly #onHeard: (patterns: readonly string[]) => void;

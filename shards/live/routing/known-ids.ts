@@ -48,7 +48,7 @@ export class KnownIds {
     this.mayLack = announces && this.#lanes.bytes !== 0;
   }
 
-  /** The sessions of a large route announce later. Together they could queue a million announcements in one turn. */
+  /** The sessions of a large route announce later. Together they could queue a million announcements in one cycle. */
   noteRun({ topicId, from, copies, mayMixTopics }: Run): void {
     const isNewTopic = topicId !== null && !this.knownTopics.has(topicId.index);
     const isNewSender = !this.knownSenders.has(from.index);

@@ -17,7 +17,7 @@ import type { SubscriberPressure } from './subscriber-pressure.js';
 import type { Tally } from './tally.js';
 import type { TopicSearches } from './topic-searches.js';
 import type { Traffic } from './traffic.js';
-import type { Turn } from './turn.js';
+import type { Cycle } from './turn.js';
 
 /** The most topics in `#valueLanes`. For further topics, all lanes are searched. */
 const MAX_VALUE_LANES = 65_536;
@@ -28,7 +28,7 @@ const LOST_PER_STEP = 500;
 
 /** The parts of a worker that all its queues share. */
 export interface QueueParts {
-  readonly turn: Turn;
+  readonly cycle: Cycle;
   readonly pool: ChunkPool;
   readonly backlogs: Backlogs;
   readonly searches: TopicSearches;
@@ -90,7 +90,7 @@ export class OutgoingQueue {
         pressure.onQueued(Math.max(this.lanes.bytes, pressure.high), run);
       return;
     }
-    if ((run.flags & Flag.wantsReply) !== 0) owner.tally.asked(run, this.#parts.turn.now);
+    if ((run.flags & Flag.wantsReply) !== 0) owner.tally.asked(run, this.#parts.cycle.now);
     if (owner.ids.announces) owner.ids.noteRun(run);
     // Offsets and the ages of kept messages are noted in the run's own lane, so such runs wait for a search.
     const overtakes = pressure.overtaking?.admits(run, mayHold && !this.wantsOffsets) === true;
@@ -239,10 +239,10 @@ export class OutgoingQueue {
 
   /** Drops all frames, and tells neither the agent nor a mailbox. */
   discard(reason: Reason): void {
-    const { pool, turn } = this.#parts;
+    const { pool, cycle } = this.#parts;
     const lost = new Lane(pool);
     for (let chunk = this.lanes.shed(-1); chunk !== null; chunk = this.lanes.shed(-1)) lost.put(chunk);
-    if (lost.head !== null) turn.chores.start('discarding a backlog', this.#countLost(lost, reason));
+    if (lost.head !== null) cycle.chores.start('discarding a backlog', this.#countLost(lost, reason));
     this.lanes.clear();
   }
 

@@ -26,7 +26,7 @@ import type { TopicIds } from './topic-ids.js';
 
 /** The most bytes in the lane `ahead`, whatever credit the agent gives. A full backlog cannot shed them. */
 const MAX_AHEAD = 256 * 1024;
-/** One search reads about this many bytes of the backlog, so that turns stay short. */
+/** One search reads about this many bytes of the backlog, so that cycles stay short. */
 const SEARCHED = 64 * 1024;
 /** The most topics whose match is remembered. */
 const MAX_KNOWN = 4096;

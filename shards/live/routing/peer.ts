@@ -15,7 +15,7 @@ import type { Run } from './run.js';
 import { type PressureParts, SubscriberPressure } from './subscriber-pressure.js';
 import type { TopicId, TopicIds } from './topic-ids.js';
 import type { Traffic } from './traffic.js';
-import type { Turn } from './turn.js';
+import type { Cycle } from './turn.js';
 
 /** The backlog limit of a full link (bytes). Publishers are held as the backlog nears it. */
 const BACKLOG = 16 * 1024 * 1024;
@@ -72,7 +72,7 @@ export class Peer {
   isDead = false;
   /** The number of paths on which the peer has not sent `finished`. Messages may still come on those. */
   unfinished: number = PATHS;
-  /** Whether the peer is in the turn's list to flush. */
+  /** Whether the peer is in the cycle's list to flush. */
   dirty = false;
   /** Bytes of records that wait for room in the link. */
   backlog = 0;
@@ -82,7 +82,7 @@ export class Peer {
   routeMark = 0;
   readonly #out: LinkOut;
   readonly #paths = [new OutboundPath(true), new OutboundPath(false)];
-  readonly #turn: Turn;
+  readonly #cycle: Cycle;
   readonly #traffic: Traffic;
   readonly #topicIds: TopicIds;
   /**
@@ -92,7 +92,7 @@ export class Peer {
   readonly #lost = new Map<string, number>();
 
   constructor(parts: PressureParts & { readonly traffic: Traffic }, slot: number, out: LinkOut) {
-    this.#turn = parts.turn;
+    this.#cycle = parts.cycle;
     this.#traffic = parts.traffic;
     this.#topicIds = parts.topicIds;
     this.slot = slot;
@@ -181,14 +181,14 @@ export class Peer {
     for (const path of this.#paths) path.knownSenders.clear();
   }
 
-  /** Asks to be flushed at the end of this turn. */
+  /** Asks to be flushed at the end of this cycle. */
   touch(): void {
     if (this.dirty) return;
     this.dirty = true;
-    this.#turn.dirtyPeers.push(this);
+    this.#cycle.dirtyPeers.push(this);
   }
 
-  /** Called once per turn. Retries the waiting records, then wakes the peer. */
+  /** Called once per cycle. Retries the waiting records, then wakes the peer. */
   flush(now: number): void {
     this.dirty = false;
     if (this.backlog !== 0) {
@@ -211,7 +211,7 @@ export class Peer {
     this.listening = false;
     for (const path of this.#paths) {
       const records = path.waiting.slice(path.waitingHead);
-      this.#turn.chores.start('discarding the backlog of a lost worker', this.#discard(records));
+      this.#cycle.chores.start('discarding the backlog of a lost worker', this.#discard(records));
       path.waiting.length = 0;
       path.waitingHead = 0;
       this.forgetKnown(path.urgent);

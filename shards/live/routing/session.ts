@@ -103,8 +103,8 @@ export type Feed = (typeof Feed)[keyof typeof Feed];
 const MAX_UNSENT = 64 * 1024;
 /** While a write is under way, another one smaller than this is not worth its system call. */
 const MIN_ROOM = 16 * 1024;
-/** The most bytes written to one connection in one turn. */
-const TURN_BYTES = 256 * 1024;
+/** The most bytes written to one connection in one cycle. */
+const CYCLE_BYTES = 256 * 1024;
 /** A delivery of more jobs than this counts as a backlog, see `touchBacklog`. */
 const FEW_JOBS = 16;
 /** While more bytes of answers than this are queued, the client's next requests are not read. */
@@ -203,7 +203,7 @@ export class Session implements LanesOwner, Flushable {
     this.pressure = new SubscriberPressure(host, settings.backlog);
     this.ids = new KnownIds(host.topicIds, host.senders, this.lanes, this);
     this.queue = new OutgoingQueue(host, this);
-    this.liveness = new Liveness(heartbeat, host.turn.now);
+    this.liveness = new Liveness(heartbeat, host.cycle.now);
     this.credit = new Credit(settings.window, settings.maxPayload, this);
   }
 
@@ -224,15 +224,15 @@ export class Session implements LanesOwner, Flushable {
     return (this.cut === null || this.cut.admits(run)) && (this.access === null || this.access.takes(run));
   }
 
-  /** Asks to be flushed at the end of this turn. */
+  /** Asks to be flushed at the end of this cycle. */
   touch(): void {
-    this.#host.turn.flushes.soon(this);
+    this.#host.cycle.flushes.soon(this);
   }
 
   /** Asks for a flush of the backlog. New messages of other sessions go first, unless something urgent waits here. */
   touchBacklog(): void {
     if (this.lanes.hasUrgent) this.touch();
-    else this.#host.turn.flushes.later(this);
+    else this.#host.cycle.flushes.later(this);
   }
 
   /** Writes as much as the connection has room for. */
@@ -246,16 +246,16 @@ export class Session implements LanesOwner, Flushable {
       this.hasTimedJobs = false;
     }
     if (this.replays !== null && !this.#isReplaying && this.lanes.empty)
-      this.#host.turn.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
+      this.#host.cycle.chores.start(`replay for ${this.agent.agentId}`, this.#feedReplays());
   }
 
-  /** Moves chunks from the lanes to the connection, until it is full or has had its portion of this turn. */
+  /** Moves chunks from the lanes to the connection, until it is full or has had its portion of this cycle. */
   #drain(sink: Sink, now: number): void {
     const lanes = this.lanes;
     const before = lanes.bytes;
     const { overtaking } = this.pressure;
     if (overtaking?.isDue) overtaking.search(this.queue.wantsOffsets);
-    let left = sink.turnBytes ?? TURN_BYTES;
+    let left = sink.cycleBytes ?? CYCLE_BYTES;
     while (!lanes.empty && left > 0) {
       const unsent = sink.unsent;
       const room = MAX_UNSENT - unsent;
@@ -277,7 +277,7 @@ export class Session implements LanesOwner, Flushable {
       this.skipping?.catchUp();
     }
     // The next flush comes when the socket has room, or when the agent raises its send limit. If both have
-    // room already, flush again in the next turn.
+    // room already, flush again in the next cycle.
     if ((left <= 0 && !lanes.empty && sink.unsent === 0) || overtaking?.isDue) this.touchBacklog();
     this.onFlushed?.();
   }
@@ -288,7 +288,7 @@ export class Session implements LanesOwner, Flushable {
   }
 
   #send(sink: Sink, chunk: Chunk): void {
-    const { turn, traffic } = this.#host;
+    const { cycle, traffic } = this.#host;
     if (this.ids.mayLack && chunk.frames !== 0) {
       // `#next` has emptied the control lane before this chunk.
       this.ids.announceAllOf(chunk);
@@ -298,7 +298,7 @@ export class Session implements LanesOwner, Flushable {
     this.window.handed += chunk.size;
     this.window.delivered += chunk.frames;
     traffic.countOut(chunk.frames, chunk.size);
-    this.access?.sending(chunk, turn.now);
+    this.access?.sending(chunk, cycle.now);
     if (chunk.weight !== 0 && !sink.isNode)
       traffic.recordLiveLatency(monotonic() - chunk.origin + this.liveness.oneWay(), chunk.weight);
     sink.send(chunk);
@@ -306,8 +306,8 @@ export class Session implements LanesOwner, Flushable {
 
   /** Handles a WebSocket pong. Only the pings of `roundTrip` have a payload. */
   ponged(payload: Buffer, helloDelay: number): void {
-    if (payload.length === 0) this.tally.answered(this.#host.turn.clock);
-    else this.liveness.roundTrip?.onPong(payload, this.#host.turn.clock, helloDelay);
+    if (payload.length === 0) this.tally.answered(this.#host.cycle.clock);
+    else this.liveness.roundTrip?.onPong(payload, this.#host.cycle.clock, helloDelay);
   }
 
   /** Takes the next chunk of at most `room` bytes that the send limit allows. Null if there is none. */
@@ -316,7 +316,7 @@ export class Session implements LanesOwner, Flushable {
     const answers = lanes.control.bytes;
     // Control frames leave alone. Otherwise an old announcement could follow and override one of `announceAllOf`.
     if (this.ids.mayLack && answers !== 0) return lanes.take(Math.min(room, answers), now);
-    const ahead = Math.min(window.sendLimit - window.handed - answers, this.sink?.turnBytes ?? room);
+    const ahead = Math.min(window.sendLimit - window.handed - answers, this.sink?.cycleBytes ?? room);
     if (ahead >= room) return lanes.take(room, now);
     if (ahead > 0) return lanes.take(Math.min(room, answers + ahead), now, room);
     const allowance = window.reach - window.handed - answers + URGENT_ALLOWANCE;
@@ -339,7 +339,7 @@ export class Session implements LanesOwner, Flushable {
    */
   setSendLimit(sendLimit: number, isProgress = true): void {
     this.window.limit(sendLimit);
-    if (isProgress) this.pressure.progress(this.#host.turn.now);
+    if (isProgress) this.pressure.progress(this.#host.cycle.now);
     if (!this.lanes.empty) this.touchBacklog();
   }
 
@@ -371,7 +371,7 @@ export class Session implements LanesOwner, Flushable {
     this.lanes.append(lane, src, start, end, frames, false, 0);
     const { jobs } = this.tally;
     if (src[start + OFFSET_TYPE] === FrameType.deliver) {
-      this.jobs.lastJobAt = this.#host.turn.now;
+      this.jobs.lastJobAt = this.#host.cycle.now;
       this.queue.noteJob();
       for (let at = start; at < end; at += readU32(src, at + OFFSET_TOTAL)) this.tally.jobs++;
       this.hasTimedJobs ||= hasTimedJob(src, start, end);
@@ -422,9 +422,9 @@ export class Session implements LanesOwner, Flushable {
   /** Ends when the replays have to wait. The next flush starts it again. */
   *#feedReplays(): Steps {
     this.#isReplaying = true;
-    // Many sessions may be flushed in one turn.
+    // Many sessions may be flushed in one cycle.
     yield LONG_STEP;
-    while (this.sink !== null && this.#replay(this.sink, this.#host.turn.now)) yield;
+    while (this.sink !== null && this.#replay(this.sink, this.#host.cycle.now)) yield;
     this.#isReplaying = false;
   }
 
@@ -486,7 +486,7 @@ export class Session implements LanesOwner, Flushable {
     if (this.sink !== null) this.replace();
     this.sink = sink;
     this.hearsOfDuplicates = false;
-    this.liveness.connected(this.#host.turn.now);
+    this.liveness.connected(this.#host.cycle.now);
     this.credit.renew();
     this.window.renew();
     this.ids.renew(sink.announces);
@@ -502,7 +502,7 @@ export class Session implements LanesOwner, Flushable {
   detach(saysGoodbye = false): void {
     this.sink = null;
     this.ids.announces = false;
-    this.liveness.lost(this.#host.turn.now, saysGoodbye);
+    this.liveness.lost(this.#host.cycle.now, saysGoodbye);
     this.#host.leave(this, saysGoodbye ? ADRIFT : SEVERED);
     this.lanes.control.clear();
     this.#answers = 0;

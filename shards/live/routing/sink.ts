@@ -22,13 +22,13 @@ export interface Sink {
   readonly announces: boolean;
   /** Whether it leads to another node, which then records the latency of timed messages. */
   readonly isNode?: true;
-  /** A lower limit of bytes per turn, for connections that do more than copy them. */
-  readonly turnBytes?: number;
+  /** A lower limit of bytes per cycle, for connections that do more than copy them. */
+  readonly cycleBytes?: number;
   /** Bytes that were sent here, and that the kernel has not taken yet. */
   readonly unsent: number;
   /** The connection is closing, and can deliver nothing more. Messages then wait for a resume. */
   readonly isClosing?: boolean;
-  /** The shard has read input from the client, and will handle it in a later turn. */
+  /** The shard has read input from the client, and will handle it in a later cycle. */
   readonly hasWaitingInput?: boolean;
   /** Like `Session.isBehind`, for connections that queue their answers outside the session's lanes. */
   readonly isBehind?: boolean;

@@ -24,7 +24,7 @@ const KEPT_PER_FLUSH = 256;
 const PASSING_TOPICS = 32;
 const PASSING_BYTES = 16 * 1024;
 
-type Parts = Pick<PressureParts, 'settings' | 'turn' | 'topicIds'> & { readonly pool: ChunkPool };
+type Parts = Pick<PressureParts, 'settings' | 'cycle' | 'topicIds'> & { readonly pool: ChunkPool };
 
 /** The messages that the skipping subscriptions of one session keep. */
 export class Skipping {
@@ -51,7 +51,7 @@ export class Skipping {
     }
     this.#missed += run.frames;
     // Last values are kept in both modes, so every subscriber ends up with the newest one.
-    if (keepsLatest || run.isRetained || this.#isCrowdedOut) latest.keep(run, this.#parts.turn.now);
+    if (keepsLatest || run.isRetained || this.#isCrowdedOut) latest.keep(run, this.#parts.cycle.now);
     while (latest.bytes > this.#parts.settings.backlog) latest.remove(latest.oldest!);
   }
 

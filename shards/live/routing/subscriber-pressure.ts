@@ -12,7 +12,7 @@ import type { Run } from './run.js';
 import type { SenderId } from './sender-ids.js';
 import type { ExchangeSettings } from './settings.js';
 import type { TopicIds } from './topic-ids.js';
-import type { Turn } from './turn.js';
+import type { Cycle } from './turn.js';
 
 /**
  * While the subscriber is behind, each topic of a sender may add this fraction of the limit before it is
@@ -47,7 +47,7 @@ const FULL = 2;
 /** The parts of a worker that the pressures of all its subscribers share. */
 export interface PressureParts extends HoldListener {
   readonly settings: ExchangeSettings;
-  readonly turn: Turn;
+  readonly cycle: Cycle;
   readonly topicIds: TopicIds;
   readonly underPressure: Set<Pressure>;
 }
@@ -91,9 +91,9 @@ export class SubscriberPressure extends Pressure {
    */
   onQueued(bytes: number, run: Run, weight = 1): void {
     const { from, bytes: src, start, end } = run;
-    const { turn, underPressure, topicIds } = this.#parts;
+    const { cycle, underPressure, topicIds } = this.#parts;
     this.#bytes = bytes;
-    const hasBegun = this.filled(bytes * weight, turn.now);
+    const hasBegun = this.filled(bytes * weight, cycle.now);
     if (hasBegun) underPressure.add(this);
     this.#isEarly = (hasBegun || this.#isEarly) && bytes < this.high;
     if (this.state !== PressureState.holding || from.number === 0) return;

@@ -1,12 +1,12 @@
 /**
- * A turn begins with the first work of a worker, and ends when it has flushed the queues that the work has filled.
+ * A cycle begins with the first work of a worker, and ends when it has flushed the queues that the work has filled.
  * All work between two ticks sees the same time.
  */
 import { soon } from '../../../lib/queues/pass.js';
 import { Chores } from '../../base/queues/chores.js';
 import type { ChunkPool } from '../../base/queues/chunks.js';
 import { monotonic } from '../../base/runtime/monotonic.js';
-import { type Occupant, TurnMeter } from '../../base/runtime/turn-meter.js';
+import { CycleMeter, type Occupant } from '../../base/runtime/turn-meter.js';
 import type { TelemetryBlock } from '../../base/telemetry/block.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Flushes } from './flushes.js';
@@ -14,16 +14,16 @@ import { Flushes } from './flushes.js';
 /** Queueing runs for this many subscribers takes some 0.1 ms, and a millisecond in code that is not compiled. */
 export const WORK_PER_CLOCK_READ = 512;
 
-export class Turn {
+export class Cycle {
   /** The machine's monotonic clock (ms, low 32 bits), as of the last `tick`. */
   now = 0;
   /** The monotonic clock in full, with fractions. */
   clock = 0;
-  /** When this turn began (monotonic ms). It also identifies the turn. */
+  /** When this cycle began (monotonic ms). It also identifies the cycle. */
   began = 0;
   /**
-   * Counts the passes of the event loop. Links end turns too, so one pass may have three turns. No socket is read
-   * between them. So work that has used up its time in one turn waits for the next pass.
+   * Counts the passes of the event loop. Links end cycles too, so one pass may have three cycles. No socket is read
+   * between them. So work that has used up its time in one cycle waits for the next pass.
    */
   pass = 0;
   /** The work since `isClockDue` was last true. Queueing a run for one subscriber counts 1. */
@@ -32,10 +32,10 @@ export class Turn {
   readonly flushes = new Flushes();
   readonly dirtyPeers: { flush(now: number): void }[] = [];
   readonly chores: Chores;
-  readonly meter: TurnMeter;
-  #isInTurn = false;
+  readonly meter: CycleMeter;
+  #isInCycle = false;
   /**
-   * `#scheduledEnd` waits in `soon`. Links call `end` directly, so the next turn can begin before it
+   * `#scheduledEnd` waits in `soon`. Links call `end` directly, so the next cycle can begin before it
    * runs. A second one would double the time for sending.
    */
   #isEndScheduled = false;
@@ -54,7 +54,7 @@ export class Turn {
     this.#pool = pool;
     this.#telemetry = telemetry;
     this.#settle = settle;
-    this.meter = new TurnMeter(counters);
+    this.meter = new CycleMeter(counters);
     this.chores = new Chores(
       (name) => this.tick(name),
       () => counters[C.publishesIn] + counters[C.linkFramesIn] + counters[C.nodeFramesIn],
@@ -68,14 +68,14 @@ export class Turn {
     return true;
   }
 
-  /** Reads the clock and schedules `end`. The turn meter charges the time from now on to `occupant`. */
+  /** Reads the clock and schedules `end`. The cycle meter charges the time from now on to `occupant`. */
   tick(occupant?: Occupant): number {
     this.clock = monotonic();
     this.meter.note(this.clock, occupant);
     this.now = Math.floor(this.clock) >>> 0;
     this.#pool.now = this.now;
-    if (!this.#isInTurn) {
-      this.#isInTurn = true;
+    if (!this.#isInCycle) {
+      this.#isInCycle = true;
       this.began = this.clock;
       if (!this.#isEndScheduled) soon(this.#scheduledEnd);
       this.#isEndScheduled = true;
@@ -83,14 +83,14 @@ export class Turn {
     return this.now;
   }
 
-  /** Like `tick`, for a caller that only needs the turn to end. Within a turn it does not read the clock. */
+  /** Like `tick`, for a caller that only needs the cycle to end. Within a cycle it does not read the clock. */
   open(): void {
-    if (!this.#isInTurn) this.tick();
+    if (!this.#isInCycle) this.tick();
   }
 
-  /** Flushes the queues. Sessions beyond this turn's portion wait for the next. */
+  /** Flushes the queues. Sessions beyond this cycle's portion wait for the next. */
   end(): void {
-    this.#isInTurn = false;
+    this.#isInCycle = false;
     if (this.#unsettled) {
       this.#unsettled = false;
       this.meter.note(monotonic(), 'writing the journal and handing out jobs');
@@ -104,7 +104,7 @@ export class Turn {
     if (!this.flushes.isEmpty) this.tick();
     this.flushPeers();
     const ended = monotonic();
-    // One sample per turn: the time from the first input to the last write to a socket.
+    // One sample per cycle: the time from the first input to the last write to a socket.
     if (count !== 0) this.#telemetry.doorToSocket.record((ended - began) * 1000);
     this.meter.end(ended);
   }
@@ -113,11 +113,11 @@ export class Turn {
   flushPeers(): void {
     const peers = this.dirtyPeers;
     for (let i = 0; i < peers.length; i++) peers[i].flush(this.now);
-    // Setting the length to 0 would free the array's memory, and each turn would allocate it again.
+    // Setting the length to 0 would free the array's memory, and each cycle would allocate it again.
     while (peers.length > 0) peers.pop();
   }
 
-  /** Asks for a call of `settle` at the end of this turn. */
+  /** Asks for a call of `settle` at the end of this cycle. */
   unsettle(): void {
     this.#unsettled = true;
     this.open();

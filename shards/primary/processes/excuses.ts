@@ -1,5 +1,5 @@
 /**
- * Speaks for the mesh worker while its process is held up. A long turn or a slow disk of shard 0 silences the mesh too,
+ * Speaks for the mesh worker while its process is held up. A long cycle or a slow disk of shard 0 silences the mesh too,
  * and the other nodes would take that for the death of this node. discovery/network/excuses.ts is the other end.
  */
 import { connect } from 'node:net';

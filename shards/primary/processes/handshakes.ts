@@ -14,7 +14,7 @@ import { Refusals } from './refusal.js';
 
 /** Unfinished handshakes of one process. Further connections are closed. */
 const MAX_HANDSHAKES = 4096;
-/** Handshakes may begin for this long in each turn (ms). The signature of one can take several milliseconds. */
+/** Handshakes may begin for this long in each cycle (ms). The signature of one can take several milliseconds. */
 const SLICE = 1;
 /** A refusal costs a handshake too. Beyond this many in a second, connections are closed without a reason. */
 const REFUSALS_PER_SECOND = 100;
@@ -37,7 +37,7 @@ export class Handshakes {
   readonly #timeout: number;
   readonly #refusals = new Refusals();
   readonly #open = new Map<Socket, Handshake>();
-  /** Sockets whose first bytes have come, oldest first. They wait for their portion of a turn. */
+  /** Sockets whose first bytes have come, oldest first. They wait for their portion of a cycle. */
   readonly #due = new Set<AdoptedSocket>();
   readonly #time = new TimeSlice(SLICE, () => this.#shakeHands());
   /** A shard that accepts for itself may get connections before its certificate. They wait. */

@@ -133,7 +133,7 @@ export function adoptConnections(
 
 /**
  * Asks the kernel to kill this process when the primary dies (Linux, prctl(2)), even if it is too busy to
- * notice the closed channel. On other systems a worker exits at the next turn of its event loop.
+ * notice the closed channel. On other systems a worker exits at the next cycle of its event loop.
  */
 function dieWithParent(): void {
   const prctl = linuxCall('int prctl(int option, ulong arg2, ulong arg3, ulong arg4, ulong arg5)');

@@ -9,7 +9,7 @@ import { linuxCall } from '../../../lib/libc.js';
 
 /** The worker's end of the pipe. It follows the three standard streams and Node's channel. */
 export const SOCKET_PIPE_FD = 4;
-/** Sockets in one call. A shard upgrades this many within one short turn. */
+/** Sockets in one call. A shard upgrades this many within one short cycle. */
 export const MAX_SOCKETS = 16;
 
 const SOL_SOCKET = 1;

@@ -83,8 +83,8 @@ const MALLOC = [
 /** Connections that may wait for one worker. Their data stays in the kernel, so each costs one descriptor. */
 const MAX_QUEUE = 1024;
 /**
- * New connections in one batch on a node with tokens or TLS. A shard gets one batch in each turn, and an
- * upgrade, a token and a hello take it about a millisecond. So a flood of connections keeps its turns short.
+ * New connections in one batch on a node with tokens or TLS. A shard gets one batch in each cycle, and an
+ * upgrade, a token and a hello take it about a millisecond. So a flood of connections keeps its cycles short.
  */
 export const SECURED_BATCH = 2;
 /**

@@ -347,7 +347,7 @@ export class LetterAnswers {
       }
       await Promise.all(sent);
       left -= batch.length;
-      // Letters for a local or missing mailbox can settle within one turn.
+      // Letters for a local or missing mailbox can settle within one cycle.
       await this.#exchange.chores.nextSlice(REPLAYING);
     }
     return chosen.slice(0, left).filter((letter) => letters.has(letter));

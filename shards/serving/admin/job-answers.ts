@@ -73,8 +73,8 @@ export function removeJob(mailboxes: Mailboxes, home: Home, offset: number): Ans
       'MAILBOX_UNAVAILABLE',
       `The mailbox ${name} is moving to another node. Try again.`,
     );
-  // A job of this turn is withdrawn if the journal refuses it, so finish its write first.
-  mailboxes.turn();
+  // A job of this cycle is withdrawn if the journal refuses it, so finish its write first.
+  mailboxes.cycle();
   const entry = home.mailbox.find(offset);
   const state = entry === null ? undefined : stateOf(home, entry);
   if (entry === null || state === undefined)
@@ -85,7 +85,7 @@ export function removeJob(mailboxes: Mailboxes, home: Home, offset: number): Ans
   const job = summaryOf(home, entry.followClock(mailboxes.wall.shift), state, mailboxes.wall.now());
   home.free([{ from: entry.from, frame: entry.bytes.subarray(entry.start, entry.end) }]);
   home.remove(entry);
-  mailboxes.turn();
+  mailboxes.cycle();
   return { op: 'job-removed', removal: { mailbox: name, job } };
 }
 

@@ -250,7 +250,7 @@ export class MailboxAnswers {
       throw new FlowbusError('MAILBOX_UNAVAILABLE', `The mailbox ${name} waits for a new copy. Try again.`);
     // Finish pending writes first. Their publishers get their acks, and the messages count as purged.
     this.#mailboxes.writer.fanOut.finishFor(home.number);
-    this.#mailboxes.turn();
+    this.#mailboxes.cycle();
     const { mailbox, consumers } = home;
     if (consumers.size > 0)
       throw new FlowbusError(
@@ -272,7 +272,7 @@ export class MailboxAnswers {
     relocation.shut(home, 'an admin has removed it');
     relocation.movedAway(home);
     const purged = await this.#exchange.chores.run('purging a mailbox', home.purge());
-    this.#mailboxes.turn();
+    this.#mailboxes.cycle();
     this.#exchange.counters[C.mailboxPurged] += purged;
     await Promise.all([this.#interest.settled(), this.#mailboxes.flushRemovals()]);
     if (!(await purging))

@@ -236,7 +236,7 @@ export class AssuredRelay {
     this.#toShards.delete(slot);
   }
 
-  /** Sends the collected answers at the end of a turn. */
+  /** Sends the collected answers at the end of a cycle. */
   flush(): void {
     for (const [slot, answers] of this.#toShards) this.#flushShard(slot, answers);
     for (const [node, answers] of this.#toNodes) this.#flushNode(node, answers);
@@ -346,7 +346,7 @@ export class AssuredRelay {
     this.#toShards.set(slot, answers);
     answers.add(token, stored, code, first, count);
     if (answers.isFull) this.#flushShard(slot, answers);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   #answerNode(token: number, stored: number, code: ErrorCode | null, first: number, count: number): void {
@@ -370,7 +370,7 @@ export class AssuredRelay {
     this.#toNodes.set(node, answers);
     answers.add(token, stored, code, first, count);
     if (answers.isFull) this.#flushNode(node, answers);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   #flushShard(slot: number, answers: StoredRecords): void {

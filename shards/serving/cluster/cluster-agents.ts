@@ -141,7 +141,7 @@ export class ClusterAgents {
 
   /** Resolves when the shards have been sent all that the mesh has reported so far. */
   told(): Promise<void> {
-    return this.#events.turn();
+    return this.#events.cycle();
   }
 
   onRecord(node: string, agentId: string, value: Uint8Array | null): void {

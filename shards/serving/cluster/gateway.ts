@@ -337,7 +337,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
 
   /** Sends queued messages, as far as the connections accept them. */
   close(): Promise<void> {
-    this.exchange.endTurn();
+    this.exchange.endCycle();
     return this.mailboxes.close();
   }
 
@@ -385,11 +385,11 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.exchange.tick('reading from other nodes');
     this.#nodeInbound.take(node, bytes);
     // Forward now. The mesh's remaining work on the stream would cost a third of the time from connection to agent.
-    this.exchange.endTurn();
+    this.exchange.endCycle();
   }
 
   onRecord(node: string, key: string, value: Uint8Array | null): void {
-    // Skip the clock while records are only queued. Thousands may come in one turn.
+    // Skip the clock while records are only queued. Thousands may come in one cycle.
     if (this.agents.isUpToDate) this.exchange.tick('agents of other nodes');
     this.agents.onRecord(node, key, value);
   }
@@ -616,9 +616,9 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     return this.#history.patterns.includes(pattern);
   }
 
-  /** Flushes the node when this turn ends. */
+  /** Flushes the node when this cycle ends. */
   scheduleFlush(node: RemoteNode): void {
     this.#toFlush.push(node);
-    this.exchange.turn.unsettle();
+    this.exchange.cycle.unsettle();
   }
 }

@@ -183,16 +183,16 @@ export class MailboxLists {
   secure(handle: number): Promise<boolean> {
     this.#secured.delete(handle);
     this.#secured.set(handle, this.#exchange.clock);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
     return this.#absent.secure(handle);
   }
 
-  /** Called at the end of a turn, unless the disk may hang. */
+  /** Called at the end of a cycle, unless the disk may hang. */
   flush(): void {
     if (!this.#absent.needsFlush) return;
     void this.#absent.flush().then(() => {
       this.#exchange.tick();
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
     });
   }
 

@@ -134,7 +134,7 @@ export class NodeMailboxes {
     return this.#connectedNodes.get(node)?.status ?? null;
   }
 
-  /** Called at the end of a turn. */
+  /** Called at the end of a cycle. */
   flush(): void {
     this.#assured.flush();
     if (!this.own.mayUseDisk) return;

@@ -101,7 +101,7 @@ export class OwnStatus {
     // Votes have waited for the probe, see `mayUseDisk`.
     const wake = (): void => {
       exchange.tick();
-      exchange.turn.unsettle();
+      exchange.cycle.unsettle();
     };
     this.#health = new Health({
       failoverAfter: exchange.settings.failoverAfter,

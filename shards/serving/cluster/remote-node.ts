@@ -35,12 +35,12 @@ const CONTROL_ROOM = 128 * 1024;
  */
 const PATTERN_UNITS = 4 * 1024;
 const PER_PATTERN = 8;
-/** A new connection is told this many local patterns in a turn. */
-const PATTERNS_PER_TURN = 512;
+/** A new connection is told this many local patterns in a cycle. */
+const PATTERNS_PER_CYCLE = 512;
 
 /** This many notices, of at most 1.5 KiB each, fit into the smallest `maxPayload`. */
 const MAILBOXES_PER_FRAME = 8;
-const MAILBOX_FRAMES_PER_TURN = 8;
+const MAILBOX_FRAMES_PER_CYCLE = 8;
 
 const NO_TOPICS: ReadonlySet<string> = new Set();
 
@@ -178,7 +178,7 @@ export class RemoteNode implements Sink {
   }
 
   #readPatterns(): void {
-    for (let i = 0; i < PATTERNS_PER_TURN && this.#unreadPatterns !== null; i++) {
+    for (let i = 0; i < PATTERNS_PER_CYCLE && this.#unreadPatterns !== null; i++) {
       const next = this.#unreadPatterns.next();
       if (next.done) this.#unreadPatterns = null;
       else this.#changed.add(next.value);
@@ -302,7 +302,7 @@ export class RemoteNode implements Sink {
     const knowsMailboxes = this.#host.mailboxes.knowsAll;
     let frames = 0;
     while (this.#mailboxes.size !== 0 || (this.#toldMailboxes !== 'all' && knowsMailboxes)) {
-      if (!this.#hasRoom || frames++ === MAILBOX_FRAMES_PER_TURN) return false;
+      if (!this.#hasRoom || frames++ === MAILBOX_FRAMES_PER_CYCLE) return false;
       this.#readMailboxes();
       const some: number[] = [];
       for (const handle of this.#mailboxes) {

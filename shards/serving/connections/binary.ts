@@ -27,7 +27,7 @@ import { utf8 } from '../../../lib/wire/text.js';
 import { Transit } from '../../../lib/wire/transit.js';
 import { FIN_BINARY, LENGTH_16, LENGTH_64 } from '../../../lib/wire/websocket.js';
 import { controlFrame, encodeControl } from '../../../lib/wire/writer.js';
-import { corkForTurn, writeAtOnce } from '../../../lib/write-at-once.js';
+import { corkForCycle, writeAtOnce } from '../../../lib/write-at-once.js';
 import { type Chunk, HEADROOM } from '../../base/queues/chunks.js';
 import type { Opened } from '../../live/agents/sessions.js';
 import type { Session } from '../../live/routing/session.js';
@@ -92,7 +92,7 @@ export class BinaryConnection extends SocketConnection implements Sink {
     return this.#readBatch(session, reader, data);
   }
 
-  /** Handles the runs and control frames of a batch. Returns the part that must wait for a later turn. */
+  /** Handles the runs and control frames of a batch. Returns the part that must wait for a later cycle. */
   #readBatch(session: Session, reader: BatchReader, data: Buffer): Buffer | null {
     const { exchange, scheduler } = this.context;
     let published = 0;
@@ -113,7 +113,7 @@ export class BinaryConnection extends SocketConnection implements Sink {
         }
         step = next;
         published += (step === Step.end ? data.length : reader.start) - start;
-        if (++runs % RUNS_PER_CLOCK_READ !== 0 && session.rate === null && !exchange.turn.isClockDue())
+        if (++runs % RUNS_PER_CLOCK_READ !== 0 && session.rate === null && !exchange.cycle.isClockDue())
           continue;
       } else {
         if (step === Step.refused && reader.type === FrameType.publish) exchange.countRefusal(reader.error!);
@@ -461,7 +461,7 @@ export class BinaryConnection extends SocketConnection implements Sink {
 
   /** Like `#write`, for a frame `part`. */
   writePart(reference: number, data: Uint8Array): void {
-    corkForTurn(this.socket);
+    corkForCycle(this.socket);
     const chunk = this.context.exchange.pool.take(HEADER_SIZE + data.length, 0);
     chunk.end += partFrameIn(chunk.bytes.subarray(chunk.end), reference, data).length;
     this.send(chunk);

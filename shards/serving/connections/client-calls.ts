@@ -24,7 +24,7 @@ import { listEarlierTurns, listTasksOrTurns, readTurn } from './turn-calls.js';
 
 /** Reads and lists. An asker has one read open for each task that it follows. */
 const MAX_READS = 16_384;
-/** One step answers all reads of its task in one turn, each with a copy. Lists count like the reads of one task. */
+/** One step answers all reads of its task in one cycle, each with a copy. Lists count like the reads of one task. */
 const MAX_READS_OF_TASK = 64;
 /** Asks and steps have a bound of their own, so that waiting reads never keep a worker from finishing. */
 const MAX_WRITE_BYTES = 16 * 1024 * 1024;
@@ -281,7 +281,7 @@ export class ClientCalls {
     if (this.#following.get(open.reference) === pending) this.#following.delete(open.reference);
     this.#count(open, -1);
     onEnd?.();
-    this.#context.exchange.turn.open();
+    this.#context.exchange.cycle.open();
     return true;
   }
 }

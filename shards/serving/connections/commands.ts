@@ -178,14 +178,14 @@ export async function admit(
     const isOvertaken = (sessions.directory.get(hello.agentId)?.epoch ?? 0) > epoch;
     return gone() || isOvertaken ? null : openSession(context, hello, identity, cameAt);
   };
-  // Many waits for tokens or earlier input may end together, so spread their sessions over several turns.
+  // Many waits for tokens or earlier input may end together, so spread their sessions over several cycles.
   const admitted = authorise === null && !hasEarlier ? open() : await context.scheduler.run(open);
   if (admitted === null) return welcome(null);
   const { opened, rights, withdrawn } = admitted;
   const { session } = opened;
   // An agent that returns may be fleeing from a dead node, and its jobs must not wait for that node.
   await (hello.resume === null ? context.barrier.recordsKnown() : context.interest.settled());
-  // Thousands of hellos may have waited for the same shard, so spread their welcomes over several turns.
+  // Thousands of hellos may have waited for the same shard, so spread their welcomes over several cycles.
   await context.scheduler.run(() => {
     if (gone()) sessions.lost(session, opened.resumed);
     // Two shards may each have admitted the agent. By now the loser has heard of the winner.

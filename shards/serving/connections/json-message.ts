@@ -23,18 +23,18 @@ export function binaryMessage(text: string, raw: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from(`${text}\n`), raw]);
 }
 
-/** Bytes of frames that become JSON for one connection in one turn. Each message costs a few microseconds. */
-export const TEXT_TURN_BYTES = 4096;
+/** Bytes of frames that become JSON for one connection in one cycle. Each message costs a few microseconds. */
+export const TEXT_CYCLE_BYTES = 4096;
 
-/** The bytes that messages have unpacked to since the last `turnBytesAfter`. */
+/** The bytes that messages have unpacked to since the last `cycleBytesAfter`. */
 let unpacked = 0;
 
 /**
- * Call it after a chunk of `size` bytes has become JSON. Returns the connection's next `turnBytes`. That allowance counts
+ * Call it after a chunk of `size` bytes has become JSON. Returns the connection's next `cycleBytes`. That allowance counts
  * frames, and a packed frame can be hundreds of times as much work as its size says.
  */
-export function turnBytesAfter(size: number): number {
-  const bytes = Math.ceil((TEXT_TURN_BYTES * size) / (size + unpacked));
+export function cycleBytesAfter(size: number): number {
+  const bytes = Math.ceil((TEXT_CYCLE_BYTES * size) / (size + unpacked));
   unpacked = 0;
   return bytes;
 }

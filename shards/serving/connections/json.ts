@@ -22,7 +22,7 @@ import {
 } from '../../../lib/wire/json.js';
 import { writeJson } from '../../../lib/wire/json-text.js';
 import { PROTOCOL } from '../../../lib/wire/protocol.js';
-import { corkForTurn } from '../../../lib/write-at-once.js';
+import { corkForCycle } from '../../../lib/write-at-once.js';
 import type { Chunk } from '../../base/queues/chunks.js';
 import { Reason } from '../../base/telemetry/ledger.js';
 import type { Opened } from '../../live/agents/sessions.js';
@@ -33,14 +33,14 @@ import type { MovedAgent } from '../handover/movable.js';
 import { admit } from './commands.js';
 import {
   binaryMessage,
+  cycleBytesAfter,
   deliveredOf,
   type JsonMessageOut,
   messageOf,
   pastMessageOf,
   pastOf,
   refOf,
-  TEXT_TURN_BYTES,
-  turnBytesAfter,
+  TEXT_CYCLE_BYTES,
 } from './json-message.js';
 import { JsonOperations } from './json-operations.js';
 import { JsonPublishes } from './json-publishes.js';
@@ -59,7 +59,7 @@ const MAX_UNREAD = 32 * 1024 * 1024;
 
 export class JsonConnection extends SocketConnection implements Sink {
   readonly announces = false;
-  turnBytes = TEXT_TURN_BYTES;
+  cycleBytes = TEXT_CYCLE_BYTES;
   readonly #reader = new BatchReader();
   readonly #written = (): void => this.onRoom();
   #wantsAddresses = false;
@@ -259,7 +259,7 @@ export class JsonConnection extends SocketConnection implements Sink {
       else if (reader.type === FrameType.replaying) replays?.onStage(reader);
     }
     this.socket.uncork();
-    this.turnBytes = turnBytesAfter(chunk.size);
+    this.cycleBytes = cycleBytesAfter(chunk.size);
     exchange.pool.give(chunk);
   }
 
@@ -301,7 +301,7 @@ export class JsonConnection extends SocketConnection implements Sink {
 
   hold(topic: string, held: boolean): void {
     this.#publishes!.gate.hold(topic, held);
-    // Wait for the next turn, because the subscriber's lanes are being flushed right now.
+    // Wait for the next cycle, because the subscriber's lanes are being flushed right now.
     if (!held) this.#publishHeldSoon();
   }
 
@@ -310,7 +310,7 @@ export class JsonConnection extends SocketConnection implements Sink {
     this.#isResuming = true;
   }
 
-  /** Publishes the messages whose hold has ended, for one portion of a turn. */
+  /** Publishes the messages whose hold has ended, for one portion of a cycle. */
   #publishHeld(): void {
     this.#isResuming = false;
     // One system call for all acks.
@@ -407,7 +407,7 @@ export class JsonConnection extends SocketConnection implements Sink {
       return;
     }
     // One flush of the journal ends many calls. Their answers share one system call.
-    corkForTurn(this.socket);
+    corkForCycle(this.socket);
     this.#write(answer);
   }
 

@@ -61,7 +61,7 @@ export class PublishGate {
     return paced === 0 && this.#held?.isEmpty !== false;
   }
 
-  /** Whether a last value of `topic` must be offered again in a later turn. The call may end the connection. */
+  /** Whether a last value of `topic` must be offered again in a later cycle. The call may end the connection. */
   valueMustWait(topic: string): boolean {
     return this.#context.publishing.valueMustWait(topic) || !this.#isOpen;
   }
@@ -79,7 +79,7 @@ export class PublishGate {
 
   /**
    * Takes the frame that `reader` stands on, and some that follow it. Returns the reader's step for the next frame,
-   * or null if this one must be offered again in a later turn. Frames that need not wait are not copied.
+   * or null if this one must be offered again in a later cycle. Frames that need not wait are not copied.
    */
   takeFrames(reader: BatchReader, door: FrameDoor, transit: Transit | null): Step | null {
     const { exchange, publishing } = this.#context;

@@ -183,7 +183,7 @@ export class Publishing {
     if (isRetained) {
       // Other workers can see the value in shared memory already, and may look for it in their links.
       exchange.forward(route.peers, run);
-      exchange.turn.flushPeers();
+      exchange.cycle.flushPeers();
     }
     exchange.deliver(route, run);
     if (!isRetained) exchange.forward(route.peers, run);
@@ -333,7 +333,7 @@ export class Publishing {
     this.#assured.take(session, reader, extensions, run, onStored, (offset, route, peers) =>
       this.#retain(run, offset, route, peers),
     );
-    exchange.turn.flushPeers();
+    exchange.cycle.flushPeers();
   }
 
   /** Like `#gather`, for the frames behind an assured message. Then sends them all to their mailboxes. */

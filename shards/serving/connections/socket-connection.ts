@@ -17,7 +17,7 @@ export interface Connection {
    */
   readonly isBusy: boolean;
   /**
-   * Handles one WebSocket message. Returns the part that must wait for a later turn, or null. The
+   * Handles one WebSocket message. Returns the part that must wait for a later cycle, or null. The
    * connection must copy the bytes that it keeps, because the next read overwrites them.
    */
   receive(data: Buffer, binary: boolean): Buffer | null;
@@ -34,7 +34,7 @@ export interface Connection {
 export interface ClientSocket extends WebSocket {
   /** Resumes passing messages to the connection, beginning with those that have waited. */
   proceed(): void;
-  /** One side has begun to close, or the socket has ended. Its `close` event takes some more turns. */
+  /** One side has begun to close, or the socket has ended. Its `close` event takes some more cycles. */
   readonly isClosing: boolean;
   /** The time from the upgrade to the first message (ms), see `RoundTrip`. Infinite if it is not known. */
   readonly helloDelay: number;
@@ -74,7 +74,7 @@ export abstract class SocketConnection {
     this.socket = socket;
   }
 
-  /** How the log names a client that made a turn long. */
+  /** How the log names a client that made a cycle long. */
   get occupant(): string {
     return this.session === null
       ? `a client at ${this.socket.remoteAddress ?? 'a closed socket'}`

@@ -47,7 +47,7 @@ export function shardOfSession(context: ConnectionContext, { agentId, resume }: 
 }
 
 /**
- * Hands the connection to shard `slot`, with the `bytes` of its hello. Call it in the same turn in which `ws`
+ * Hands the connection to shard `slot`, with the `bytes` of its hello. Call it in the same cycle in which `ws`
  * read the hello. Returns false if the connection cannot move now.
  */
 export function moveConnection(

@@ -1,6 +1,6 @@
 /**
- * Shares a shard's turns among its connections. The event loop reads a busy socket up to 32 times before it
- * looks at another, and a query of forty bytes can cost a millisecond. Work beyond the portion waits for a later turn.
+ * Shares a shard's cycles among its connections. The event loop reads a busy socket up to 32 times before it
+ * looks at another, and a query of forty bytes can cost a millisecond. Work beyond the portion waits for a later cycle.
  *
  * A round through 500 busy connections takes half a second, and a quiet one must not wait for it. So the two kinds
  * wait in different queues. A connection with much input may have only one large message. It first gets a short visit
@@ -8,17 +8,17 @@
  */
 import { Fifo } from '../../../lib/queues/fifo.js';
 
-/** One connection's portion of a turn (ms). */
+/** One connection's portion of a cycle (ms). */
 const PORTION = 1;
 /** A short visit is enough for a few messages (ms). */
 const SHORT_VISIT = 0.2;
 /** A connection with less waiting input is quiet (bytes). */
 const MUCH_INPUT = 16 * 1024;
-/** The portion of a turn for all new input (ms). The waiting work gets the same again. */
+/** The portion of a cycle for all new input (ms). The waiting work gets the same again. */
 const ALL_PORTIONS = 2;
 
 /** The shard's clock and turns, see `Exchange`. */
-interface Turns {
+interface Cycles {
   readonly clock: number;
   readonly began: number;
   tick(): number;
@@ -33,7 +33,7 @@ interface Visit {
 }
 
 export class InputScheduler {
-  readonly #turns: Turns;
+  readonly #cycles: Cycles;
   /** These two have at most three entries for each connection. */
   readonly #quiet = new Fifo<Visit>();
   readonly #busy = new Fifo<Visit>();
@@ -47,20 +47,20 @@ export class InputScheduler {
   #since = 0;
   /** That connection was stopped after more than a short visit. */
   #hasUsedVisit = false;
-  #turn = -1;
+  #cycle = -1;
   /** When that connection's portion ends, and when the portion of all connections ends. */
   #end = 0;
   #endOfAll = 0;
 
-  constructor(turns: Turns) {
-    this.#turns = turns;
+  constructor(cycles: Cycles) {
+    this.#cycles = cycles;
   }
 
-  /** Whether `connection` has to wait for a later turn. Call it right after `tick`. */
+  /** Whether `connection` has to wait for a later cycle. Call it right after `tick`. */
   isSpent(connection: object): boolean {
-    const { clock, began } = this.#turns;
-    if (began !== this.#turn) {
-      this.#turn = began;
+    const { clock, began } = this.#cycles;
+    if (began !== this.#cycle) {
+      this.#cycle = began;
       this.#endOfAll = clock + ALL_PORTIONS;
     } else if (connection === this.#connection) {
       this.#hasUsedVisit = clock >= this.#end && clock >= this.#since + SHORT_VISIT;
@@ -79,7 +79,7 @@ export class InputScheduler {
   }
 
   /**
-   * Handles a connection's waiting input in a later turn. Call it right after `isSpent`, if that is the reason. Input
+   * Handles a connection's waiting input in a later cycle. Call it right after `isSpent`, if that is the reason. Input
    * of unknown size counts as much. The callbacks of `work` run after the clock is read, so `callbackTime` estimates
    * them (ms).
    */
@@ -93,7 +93,7 @@ export class InputScheduler {
     this.#schedule();
   }
 
-  /** Does `work` now if the turn has time left and no earlier call waits, otherwise later. Calls keep their order. */
+  /** Does `work` now if the cycle has time left and no earlier call waits, otherwise later. Calls keep their order. */
   run<T>(work: () => T | Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const settle = (): void => {
@@ -103,7 +103,7 @@ export class InputScheduler {
           reject(error);
         }
       };
-      this.#turns.tick();
+      this.#cycles.tick();
       if (this.#calls.length === 0 && !this.isSpent(work)) return settle();
       this.#calls.push({ work: settle, portion: PORTION, callbackTime: 0, isBusy: false });
       this.#schedule();
@@ -118,26 +118,26 @@ export class InputScheduler {
 
   /** Divides the time among the queues that have work. Each may use the time that the earlier ones have left. */
   #serve(): void {
-    const turns = this.#turns;
-    turns.tick();
+    const cycles = this.#cycles;
+    cycles.tick();
     const queues = [this.#quiet, this.#calls, this.#busy].filter(({ length }) => length > 0);
     const counts = queues.map(({ length }) => length);
-    let end = turns.clock + ALL_PORTIONS;
+    let end = cycles.clock + ALL_PORTIONS;
     this.#isScheduled = false;
-    this.#turn = -1;
+    this.#cycle = -1;
     for (const [index, queue] of queues.entries()) {
-      const forLaterQueues = ((end - turns.clock) * (queues.length - index - 1)) / (queues.length - index);
+      const forLaterQueues = ((end - cycles.clock) * (queues.length - index - 1)) / (queues.length - index);
       let left = counts[index];
       do {
         const visit = queue.shift()!;
         this.#visit = visit;
         visit.work();
         end -= visit.callbackTime;
-        turns.tick();
-      } while (--left > 0 && turns.clock < end - Math.max(0, forLaterQueues));
+        cycles.tick();
+      } while (--left > 0 && cycles.clock < end - Math.max(0, forLaterQueues));
       if (queue.length > 0) this.#schedule();
     }
     this.#visit = null;
-    this.#turn = -1;
+    this.#cycle = -1;
   }
 }

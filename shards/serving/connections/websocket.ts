@@ -52,11 +52,11 @@ const kContext = Symbol('context');
 type WaitingInput = WaitingMessage | (() => void);
 
 /**
- * A WebSocket that keeps its connection within its portion of a turn. A message beyond the portion, or for a busy
+ * A WebSocket that keeps its connection within its portion of a cycle. A message beyond the portion, or for a busy
  * connection, waits here. The bytes behind it wait unparsed in the paused socket.
  *
  * It overrides `emit` to save the memory of five listeners per connection. It overrides `close` to say why it
- * closes on an oversized message, and to spread the answers to many close frames over several turns.
+ * closes on an oversized message, and to spread the answers to many close frames over several cycles.
  */
 class PacedSocket extends WebSocket implements ClientSocket, Borrower {
   declare [kConnection]: Connection;
@@ -184,19 +184,19 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     this.proceed();
   }
 
-  /** Returns the part that must wait for a later turn, or null. */
+  /** Returns the part that must wait for a later cycle, or null. */
   #pass(data: Buffer, binary: boolean): Buffer | null {
     return this.#isSpent() ? data : this[kConnection].receive(data, binary);
   }
 
-  /** Notes a sign of life, and returns whether the connection has used up its portion of this turn. */
+  /** Notes a sign of life, and returns whether the connection has used up its portion of this cycle. */
   #isSpent(): boolean {
     const connection = this[kConnection];
     connection.alive();
     return this[kContext].scheduler.isSpent(connection);
   }
 
-  /** Stops reading for this turn. Returns the list of waiting input. Call `proceed` after adding to it. */
+  /** Stops reading for this cycle. Returns the list of waiting input. Call `proceed` after adding to it. */
   #wait(): WaitingInput[] {
     if (this.#waiting === null) {
       this.#waiting = [];
@@ -205,7 +205,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
     return this.#waiting;
   }
 
-  /** Passes waiting input to the connection, until it is busy or its portion of this turn is used up. */
+  /** Passes waiting input to the connection, until it is busy or its portion of this cycle is used up. */
   #handleWaiting(): void {
     this.#isDeferred = false;
     const waiting = this.#waiting;
@@ -249,7 +249,7 @@ class PacedSocket extends WebSocket implements ClientSocket, Borrower {
       this[kConnection].oversized();
     else {
       this.#ignoresMessages = true;
-      // `ws` echoes the client's reason. By a later turn, those lent bytes would hold another client's input.
+      // `ws` echoes the client's reason. By a later cycle, those lent bytes would hold another client's input.
       const text = reason?.toString();
       // `ws` parses a close frame only after the waiting messages. So the answer says that they are handled.
       if (this._closeFrameReceived) socketEnds.add(() => super.close(code, text));

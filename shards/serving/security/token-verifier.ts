@@ -62,7 +62,7 @@ class IssuerKeys {
 export class TokenVerifier {
   /** Asks the primary to fetch the keys again. It answers with `setKeys`. */
   askForKeys: () => void = () => {};
-  /** Spreads the tokens that have waited for the same keys over several turns. */
+  /** Spreads the tokens that have waited for the same keys over several cycles. */
   awaitTurn: () => Promise<void> = async () => {};
   readonly #config: BrokerConfig;
   #secrets: readonly string[];

@@ -2,7 +2,7 @@
  * A shard's access to the finished tasks on disk. All shards of a node share one SQLite database, in which tasks belong
  * to the name of their mailbox. So no row has to move when a copy takes over, or when the number of shards changes.
  *
- *   lookups.ts    short reads, in the shard's turn. With key-filter.ts, most new tasks need none
+ *   lookups.ts    short reads, in the shard's cycle. With key-filter.ts, most new tasks need none
  *   store.ts      all else, in a thread: with changes.ts for writes and search.ts for lists
  *   retention.ts  removes tasks that are too old, or exceed `archiveSize`. surplus.ts chooses them
  *   copying.ts    brings tasks and deletions to the other nodes that need them

@@ -25,9 +25,9 @@ const MOST_WORDS = 2 ** 22;
 /** A filter is made once the mailbox has had one look-up for this many rows, and at least `LEAST_LOOKUPS`. */
 const ROWS_PER_LOOKUP = 32;
 const LEAST_LOOKUPS = 256;
-/** The keys that one statement reads, in the archive's thread and in a shard's turn. */
+/** The keys that one statement reads, in the archive's thread and in a shard's cycle. */
 const KEYS_IN_THREAD = 65_536;
-const KEYS_IN_TURN = 1024;
+const KEYS_IN_CYCLE = 1024;
 
 export class KeyFilter {
   readonly #archive: Archive;
@@ -76,10 +76,10 @@ export class KeyFilter {
   #catchUp(db: Database): boolean {
     const bloom = this.#bloom!;
     if (db !== this.#file) return false;
-    const { keys, last } = keysAfter(db, this.#mailbox, bloom.upTo, KEYS_IN_TURN);
+    const { keys, last } = keysAfter(db, this.#mailbox, bloom.upTo, KEYS_IN_CYCLE);
     for (const key of keys) add(bloom, key);
     bloom.upTo = last;
-    return keys.length < KEYS_IN_TURN;
+    return keys.length < KEYS_IN_CYCLE;
   }
 
   async #renewIfDue(): Promise<void> {

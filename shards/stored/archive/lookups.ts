@@ -1,4 +1,4 @@
-/** Reads of the archive that follow an index to a few rows. They are short enough for a shard's turn. */
+/** Reads of the archive that follow an index to a few rows. They are short enough for a shard's cycle. */
 
 import { crc32 } from 'node:zlib';
 import { mailboxOfTask, type TaskRecord } from '../../../lib/wire/task.js';

@@ -178,7 +178,7 @@ export class Flusher {
     if (!this.#isHeld) this.flush();
   }
 
-  /** Until `release`, `settled` starts no flush. So one flush covers all that a turn writes. */
+  /** Until `release`, `settled` starts no flush. So one flush covers all that a cycle writes. */
   hold(): void {
     this.#isHeld = true;
   }

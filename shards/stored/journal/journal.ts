@@ -3,7 +3,7 @@
  *
  * An acked message survives because its publisher gets the ack only after these steps:
  * 1. `message` adds a record to the open block in memory.
- * 2. `flush` writes the blocks of this event loop turn. From here on the message survives a killed process.
+ * 2. `flush` writes the blocks of this event loop cycle. From here on the message survives a killed process.
  * 3. `settled` calls back. By default it first waits for the disk, so the message survives a power cut.
  *
  * A message's record is live until `gone` notes that the message has left its mailbox. After a restart,
@@ -95,7 +95,7 @@ export class Journal {
   #goneFirst = 0;
   #goneCount = 0;
   /** The records of the blocks since the last `flush`. */
-  readonly #turn: Buffer[] = [];
+  readonly #cycle: Buffer[] = [];
   readonly #unwritten = new UnwrittenRecords();
   readonly #reserve: Reserve;
   /**
@@ -301,9 +301,9 @@ export class Journal {
   }
 
   /**
-   * Writes the records of this turn. Once written, they survive the end of this process.
+   * Writes the records of this cycle. Once written, they survive the end of this process.
    *
-   * Returns false if the disk is full or broken. Then no message of this turn is stored, and the next turn
+   * Returns false if the disk is full or broken. Then no message of this cycle is stored, and the next cycle
    * may try again. `UnwrittenRecords` keeps the records that must not be lost. They go into the space of the
    * reserve, or are written later.
    */
@@ -311,26 +311,26 @@ export class Journal {
     this.#flushGone();
     this.#writeBlock();
     this.disk.wrote();
-    const turn = this.#turn;
+    const cycle = this.#cycle;
     if (this.#failed) {
       this.#failed = false;
       this.#full = true;
       this.#refusedAt = performance.now();
       this.disk.measure();
       this.#segments.cutBack();
-      for (const records of turn) this.#unwritten.collect(records);
-      turn.length = 0;
+      for (const records of cycle) this.#unwritten.collect(records);
+      cycle.length = 0;
       this.#writeUnwritten();
       if (!this.#reserve.isHeld) this.#isRetryBlocked = true;
       return false;
     }
     this.#segments.commit();
-    if (turn.length > 0) this.#refusedAt = Number.NEGATIVE_INFINITY;
+    if (cycle.length > 0) this.#refusedAt = Number.NEGATIVE_INFINITY;
     if (!this.#unwritten.isEmpty) {
-      for (const records of turn) this.#unwritten.supersede(records);
+      for (const records of cycle) this.#unwritten.supersede(records);
       this.#writeUnwritten();
     }
-    turn.length = 0;
+    cycle.length = 0;
     return true;
   }
 
@@ -369,7 +369,7 @@ export class Journal {
     // A restore reads message ids to detect duplicates. So without an erasure the last 16 MiB stay, even if none is live.
     const isObsolete = oldest.live === 0 && segments.bytes - oldest.bytes >= segments.size;
     if (isObsolete) return oldest.number;
-    // On a nearly full disk, each turn would rewrite part of the segment and then fail.
+    // On a nearly full disk, each cycle would rewrite part of the segment and then fail.
     return !this.#full && segments.bytes > 2 * segments.liveBytes + 4 * segments.size ? oldest.number : null;
   }
 
@@ -448,7 +448,7 @@ export class Journal {
     writeU32(this.#piece, start + 4, crc32OfBytes(records));
     this.#blockStart = end;
     this.#at = end + BLOCK_HEADER;
-    this.#turn.push(records);
+    this.#cycle.push(records);
     if (!this.#failed) this.#failed = !this.#segments.append(this.#piece, start, end);
   }
 

@@ -1,5 +1,5 @@
 /**
- * The format of a journal, version 1. A segment is a file of blocks. A block holds records that one turn of
+ * The format of a journal, version 1. A segment is a file of blocks. A block holds records that one cycle of
  * the event loop wrote. The numbers below are byte offsets.
  *
  *   block    0 length of the records (u32) · 4 their CRC-32 (u32) · 8 records

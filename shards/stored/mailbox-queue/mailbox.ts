@@ -87,7 +87,7 @@ export interface MailboxPolicy extends RetryPolicy {
   breaker: BreakerPolicy;
 }
 
-/** One `take` skips at most this many messages that it cannot hand out. The search continues in the next turn. */
+/** One `take` skips at most this many messages that it cannot hand out. The search continues in the next cycle. */
 const MAX_SKIPPED_PER_TAKE = 64;
 /** One `take` looks at no more than this many messages for a job that may pass the waiting tasks. */
 const MAX_BYPASSED_PER_TAKE = 1024;
@@ -137,7 +137,7 @@ export interface MailboxOwner {
   onReturned(entries: readonly MailboxEntry[]): void;
   /** There may be messages to hand out: a timer fired, messages came back, or `take` stopped at its skip limit. */
   onDue(): void;
-  /** Runs the first step at once, and further long steps in later turns. */
+  /** Runs the first step at once, and further long steps in later cycles. */
   startChore(name: string, steps: Steps): void;
 }
 
@@ -1139,14 +1139,14 @@ export class Mailbox {
 
   /**
    * Packs the messages far from the front of their lanes, which invalidates their entry objects. Call it at
-   * the end of a turn, when all new messages are journaled and cannot be withdrawn. Returns the work that
+   * the end of a cycle, when all new messages are journaled and cannot be withdrawn. Returns the work that
    * this took, counted in messages.
    */
   pack(): number {
     return this.#isWatched ? 0 : this.#lanes.pack();
   }
 
-  /** Turns packing and reuse off, for a caller that keeps references to entries across turns. */
+  /** Turns packing and reuse off, for a caller that keeps references to entries across cycles. */
   watch(): void {
     this.#isWatched = true;
   }
@@ -1168,7 +1168,7 @@ export class Mailbox {
     return visitChecksums(this.#index, visit);
   }
 
-  /** The loaded message at `offset`, or null. The caller may change or withdraw the object until the turn ends. */
+  /** The loaded message at `offset`, or null. The caller may change or withdraw the object until the cycle ends. */
   find(offset: number): MailboxEntry | null {
     if (this.#index.get(offset) === undefined || this.unloaded?.has(offset)) return null;
     return this.#find(offset, true);

@@ -1,7 +1,7 @@
 /**
  * The ready messages of one lane, in order. In a long lane, messages far from the front are packed:
  *
- *   objects, KEPT at least ── seam ── objects that came in this turn
+ *   objects, KEPT at least ── seam ── objects that came in this cycle
  *                               └─ placeholder for the packed messages
  */
 

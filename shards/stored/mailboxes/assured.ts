@@ -293,7 +293,7 @@ export class Assured {
     const answers = this.#answers[slot];
     answers.add(token, stored, code, index);
     if (answers.isFull) this.#answer(slot);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   /**
@@ -382,7 +382,7 @@ export class Assured {
     }
   }
 
-  /** Sends acks and answers at the end of a turn. */
+  /** Sends acks and answers at the end of a cycle. */
   flush(): void {
     this.#acks.flush();
     for (let slot = 0; slot < this.#answers.length; slot++)

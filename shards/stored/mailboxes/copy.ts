@@ -170,7 +170,7 @@ export class Copy implements MailboxKeeper, Destination {
   withdraw(entry: MailboxEntry): void {
     this.hasRefused = true;
     this.#take(entry.offset);
-    // The copy may have become the mailbox in the same turn.
+    // The copy may have become the mailbox in the same cycle.
     entry.mailbox?.withdraw(entry);
   }
 
@@ -225,7 +225,7 @@ export class Copy implements MailboxKeeper, Destination {
       if (range.from >= range.to) this.#unwanted.shift();
       else if (range.freesIds) range.from = this.#undo(range.from, range.to);
       else this.gone(range.from);
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
       yield;
     }
   }

@@ -1,5 +1,5 @@
 /**
- * Hands waiting messages to consumers at the end of a turn, after the journal was written. Each delivery
+ * Hands waiting messages to consumers at the end of a cycle, after the journal was written. Each delivery
  * starts a lease. Consecutive frames for the same consumer and lane are sent together.
  */
 
@@ -36,13 +36,13 @@ import type { MailboxHost } from './mailboxes.js';
 const RUN_BYTES = 16 * 1024;
 const FRAMES_ROOM = 256 * 1024;
 /**
- * The work of one turn, counted in small messages. A mailbox and a dead letter count for several. Further
- * work waits for the next turn.
+ * The work of one cycle, counted in small messages. A mailbox and a dead letter count for several. Further
+ * work waits for the next cycle.
  */
-const TURN_WORK = 1024;
-const MAX_WORK = 8 * TURN_WORK;
-/** The work also ends after this time (ms). Code that V8 has not compiled yet takes 30 ms for TURN_WORK. */
-const TURN_TIME = 3;
+const CYCLE_WORK = 1024;
+const MAX_WORK = 8 * CYCLE_WORK;
+/** The work also ends after this time (ms). Code that V8 has not compiled yet takes 30 ms for CYCLE_WORK. */
+const CYCLE_TIME = 3;
 const WORK_PER_CLOCK_READ = 64;
 const MAILBOX_WORK = 8;
 const LETTER_WORK = 16;
@@ -51,8 +51,8 @@ const BYTES_PER_WORK = 1024;
 const CONSUMERS_PER_WORK = 64;
 /** A mailbox with at most this many waiting messages is short. */
 const SHORT = 16;
-/** A turn stops packing after this many messages. The groups of a topic all begin to pack at the same message. */
-const PACKED_PER_TURN = 1024;
+/** A cycle stops packing after this many messages. The groups of a topic all begin to pack at the same message. */
+const PACKED_PER_CYCLE = 1024;
 
 /** Reused for every deliver frame, so that a delivery allocates nothing. */
 const header: DeliveryFields = {
@@ -79,14 +79,14 @@ export class Dispatcher {
   /** The short mailboxes have used up the last pass, so the long ones go first in the next. */
   #isLongFirst = false;
   readonly #homes: Homes;
-  /** The work that this turn may still do. */
-  #work: number = TURN_WORK;
-  /** The messages that this turn has packed. */
+  /** The work that this cycle may still do. */
+  #work: number = CYCLE_WORK;
+  /** The messages that this cycle has packed. */
   #packed = 0;
-  /** The last `Turn.pass` that left work undone, and the time that it had left (ms). */
+  /** The last `Cycle.pass` that left work undone, and the time that it had left (ms). */
   #busyPass = -1;
   #timeLeft = 0;
-  /** When this turn's time is up, and the value of `#work` at which the clock is read next. */
+  /** When this cycle's time is up, and the value of `#work` at which the clock is read next. */
   #deadline = 0;
   #nextClockRead = 0;
   readonly #frames = new Uint8Array(FRAMES_ROOM);
@@ -104,17 +104,17 @@ export class Dispatcher {
     this.#view = viewOf(this.#frames);
   }
 
-  /** Schedules `home` for the end of this turn. */
+  /** Schedules `home` for the end of this cycle. */
   touch(home: Home): void {
     if (home.dirty) return;
     home.dirty = true;
     this.#homes.wake(home);
     (home.mailbox.waiting > SHORT ? this.#long : this.#short).push(home);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   /**
-   * Like `touch`, for a new message. It also allows this turn more work, or publishers could outrun
+   * Like `touch`, for a new message. It also allows this cycle more work, or publishers could outrun
    * consumers.
    */
   stored(home: Home, entry: MailboxEntry): void {
@@ -127,27 +127,27 @@ export class Dispatcher {
     const short = this.#short.length;
     const long = this.#long.length;
     if (short + long === 0) return;
-    const { pass } = this.#exchange.turn;
+    const { pass } = this.#exchange.cycle;
     const now = performance.now();
     const wall = this.#exchange.wall.now();
-    this.#deadline = now + (pass === this.#busyPass ? this.#timeLeft : TURN_TIME);
+    this.#deadline = now + (pass === this.#busyPass ? this.#timeLeft : CYCLE_TIME);
     // The work that `stored` has allowed comes first, and has no time limit.
-    this.#nextClockRead = TURN_WORK - WORK_PER_CLOCK_READ;
+    this.#nextClockRead = CYCLE_WORK - WORK_PER_CLOCK_READ;
     this.#packed = 0;
     const isLongFirst = this.#isLongFirst;
     if (isLongFirst) this.#serve(this.#long, long, now, wall);
     this.#serve(this.#short, short, now, wall);
-    // Further turns of a busy pass have little time left, so they must not count.
+    // Further cycles of a busy pass have little time left, so they must not count.
     if (pass !== this.#busyPass) this.#isLongFirst = !isLongFirst && this.#work <= 0;
     if (!isLongFirst) this.#serve(this.#long, long, now, wall);
-    this.#work = TURN_WORK;
+    this.#work = CYCLE_WORK;
     if (this.#short.length + this.#long.length === 0) return;
     this.#busyPass = pass;
     this.#timeLeft = this.#deadline - performance.now();
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
-  /** Serves the first `count` mailboxes of a queue, as far as the turn's work goes. */
+  /** Serves the first `count` mailboxes of a queue, as far as the cycle's work goes. */
   #serve(queue: Fifo<Home>, count: number, now: number, wall: number): void {
     for (let i = 0; i < count && this.#work > 0; i++) {
       const home = queue.shift()!;
@@ -156,7 +156,7 @@ export class Dispatcher {
       if (this.#work <= 0) this.touch(home);
       this.#spend(MAILBOX_WORK);
       if (home.isShared) this.share(home, now);
-      if (this.#packed < PACKED_PER_TURN) this.#packed += home.mailbox.pack();
+      if (this.#packed < PACKED_PER_CYCLE) this.#packed += home.mailbox.pack();
       else this.touch(home);
       if (home.weigh(this.#exchange.now)) this.#host.onPressure(home.pressure);
     }
@@ -228,8 +228,8 @@ export class Dispatcher {
     const exchange = this.#exchange;
     const weight = exchange.sampler.take(1);
     if (weight === 0) return;
-    // A mailbox keeps whole milliseconds. For a message that came in this turn, the turn's age is more exact.
-    const waited = Math.max(wall - entry.readyAt, exchange.ageOf(exchange.turn.began));
+    // A mailbox keeps whole milliseconds. For a message that came in this cycle, the cycle's age is more exact.
+    const waited = Math.max(wall - entry.readyAt, exchange.ageOf(exchange.cycle.began));
     exchange.traffic.recordLatency(waited, weight);
   }
 
@@ -321,8 +321,8 @@ export class Dispatcher {
     }
     if (taken) {
       home.took(consumer, first, count);
-      // Write the `taken` records now, not with some later turn.
-      this.#exchange.turn.unsettle();
+      // Write the `taken` records now, not with some later cycle.
+      this.#exchange.cycle.unsettle();
     }
     return taken;
   }

@@ -1,5 +1,5 @@
 /**
- * Stores a message for many mailboxes over several turns. In one turn, 5,000 groups would take about 50 ms.
+ * Stores a message for many mailboxes over several cycles. In one cycle, 5,000 groups would take about 50 ms.
  *
  * Later messages of the same publisher and lane wait behind it, which keeps their order. Other messages do not
  * wait. The publisher gets its answer when all mailboxes have the message.
@@ -110,7 +110,7 @@ export class FanOut {
 
   *#drain(): Steps {
     this.#isRunning = true;
-    // `add` has done the step of this turn.
+    // `add` has done the step of this cycle.
     yield LONG_STEP;
     for (const key of this.#queues.keys()) {
       this.#advance(key, STEP_WORK);
@@ -136,7 +136,7 @@ export class FanOut {
     if (queue.length > 0) this.#queues.set(key, queue);
   }
 
-  /** Each part is a write of its own, because the journal takes or refuses the records of one turn. */
+  /** Each part is a write of its own, because the journal takes or refuses the records of one cycle. */
   #storePart(message: WaitingMessage, mailboxes: readonly number[]): void {
     const { write, size, queuedAt, incarnation } = message;
     const writer = this.#writer;

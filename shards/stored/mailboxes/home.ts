@@ -141,9 +141,9 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
   #role = Role.serving;
   /** Its messages are being deleted without dead letters. */
   #isPurged = false;
-  /** The jobs whose tasks have begun, and that go out at the end of this turn. The consumers' prefetch bounds them. */
+  /** The jobs whose tasks have begun, and that go out at the end of this cycle. The consumers' prefetch bounds them. */
   begun: BegunJob[] | null = null;
-  /** It waits for the dispatcher at the end of this turn. */
+  /** It waits for the dispatcher at the end of this cycle. */
   dirty = false;
   /** A consumer seems to hold messages that it has not started, and idle consumers should get them. */
   isShared = false;

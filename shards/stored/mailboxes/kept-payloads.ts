@@ -133,7 +133,7 @@ export class KeptPayloads {
     return at === length;
   }
 
-  /** Null unless a message names the payload, and the mailbox has these bytes. Use the bytes in this turn. */
+  /** Null unless a message names the payload, and the mailbox has these bytes. Use the bytes in this cycle. */
   read(secret: string, offset: number, length: number): Part | null {
     const kept = this.#find(secret);
     if (kept?.claim == null) return null;

@@ -25,7 +25,7 @@ import type { Mailboxes } from './mailboxes.js';
 
 /** The limit on the bytes of sheets that are not safe yet. This many fit into the backlog of a link. */
 const WINDOW = 256 * 1024;
-/** A sheet counts as at least this many bytes, which keeps a turn short. */
+/** A sheet counts as at least this many bytes, which keeps a cycle short. */
 const LEAST_BYTES = 1024;
 /** While this many letters wait to be written, no message expires, and a message that is refused on arrival gets no letter. */
 const MAX_BACKLOG = 16_384;
@@ -190,7 +190,7 @@ export class LetterWriter {
   ): Draft {
     const draft = { key, number, source, box: null, isWithdrawn: false };
     this.#drafts.push(draft);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
     return draft;
   }
 
@@ -236,7 +236,7 @@ export class LetterWriter {
         this.#inWindow -= size;
         writing.hasFailed ||= code !== null;
         this.#answered(writing);
-        this.#exchange.turn.unsettle();
+        this.#exchange.cycle.unsettle();
       };
       const age = diedAt === null ? 0 : Math.max(0, this.#exchange.wall.now() - diedAt);
       writer.storeOwn(box, BUS_NAME, frame, 0, onStored, age);

@@ -214,7 +214,7 @@ export class AssuredReader {
   }
 }
 
-/** Answers for one worker or node, gathered until the end of the turn. */
+/** Answers for one worker or node, gathered until the end of the cycle. */
 export class StoredRecords {
   readonly bytes = new Uint8Array(ANSWER_BYTES);
   size = 0;

@@ -1,7 +1,7 @@
 /**
  * Writes incoming messages to the mailboxes of this slot, and answers their publishers.
  * 1. `store` adds a message to the journal's open block and to the mailbox, unless it is a duplicate.
- * 2. At the end of the turn the journal is flushed, and `flushed` gets the result.
+ * 2. At the end of the cycle the journal is flushed, and `flushed` gets the result.
  * 3. If the write failed, the messages are withdrawn and their publishers get JOURNAL_FULL.
  * 4. Otherwise the answer waits for the disk with `fsync: always`, and for the copy with `replicas: 2`.
  *
@@ -55,7 +55,7 @@ import { payerOf, storedSizeOf } from './stored-limit.js';
 
 /** The most `PendingWrite` objects kept for reuse. */
 const MAX_SPARE = 4096;
-/** The cost of storing one small message, see `Turn.work`. */
+/** The cost of storing one small message, see `Cycle.work`. */
 const STORE_WORK = 8;
 
 /**
@@ -91,7 +91,7 @@ export class MailboxWriter {
   /** Messages of tasks whose flush has failed. The journal's limit bounds them. */
   readonly #unflushed: PendingWrite[] = [];
   readonly #spare: PendingWrite[] = [];
-  /** Copies that are packed once the messages of this turn can no longer be withdrawn. */
+  /** Copies that are packed once the messages of this cycle can no longer be withdrawn. */
   readonly #toPack = new Set<Copy>();
   /** Reused for every message passed to the journal. */
   readonly #message: StoredMessage;
@@ -187,7 +187,7 @@ export class MailboxWriter {
 
   /** Stores a message in the mailbox or copy `number`. The result is noted in `write`. */
   store(write: PendingWrite, number: number): void {
-    this.#exchange.turn.work += STORE_WORK * workOf(write.end - write.start);
+    this.#exchange.cycle.work += STORE_WORK * workOf(write.end - write.start);
     const home = this.#homes.find(number);
     const journal = this.#journal;
     if (home === undefined || journal === null || write.isForStandby) {
@@ -334,7 +334,7 @@ export class MailboxWriter {
     onStored: (code: ErrorCode | null) => void,
     age = 0,
   ): void {
-    this.#exchange.turn.work += STORE_WORK * workOf(frame.length);
+    this.#exchange.cycle.work += STORE_WORK * workOf(frame.length);
     const write = this.beginWrite(NOBODY, 0);
     write.setMessage(from, '', ttl, frame, 0, frame.length);
     write.onStored = onStored;
@@ -507,11 +507,11 @@ export class MailboxWriter {
     }
   }
 
-  /** Queues a write for its answer at the end of the turn. */
+  /** Queues a write for its answer at the end of the cycle. */
   settle(write: PendingWrite): void {
     write.releaseFrame();
     this.#pendingWrites.push(write);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   /**
@@ -559,7 +559,7 @@ export class MailboxWriter {
     write.code = null;
   }
 
-  /** Handles the result of the turn's journal write. If it failed, all messages of the turn are withdrawn. */
+  /** Handles the result of the cycle's journal write. If it failed, all messages of the cycle are withdrawn. */
   flushed(journal: Journal, written: boolean): void {
     if (this.#unflushed.length > 0) {
       const again = this.#unflushed.splice(0);
@@ -577,7 +577,7 @@ export class MailboxWriter {
     else this.#finish(writes, true);
   }
 
-  /** Packs one copy per turn. A message to a thousand groups can fill a block in each of their copies. */
+  /** Packs one copy per cycle. A message to a thousand groups can fill a block in each of their copies. */
   #packCopy(): void {
     const [copy] = this.#toPack;
     this.#toPack.delete(copy);
@@ -714,7 +714,7 @@ export function takeAlone(
       if (isPoison) writer.poisoned(reader, src, frame, next);
       else writer.take(reader, slot, index, src, frame, next);
       writer.fanOut.finish();
-      mailboxes.turn();
+      mailboxes.cycle();
     }
     frame = next;
   }

@@ -3,14 +3,14 @@
  *
  *   assured.ts         sends a publish to every matching mailbox, and acks it when all have answered
  *   mailbox-writer.ts  writes it to the journal and puts it into the mailbox
- *   fan-out.ts         spreads that over several turns, if the message goes to many mailboxes
+ *   fan-out.ts         spreads that over several cycles, if the message goes to many mailboxes
  *   dispatcher.ts      leases it to a consumer
  *   delivery.ts        carries it to the consumer's session, and carries the ack or nack back
  *   home.ts            removes it after the ack, or has it retried or made a dead letter
  *   letter-writer.ts   stores that letter
  *   recovery.ts        restores it from the journal after a restart
  *
- * Why an acked message survives: each turn of the event loop first writes the journal (`turn`), then acks
+ * Why an acked message survives: each cycle of the event loop first writes the journal (`cycle`), then acks
  * publishers, then delivers (`dispatch`). No agent hears of a message that a killed process could lose.
  * The default `fsync: always` extends that to a power cut, and `replicas: 2` to the loss of a node (replication/).
  * test/chaos/assured.test.ts kills shards, brokers and agents to prove it.
@@ -88,7 +88,7 @@ import { Withholding } from './withholding.js';
 const DUE_PER_STEP = 2;
 /** Giving back more messages than this is a long step. */
 const FEW_IN_FLIGHT = 32;
-/** The cost of one acked message, and of one that fails or is declined. See `Turn.work`. */
+/** The cost of one acked message, and of one that fails or is declined. See `Cycle.work`. */
 const ACK_WORK = 4;
 const NACK_WORK = 64;
 
@@ -370,7 +370,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     if (spec.of !== undefined) return this.relocation.copies.serve(spec.of, session) ?? 0;
     const name = nameOf(spec);
     // The record of a new mailbox is flushed alone.
-    if (this.#table.named(name) === undefined) this.turn();
+    if (this.#table.named(name) === undefined) this.cycle();
     const ref = this.#table.named(name);
     let home = ref?.home ?? null;
     if (ref !== undefined && home === null)
@@ -478,7 +478,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     const home = this.#homes.find(number);
     if (home === undefined) {
       this.relocation.copies.of(session, number)?.goneFrom(offset, count);
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
       return;
     }
     const consumer = home.consumers.get(session);
@@ -499,14 +499,14 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
       consumer.surplus.answered();
       home.isShared = true;
     } else if (count === NOT_BEGUN) {
-      this.#exchange.turn.work += NACK_WORK;
+      this.#exchange.cycle.work += NACK_WORK;
       const entry = home.mailbox.decline(consumer, offset, now);
       if (entry !== null) home.returned(entry);
     }
     consumer.ban?.settled(offset, count === NOT_BEGUN ? 1 : count);
     // The limit is not the consumer's prefetch, which may have been larger at delivery.
     const most = Math.min(count, MAX_PREFETCH);
-    this.#exchange.turn.work += ACK_WORK * most;
+    this.#exchange.cycle.work += ACK_WORK * most;
     this.#exchange.counters[C.mailboxAcks] += this.lateAcks.acked(consumer, offset, most);
     const hasTasks = this.tasks.has(home);
     for (let i = 0; i < most && (consumer.inFlight > 0 || home.mailbox.overdue > 0); i++) {
@@ -539,31 +539,31 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     const home = this.#homes.find(number);
     if (home === undefined) {
       this.relocation.copies.of(session, number)?.refuse(offset);
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
       return;
     }
     const consumer = home.consumers.get(session);
     if (consumer === undefined) return;
-    this.#exchange.turn.work += NACK_WORK;
+    this.#exchange.cycle.work += NACK_WORK;
     consumer.ban?.settled(offset, 1);
     const wall = this.#exchange.wall.now();
     if (home.mailbox.nack(consumer, offset, reason, performance.now(), wall, retry) !== null)
       this.touch(home);
   }
 
-  /** Calls `turn` and `dispatch`, so that a task and its `begin` share a flush. */
-  endTurn(sendAcks: () => void): void {
+  /** Calls `cycle` and `dispatch`, so that a task and its `begin` share a flush. */
+  endCycle(sendAcks: () => void): void {
     const gate = this.#journal?.flushGate;
     gate?.hold();
-    this.turn();
+    this.cycle();
     // Acks go first: a publisher may be waiting for one, while consumers usually have work left.
     sendAcks();
     this.dispatch();
     gate?.release();
   }
 
-  /** Ends a turn: writes the journal and answers the waiting publishers. Call `dispatch` afterwards. */
-  turn(): void {
+  /** Ends a cycle: writes the journal and answers the waiting publishers. Call `dispatch` afterwards. */
+  cycle(): void {
     const journal = this.#journal;
     if (journal === null) return;
     this.tasks.settle(journal);
@@ -582,7 +582,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     else done(false);
   }
 
-  /** Resolves with whether all records of earlier turns are as safe as an acked message. */
+  /** Resolves with whether all records of earlier cycles are as safe as an acked message. */
   flushed(): Promise<boolean> {
     return new Promise((resolve) =>
       this.#journal === null ? resolve(false) : this.#journal.settled(resolve),
@@ -653,7 +653,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     this.letterWriter.check();
     this.letters.gauge();
     counters[C.journalBytes] = this.#journal.fileBytes;
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   /** The most bytes that new work can give one mailbox. */
@@ -679,7 +679,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   close(): void {
     this.writer.fanOut.finish();
     for (const { mailbox } of this.#homes.all()) mailbox.finishRequeues();
-    this.turn();
+    this.cycle();
     // Chores would write to closed journals.
     this.#exchange.chores.stop();
     this.stopTimers();
@@ -725,7 +725,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     if (change === null) return;
     for (const mailbox of this.#all()) {
       mailbox.writeClockChange();
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
       yield;
     }
   }
@@ -781,20 +781,20 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     this.host.onBreaker(id, agentId, change);
   }
 
-  /** Fires due timers. Their messages are delivered at the end of the turn. */
+  /** Fires due timers. Their messages are delivered at the end of the cycle. */
   *#fireDue(): Steps {
     if (this.#isFiring) return;
     this.#isFiring = true;
     while (this.#journal !== null) {
       this.#now = performance.now();
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
       if (this.#wheel.advance(this.#now, DUE_PER_STEP)) break;
       yield;
     }
     this.#isFiring = false;
   }
 
-  /** Asks the dispatcher to visit the mailbox at the end of this turn. */
+  /** Asks the dispatcher to visit the mailbox at the end of this cycle. */
   touch(home: Home): void {
     this.#dispatcher.touch(home);
   }

@@ -10,11 +10,11 @@ import { isDuplicate, mailboxCount } from './mailbox-records.js';
 const ACK_BYTES = 32 * 1024;
 
 /**
- * Acks are held this long (ms) while their publisher has more publishes pending. A socket write in each turn
+ * Acks are held this long (ms) while their publisher has more publishes pending. A socket write in each cycle
  * would cost both sides more than storing does. Once nothing is pending, the acks are sent at once.
  */
 const HOLD = 0.3;
-/** Ends a turn if nothing else does. It is the shortest possible timer (ms). */
+/** Ends a cycle if nothing else does. It is the shortest possible timer (ms). */
 const HOLD_TIMER = 1;
 
 /** Ack buffers kept for reuse. Even a busy shard has few publishers at a time. */
@@ -49,7 +49,7 @@ export class PublisherAcks {
     this.#exchange = exchange;
     this.#onTimer = () => {
       this.#timer = null;
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
     };
   }
 
@@ -83,7 +83,7 @@ export class PublisherAcks {
     const flag = account.session.hearsOfDuplicates && isDuplicate(stored) ? DUPLICATE : 0;
     account.acks.add(id, 0, size, mailboxCount(stored) + flag);
     if (account.acks.size >= ACK_BYTES) this.#send(account.session, account.acks);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   /** Counts a pending publish as answered. */
@@ -92,7 +92,7 @@ export class PublisherAcks {
     this.#forget(account);
   }
 
-  /** Sends the acks that are due at the end of a turn. */
+  /** Sends the acks that are due at the end of a cycle. */
   flush(): void {
     const owed = this.#owed;
     if (owed.length === 0) return;

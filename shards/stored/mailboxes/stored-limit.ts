@@ -3,7 +3,7 @@
  * The steps of a task count for its asker. tasks/space/asker-shares.ts deals with finished tasks.
  * This object exists only while the rights file has such a limit.
  *
- * At the end of a turn each shard writes its sums to a shared table of its own, and a check adds up all tables.
+ * At the end of a cycle each shard writes its sums to a shared table of its own, and a check adds up all tables.
  * The table of a killed shard stands until its next process has counted, because the journal still has those bytes.
  */
 
@@ -37,7 +37,7 @@ const FOR_OUTPUT = 2;
 const LASTING: ReadonlySet<StepKind> = new Set(['question', 'answer', 'note', 'child', 'checkpoint']);
 const OUTPUT: ReadonlySet<StepKind> = new Set(['text', 'progress']);
 
-/** Within a turn, a shard compares notes with the others whenever it has taken this fraction of a limit. */
+/** Within a cycle, a shard compares notes with the others whenever it has taken this fraction of a limit. */
 const UNTOLD_FRACTION = 1 / 64;
 
 type Sent = Pick<MailboxEntry, 'from' | 'bytes' | 'start' | 'end'>;
@@ -56,7 +56,7 @@ class Tally {
   /** In this shard, and as last written to its table. */
   bytes = 0;
   written = 0;
-  /** In the other shards. Null if they have not been read in this turn. */
+  /** In the other shards. Null if they have not been read in this cycle. */
   others: number | null = null;
 
   constructor(key: number) {
@@ -83,7 +83,7 @@ export class StoredLimit {
   /** The stored messages bound both maps, because `check` forgets a sender that has none. */
   readonly #senders = new Map<string, Sender>();
   readonly #tallies = new Map<number, Tally>();
-  readonly #usedInTurn = new Set<Tally>();
+  readonly #usedInCycle = new Set<Tally>();
   /** The mailboxes that are older than this object, with the offset that the first count has reached in each. */
   readonly #uncounted = new Map<Home, number>();
   #isClosed = false;
@@ -195,14 +195,14 @@ export class StoredLimit {
     return () => this.add(from, -size);
   }
 
-  /** Ends a turn. Call it before publishers get their acks, so that every shard knows of an acked message. */
+  /** Ends a cycle. Call it before publishers get their acks, so that every shard knows of an acked message. */
   settle(): void {
-    for (const tally of this.#usedInTurn) {
+    for (const tally of this.#usedInCycle) {
       this.#write(tally);
       tally.others = null;
       if (tally.senders === 0) this.#tallies.delete(tally.key);
     }
-    this.#usedInTurn.clear();
+    this.#usedInCycle.clear();
   }
 
   /** Forgets the senders that have nothing stored, and gives the others their present limits. */
@@ -257,8 +257,8 @@ export class StoredLimit {
   }
 
   #use(tally: Tally): void {
-    this.#usedInTurn.add(tally);
-    this.#exchange.turn.unsettle();
+    this.#usedInCycle.add(tally);
+    this.#exchange.cycle.unsettle();
   }
 
   #write(tally: Tally): void {

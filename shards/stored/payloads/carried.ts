@@ -1,5 +1,5 @@
 /**
- * The payloads that other shards have sent just ahead of their calls about tasks. Their home stores them in the turn of
+ * The payloads that other shards have sent just ahead of their calls about tasks. Their home stores them in the cycle of
  * the call. This only saves round trips: the sender's pool has each one too, and a home fetches what it misses here.
  */
 import { MAX_CARRIED } from '../../../lib/wire/payload-calls.js';

@@ -93,7 +93,7 @@ export class Keeper {
   }
 
   /**
-   * Like `keep`, but stores bytes that are at hand in this turn. The caller then stores the stand-in, which must follow
+   * Like `keep`, but stores bytes that are at hand in this cycle. The caller then stores the stand-in, which must follow
    * the parts in the journal and on the way to the copy. See `followsParts`.
    */
   keepNow(home: Home, standIn: InParts, bytes: Uint8Array, { kind, from, step }: Keeping): void {

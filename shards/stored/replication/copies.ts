@@ -36,7 +36,7 @@ const SILENCE = 60_000;
 /** A group expects more live messages until it has got only assured ones for this long (ms). */
 const LIVE_MEMORY = 60_000;
 /** Each takeover begins with a step that loads a few dozen messages. */
-const TAKEOVERS_PER_TURN = 8;
+const TAKEOVERS_PER_CYCLE = 8;
 /** Thousands of takeovers need seconds. So they go in rounds, by the time since a copy's last message (ms). */
 const IDLE_TIMES = [10_000, 300_000, Number.POSITIVE_INFINITY];
 
@@ -282,7 +282,7 @@ export class Copies {
         const isCurrent = !copy.isEnded && copy.lastQuestion === lastQuestion;
         if (isCurrent && isSafe) this.#promote(copy, isFresh, `node ${copy.record.copyOf} hands it over`);
         else if (isCurrent) copy.write();
-        this.#exchange.turn.unsettle();
+        this.#exchange.cycle.unsettle();
         resolve(isCurrent && isSafe);
       }),
     );
@@ -322,7 +322,7 @@ export class Copies {
       if (isNamed) {
         copy.record = { ...copy.record, placement, epoch: placement.epoch };
         copy.write();
-        this.#exchange.turn.unsettle();
+        this.#exchange.cycle.unsettle();
         if (this.#hasLostHome(copy)) this.#undecided.add(copy);
       } else this.#end(copy);
     }
@@ -376,7 +376,7 @@ export class Copies {
       copy.isOrphan ||= copy.lastQuestion <= question;
       const isDue = copy.usedAt >= usedSince && this.#hasLostHome(copy);
       if (isDue) this.#becomeCandidate(copy);
-      yield isDue && ++count % TAKEOVERS_PER_TURN === 0 ? LONG_STEP : undefined;
+      yield isDue && ++count % TAKEOVERS_PER_CYCLE === 0 ? LONG_STEP : undefined;
     }
   }
 

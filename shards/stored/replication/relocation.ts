@@ -352,7 +352,7 @@ export class Relocation implements ReplicationHooks {
     home.mailbox.withdraw(entry);
     home.left(entry);
     this.#homes.wake(home);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
   /** Unlists a home that is about to be closed. Its remaining messages need no copy. */

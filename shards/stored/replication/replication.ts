@@ -217,7 +217,7 @@ export class Replication {
     if (!replica.isWhole && this.takes(replica))
       await new Promise<void>((resolve) => replica.ready.push(resolve));
     // This answer must not overtake the consumer's earlier one, which may still wait in `bursts`.
-    else if (!bursts.isEmpty) await bursts.turn();
+    else if (!bursts.isEmpty) await bursts.cycle();
   }
 
   /** Whether the mailbox accepts messages. An incomplete copy is requested at once. */
@@ -251,7 +251,7 @@ export class Replication {
     this.#holding.holdRepeat(replica, pendingWrite);
   }
 
-  /** Tells copies about finished messages at the end of a turn. */
+  /** Tells copies about finished messages at the end of a cycle. */
   flush(): void {
     this.#messenger.tellGone(this.#replicas.withGone);
   }

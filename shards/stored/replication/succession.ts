@@ -167,7 +167,7 @@ export class Succession {
     home.notice = { ...home.notice, placement, epoch: placement.epoch, copyOn: undefined };
     home.write();
     this.#homes.wake(home);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
     if (!home.role.isOutranked && home.replica !== null) this.#host.replication!.placed(home.replica);
     if (home.role !== Role.restoring) this.#announce(home);
     else if (!isCandidate(home.notice)) {

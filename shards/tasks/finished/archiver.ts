@@ -46,7 +46,7 @@ const LONGEST_HOLD = 2000;
 const FULL_BATCH = 512;
 /** Nor need this many bytes. The journal would otherwise page large tasks out, or rewrite them, just before they leave. */
 const FULL_BYTES = 3 * 1024 * 1024;
-/** A chore gets one step in each turn. With shorter steps, a busy shard would finish more tasks than it moves. */
+/** A chore gets one step in each cycle. With shorter steps, a busy shard would finish more tasks than it moves. */
 const TASKS_PER_STEP = 512;
 /** The memory of the archive's thread, and the number of small tasks that are worth it. */
 const THREAD_BYTES = 8 * 1024 * 1024;
@@ -234,7 +234,7 @@ export class Archiver {
     const receipts = await this.#sendToCopies(batch);
     const finish = (some: Moving[]): void => {
       for (const moving of some) this.#finish(moving, receipts);
-      exchange.turn.unsettle();
+      exchange.cycle.unsettle();
     };
     await this.lock.run(() => chores.run('archiving tasks', inPieces(batch, finish, TASKS_PER_STEP)));
     return isFull;

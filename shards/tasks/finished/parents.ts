@@ -74,7 +74,7 @@ export class Parents {
     }
     const pause = backoff(++parent.reads, FIRST_PAUSE, this.#longestPause);
     if (parent.children.size > 0) this.#due.push(parent, performance.now() + pause);
-    // Reads on this shard answer within the turn. So the next ones wait for a later turn, to keep this one short.
+    // Reads on this shard answer within the cycle. So the next ones wait for a later cycle, to keep this one short.
     if (--this.#reads === 0) setImmediate(() => this.check());
   }
 }

@@ -582,7 +582,7 @@ export class TaskIndex {
     if (code === 'JOURNAL_FULL') this.#services.onRefused(task);
   }
 
-  /** The journal has refused all messages of a turn. They are the last of `writes`. */
+  /** The journal has refused all messages of a cycle. They are the last of `writes`. */
   #undo(write: Write): void {
     const { task, before } = write;
     this.#writing.delete(write.offset);

@@ -2,8 +2,8 @@
 import { DeadlineHeap } from '../../base/queues/deadline-heap.js';
 import type { Task, Watcher } from '../life/task.js';
 
-/** One turn ends at most this many waits. */
-const DUE_PER_TURN = 512;
+/** One cycle ends at most this many waits. */
+const DUE_PER_CYCLE = 512;
 
 interface Timed extends Watcher {
   /** The milliseconds until it is due, and again after each time that it waits on. */
@@ -49,7 +49,7 @@ export class Watchers {
 
   #expire(): void {
     const now = performance.now();
-    for (let left = DUE_PER_TURN; left > 0 && this.#due.hasDue(now); left--) {
+    for (let left = DUE_PER_CYCLE; left > 0 && this.#due.hasDue(now); left--) {
       const watcher = this.#due.pop(now)!;
       const { task } = watcher;
       if (watcher.look(true)) this.#due.push(watcher, now + watcher.wait);

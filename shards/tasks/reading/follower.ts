@@ -42,7 +42,7 @@ export class Follower implements Watcher {
   ) {
     this.#awaitedText = awaitedText;
     this.task = task;
-    // A read that follows gets a heartbeat after each wait. Reads that began together must not all get theirs in one turn.
+    // A read that follows gets a heartbeat after each wait. Reads that began together must not all get theirs in one cycle.
     this.wait = (call.wait ?? 0) * (call.follow ? 1 - Math.random() / 2 : 1);
     this.#index = index;
     this.#caller = caller;

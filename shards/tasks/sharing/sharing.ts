@@ -75,7 +75,7 @@ export class Sharing {
     return { ...stored, task };
   }
 
-  /** An answer is written in the same turn as this check, so only one can pass. A read is rechecked before each reply. */
+  /** An answer is written in the same cycle as this check, so only one can pass. A read is rechecked before each reply. */
   #admit(index: TaskIndex, { caller: { link = '' }, call }: TaskQuery, reply: Reply): Reply {
     const { state, task } = this.#find(index, link);
     if (call.call === 'step') {

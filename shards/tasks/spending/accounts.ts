@@ -154,7 +154,7 @@ export class Accounts {
         const record = await recordOf(this.#forward, address);
         if (record !== null && !hasEnded(record)) return false;
         if (record !== null) ended.add(address);
-        // Reads on this shard answer within the turn.
+        // Reads on this shard answer within the cycle.
         await new Promise((resolve) => setImmediate(resolve));
       }
       return true;

@@ -92,7 +92,7 @@ function childrenOf({ steps }: Task): string[] {
 
 export async function inBatches<T>(subtasks: T[], visit: (subtask: T) => Promise<void>): Promise<void> {
   for (let at = 0; at < subtasks.length; at += AT_ONCE) {
-    // A home on this shard answers at once, so thousands of subtasks would make one long turn.
+    // A home on this shard answers at once, so thousands of subtasks would make one long cycle.
     if (at > 0) await new Promise((resolve) => setImmediate(resolve));
     await Promise.all(subtasks.slice(at, at + AT_ONCE).map(visit));
   }

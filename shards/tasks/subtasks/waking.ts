@@ -139,7 +139,7 @@ export class Waking {
     if (isCurrent() && isOver) this.#wake(task);
     else if (isCurrent() && !this.#due.has(sleeper))
       this.#due.push(sleeper, Math.min(performance.now() + pause, sleeper.wakeAt));
-    // Reads on this shard answer within the turn. So the next looks wait for a later turn, to keep this one short.
+    // Reads on this shard answer within the cycle. So the next looks wait for a later cycle, to keep this one short.
     if (--this.#looks === 0) setImmediate(() => this.check());
   }
 }

@@ -589,8 +589,8 @@ export class Cluster {
     let some = false;
     for (const { wires, shards, gateway, living } of this.nodes) {
       if (wires.deliver()) some = true;
-      for (const shard of shards) shard.exchange.endTurn();
-      if (living) gateway.exchange.endTurn();
+      for (const shard of shards) shard.exchange.endCycle();
+      if (living) gateway.exchange.endCycle();
       some ||= [...shards, gateway].some(({ exchange }) => !exchange.chores.isIdle);
     }
     if (this.#carry()) some = true;

@@ -129,9 +129,9 @@ export class FakeClient {
   ): Promise<FakeClient> {
     const client = FakeClient.binary(context);
     client.greet(agentId, subscriptions, resume);
-    for (let turns = 0; client.welcome === null && turns < 5; turns++) {
+    for (let cycles = 0; client.welcome === null && cycles < 5; cycles++) {
       carry();
-      await turn();
+      await cycle();
     }
     assert.notEqual(client.welcome, null);
     return client;
@@ -141,7 +141,7 @@ export class FakeClient {
   static async joinJson(context: ConnectionContext, hello: object): Promise<FakeClient> {
     const client = FakeClient.json(context);
     client.receive(Buffer.from(JSON.stringify({ op: 'hello', ...hello })), false);
-    while (client.texts.length === 0) await turn();
+    while (client.texts.length === 0) await cycle();
     return client;
   }
 
@@ -151,20 +151,20 @@ export class FakeClient {
     this.receive(encodeControl(avroControl, 'hello', 1, { ...hello, ...rest }));
   }
 
-  /** Sends one message and ends the turn. A closed connection reads nothing more. */
+  /** Sends one message and ends the cycle. A closed connection reads nothing more. */
   receive(bytes: Uint8Array, binary = true): void {
     let rest: Buffer | null = Buffer.from(bytes);
-    // On a busy machine a message may take more than its portion of a turn.
+    // On a busy machine a message may take more than its portion of a cycle.
     while (rest !== null && this.closeReason === null) {
       this.connection.alive();
       rest = this.connection.receive(rest, binary);
-      this.#context.exchange.endTurn();
+      this.#context.exchange.endCycle();
     }
   }
 
   leave(): void {
     this.connection.closed(1000);
-    this.#context.exchange.endTurn();
+    this.#context.exchange.endCycle();
   }
 
   #read(message: Uint8Array): void {
@@ -200,8 +200,8 @@ function codecOf(encoding: number): ControlCodec {
   return encoding === Encoding.json ? jsonControl : avroControl;
 }
 
-/** Waits one turn, so that pending promises settle. */
-export function turn(): Promise<void> {
+/** Waits one cycle, so that pending promises settle. */
+export function cycle(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });

@@ -17,7 +17,7 @@ import { Taps } from '../../../shards/serving/admin/taps.js';
 import { Shard } from '../../../shards/serving/shard.js';
 import { privateSegment } from '../../support/segments.js';
 import { frameOf } from './cluster.js';
-import { contextOf, FakeClient, turn } from './fake-client.js';
+import { contextOf, cycle, FakeClient } from './fake-client.js';
 import { historyAndValues, makeBlock } from './wires.js';
 
 /** The lengths of the two batches, in messages. */
@@ -152,7 +152,7 @@ const shards = wires.map((out, slot) => {
 const collections: PerformanceEntry[] = [];
 
 function carry(): void {
-  for (const { exchange } of shards) exchange.endTurn();
+  for (const { exchange } of shards) exchange.endCycle();
   while (wires[0].deliver() || wires[1].deliver());
 }
 
@@ -181,7 +181,7 @@ function batchOf(publisher: FakeClient, topics: readonly string[], length: numbe
   return Buffer.concat(frames);
 }
 
-/** Sends the batch many times, one per turn, from the publisher's connection to the subscribers' sockets. */
+/** Sends the batch many times, one per cycle, from the publisher's connection to the subscribers' sockets. */
 function feed({ connection }: FakeClient, batch: Buffer): void {
   for (let i = 0; i < BATCHES; i++) {
     connection.alive();
@@ -198,15 +198,15 @@ function young(): number {
 /** The bytes allocated per batch. NaN if V8 ran a collection meanwhile. */
 async function allocated(publisher: FakeClient, batch: Buffer): Promise<number> {
   global.gc!();
-  // The observer hears of a collection one turn later.
-  await turn();
-  await turn();
+  // The observer hears of a collection one cycle later.
+  await cycle();
+  await cycle();
   collections.length = 0;
   const before = young();
   feed(publisher, batch);
   const bytes = young() - before;
-  await turn();
-  await turn();
+  await cycle();
+  await cycle();
   return collections.length === 0 ? bytes / BATCHES : Number.NaN;
 }
 
@@ -225,7 +225,7 @@ async function measure({ subscribers, topics, grant, tap }: Case): Promise<Measu
   for (const client of clients) client.blind = true;
   for (let round = 0; round < WARMUP; round++) {
     for (const batch of batches) feed(publisher, batch);
-    await turn();
+    await cycle();
   }
   const delivered = () => blocks.reduce((sum, { counters }) => sum + counters[C.deliveriesOut], 0);
   const before = delivered();

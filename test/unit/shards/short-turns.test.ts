@@ -13,7 +13,7 @@ import { shardOfSession } from '../../../shards/serving/connections/sockets.js';
 import { InputScheduler } from '../../../shards/serving/connections/turn-share.js';
 import { openConnections } from '../../../shards/serving/open-connections.js';
 import type { Shard } from '../../../shards/serving/shard.js';
-import { aloneShard, contextOf, FakeClient, turn } from './fake-client.js';
+import { aloneShard, contextOf, cycle, FakeClient } from './fake-client.js';
 import { Counter, HELLO, makeShard, publish, Wires } from './wires.js';
 
 const MANY = 500;
@@ -33,10 +33,10 @@ function spin(ms: number): void {
   for (const end = performance.now() + ms; performance.now() < end;);
 }
 
-/** Collects the names that the turn meter is given from now on. */
+/** Collects the names that the cycle meter is given from now on. */
 function occupantsOf({ exchange }: Shard): Set<string> {
   const names = new Set<string>();
-  exchange.turn.meter.note = (_now, by) => {
+  exchange.cycle.meter.note = (_now, by) => {
     if (by !== undefined) names.add(typeof by === 'string' ? by : by.occupant);
   };
   return names;
@@ -48,7 +48,7 @@ describe('a shard with many agents and patterns', () => {
 
   async function settle(): Promise<void> {
     do {
-      await turn();
+      await cycle();
       wires.run([0, 1]);
     } while (shards.some(({ exchange }) => !exchange.chores.isIdle));
   }
@@ -87,7 +87,7 @@ describe('a shard with many agents and patterns', () => {
     assert.deepEqual([exchange.trie.size, shards[1].exchange.trie.size], [0, 0]);
   });
 
-  it('spreads the last values of many subscriptions over turns, when one answer releases them all', async () => {
+  it('spreads the last values of many subscriptions over cycles, when one answer releases them all', async () => {
     const context = contextOf(shards[0], 0, makeConfig({}));
     const sessions = crowd();
     await settle();
@@ -95,11 +95,11 @@ describe('a shard with many agents and patterns', () => {
     context.retained.give = async () => {
       served++;
     };
-    const scheduler = new InputScheduler(context.exchange.turn);
-    // The first subscription uses up the turn.
+    const scheduler = new InputScheduler(context.exchange.cycle);
+    // The first subscription uses up the cycle.
     scheduler.isSpent = () => served > 0;
     const subscribed = sessions.map((session) => subscribe({ ...context, scheduler }, session, ['state']));
-    await turn();
+    await cycle();
     wires.run([0, 1]);
     await subscribed[0];
     assert.equal(served, 1);
@@ -161,7 +161,7 @@ describe('a shard with many agents and patterns', () => {
     assert.deepEqual([watcher.closed, watcher.frames], [true, 0]);
   });
 
-  it('writes to many subscribers in several turns', async () => {
+  it('writes to many subscribers in several cycles', async () => {
     let sent = 0;
     const sink = new Counter();
     sink.send = () => {
@@ -171,7 +171,7 @@ describe('a shard with many agents and patterns', () => {
     for (let i = 0; i < 20; i++) open(shards[0], `a${i}`, ['t'], sink);
     publish(shards[0], open(shards[0], 'publisher'), 't', 2);
     assert.ok(sent < 10);
-    while (sent < 20) await turn();
+    while (sent < 20) await cycle();
   });
 
   it('keeps one copy of a large broadcast for all its subscribers', async () => {
@@ -284,7 +284,7 @@ describe('a shard with many agents and patterns', () => {
       order.length = 0;
       publish(shards[0], publisher, 'all', lane);
       publish(shards[0], publisher, 'one', 2);
-      while (order.length < 101) await turn();
+      while (order.length < 101) await cycle();
       assert.equal(order.indexOf('one') < 100, isBefore, `lane ${lane}`);
     }
   });
@@ -308,7 +308,7 @@ describe('a shard with many agents and patterns', () => {
       writes++;
     };
     for (let i = 0; i < 200; i++)
-      open(shards[0], `a${i}`, ['all'], Object.assign(new Counter(), { turnBytes: 1000, send }));
+      open(shards[0], `a${i}`, ['all'], Object.assign(new Counter(), { cycleBytes: 1000, send }));
     const bystander = new Counter();
     open(shards[0], 'bystander', ['one'], bystander);
     for (const [lane, passes] of [
@@ -317,14 +317,14 @@ describe('a shard with many agents and patterns', () => {
     ] as const) {
       writes = bystander.frames = 0;
       for (let i = 0; i < 15; i++) publish(shards[0], publisher, 'all', lane, 1000);
-      while (writes < 1500) await turn();
+      while (writes < 1500) await cycle();
       publish(shards[0], publisher, 'one', 2);
       assert.equal(bystander.frames === 1, passes, `lane ${lane}`);
-      while (writes < 15 * 200 || bystander.frames === 0) await turn();
+      while (writes < 15 * 200 || bystander.frames === 0) await cycle();
     }
   });
 
-  it('shares the time for sending among the turns of one pass of the event loop', async () => {
+  it('shares the time for sending among the cycles of one pass of the event loop', async () => {
     const { exchange } = shards[0];
     let writes = 0;
     const send = (): void => {
@@ -337,22 +337,22 @@ describe('a shard with many agents and patterns', () => {
       session.sink!.send = send;
       session.control(controlFrame(FrameType.ping, 0, Encoding.bytes));
     }
-    for (let i = 0; i < 4; i++) exchange.endTurn();
+    for (let i = 0; i < 4; i++) exchange.endCycle();
     assert.equal(writes, 8 + 3);
-    await turn();
-    await turn();
+    await cycle();
+    await cycle();
     assert.equal(writes, 8 + 3 + 1 + 8);
   });
 
-  it('ends a turn once in each pass of the event loop, however often its links have ended one', async () => {
+  it('ends a cycle once in each pass of the event loop, however often its links have ended one', async () => {
     const { exchange } = shards[0];
-    await turn();
+    await cycle();
     for (let i = 0; i < 5; i++) {
       exchange.tick();
-      exchange.endTurn();
+      exchange.endCycle();
     }
-    const ends = mock.method(exchange.turn, 'end').mock;
-    await turn();
+    const ends = mock.method(exchange.cycle, 'end').mock;
+    await cycle();
     assert.equal(ends.callCount(), 1);
   });
 
@@ -360,7 +360,7 @@ describe('a shard with many agents and patterns', () => {
     for (let i = 0; i < 2 * MANY; i++) open(shards[1], `a${i}`, ['t']);
     const publisher = open(shards[0], 'publisher');
     await settle();
-    shards[1].exchange.turn.work = 0;
+    shards[1].exchange.cycle.work = 0;
     publish(shards[0], publisher, 't', 2);
     wires.run([0, 1]);
     assert.deepEqual([shards[1].inbound.isClockDue(), shards[1].inbound.isClockDue()], [true, false]);
@@ -374,7 +374,7 @@ describe('a shard with many agents and patterns', () => {
     assert.deepEqual(shards[0].inbound.missingShards(), [1]);
   });
 
-  it('tells the turn meter when it reads its links', async () => {
+  it('tells the cycle meter when it reads its links', async () => {
     const names = occupantsOf(shards[1]);
     open(shards[0], 'a');
     await settle();
@@ -382,7 +382,7 @@ describe('a shard with many agents and patterns', () => {
   });
 
   it('has its links check their time after a control message', () => {
-    shards[1].exchange.turn.work = 0;
+    shards[1].exchange.cycle.work = 0;
     open(shards[0], 'a');
     wires.run([0, 1]);
     assert.equal(shards[1].inbound.isClockDue(), true);
@@ -390,7 +390,7 @@ describe('a shard with many agents and patterns', () => {
 });
 
 describe('the connections of a shard', () => {
-  it('turn a burst into JSON over several turns', async () => {
+  it('turn a burst into JSON over several cycles', async () => {
     const { context } = aloneShard();
     const publisher = await FakeClient.join(context, 'p');
     const reader = await FakeClient.joinJson(context, { subscriptions: ['t'] });
@@ -404,10 +404,10 @@ describe('the connections of a shard', () => {
     const frame = new FrameWriter(65_536).publish({ ...fields, payload: new Uint8Array(3000) });
     publisher.receive(Buffer.concat(new Array(15).fill(frame)));
     assert.ok(reader.texts.length < 5);
-    while (reader.texts.length < 16) await turn();
+    while (reader.texts.length < 16) await cycle();
   });
 
-  it('publish the held messages of a JSON client that has left over several turns', async () => {
+  it('publish the held messages of a JSON client that has left over several cycles', async () => {
     const { shard, context } = aloneShard();
     const reader = new Counter();
     open(shard, 'reader', ['t'], reader);
@@ -418,14 +418,14 @@ describe('the connections of a shard', () => {
       client.receive(Buffer.from('{"op":"publish","topic":"t","data":1}'), false);
     context.scheduler.isSpent = () => true;
     client.leave();
-    await turn();
+    await cycle();
     assert.ok(reader.frames <= 1 && session.sink?.hasWaitingInput);
-    while (!session.ended) await turn();
-    shard.exchange.endTurn();
+    while (!session.ended) await cycle();
+    shard.exchange.endCycle();
     assert.equal(reader.frames, MANY);
   });
 
-  it('check their portion of the turn after each broadcast', async () => {
+  it('check their portion of the cycle after each broadcast', async () => {
     const { shard, context } = aloneShard();
     const publisher = await FakeClient.join(context, 'p');
     for (let i = 0; i < 2 * MANY; i++) open(shard, `a${i}`, ['t']);
@@ -455,7 +455,7 @@ describe('the connections of a shard', () => {
     const { shard, context } = aloneShard();
     const json = await FakeClient.joinJson(context, { agentId: 'texted' });
     const binary = await FakeClient.join(context, 'framed');
-    while (!shard.exchange.turn.flushes.isEmpty) await turn();
+    while (!shard.exchange.cycle.flushes.isEmpty) await cycle();
     for (const [agentId, { connection }] of [
       ['texted', json],
       ['framed', binary],
@@ -493,7 +493,7 @@ describe('the connections of a shard', () => {
     );
   });
 
-  it('tell the turn meter which client they serve', async () => {
+  it('tell the cycle meter which client they serve', async () => {
     const { shard, context } = aloneShard();
     const binary = await FakeClient.join(context, 'framed');
     const json = await FakeClient.joinJson(context, { agentId: 'texted' });

@@ -161,7 +161,7 @@ export function addLetter({ mailboxes }: Shard, mailbox: string, topic: string, 
   entry.attempts = [{ at: 1, consumer: 'c', outcome: 'nack', reason: '' }];
   const home = { notice: { name: mailbox }, breakersOpen: false } as Home;
   mailboxes.letterWriter.addRefused(home, entry, 'attempts', () => {});
-  mailboxes.turn();
+  mailboxes.cycle();
 }
 
 /** Call it inside a `describe`. Each test there gets fresh shards with empty journals. */
@@ -231,7 +231,7 @@ export function twoShards() {
 
   function run(): void {
     for (let i = 0; i < 3; i++) {
-      for (const shard of shards) shard.exchange.endTurn();
+      for (const shard of shards) shard.exchange.endCycle();
       wires.run([0, 1]);
     }
   }

@@ -200,7 +200,7 @@ export function publish(
     extensions: { ttl },
   });
   shard.publishing.send(new Run().open(from.sender, frame, 0, frame.length).setTopic(topic, null));
-  shard.exchange.endTurn();
+  shard.exchange.endCycle();
 }
 
 /** Publishes a batch of frames as the session's connection would. Returns the refusals. */

@@ -16,7 +16,7 @@ const afterPromises = globalThis.process?.versions?.node === undefined ? undefin
 
 export class Races {
   readonly #attempt: Host;
-  #isInTurnOfResult = false;
+  #isInCycleOfResult = false;
   #ticksLeft = 0;
   #resultAt = 0;
 
@@ -26,23 +26,23 @@ export class Races {
 
   /** Whether something other than a result has woken the code that runs now. */
   get isLate(): boolean {
-    return !this.#isInTurnOfResult && this.#ticksLeft === 0;
+    return !this.#isInCycleOfResult && this.#ticksLeft === 0;
   }
 
-  /** The handler gets a result in this turn of the event loop, and may act on it. */
-  noteTurn(): void {
+  /** The handler gets a result in this cycle of the event loop, and may act on it. */
+  noteCycle(): void {
     if (afterPromises === undefined) this.noteResult();
-    else if (!this.#isInTurnOfResult) {
-      this.#isInTurnOfResult = true;
-      afterPromises(this.#endTurn);
+    else if (!this.#isInCycleOfResult) {
+      this.#isInCycleOfResult = true;
+      afterPromises(this.#endCycle);
     }
   }
 
-  readonly #endTurn = (): void => {
-    this.#isInTurnOfResult = false;
+  readonly #endCycle = (): void => {
+    this.#isInCycleOfResult = false;
   };
 
-  /** Like `noteTurn`, for a result that may need some turns to reach the handler, as through the client of a model. */
+  /** Like `noteCycle`, for a result that may need some cycles to reach the handler, as through the client of a model. */
   noteResult(): void {
     if (this.#ticksLeft === 0) setTimeout(() => this.#tick(), TICK);
     this.#ticksLeft = 2;

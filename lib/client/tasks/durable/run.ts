@@ -63,14 +63,14 @@ export class Run {
       isFirstRun: this.isFirstRun,
       isLeaving,
       beforeSuspension: () => this.#beforeSuspension(),
-      onResult: () => this.races.noteTurn(),
+      onResult: () => this.races.noteCycle(),
     });
   }
 
   /** Rejects like `Replay.load`. */
   async load(): Promise<void> {
     if (!this.isFirstRun) await this.#loadEarlierRuns();
-    this.races.noteTurn();
+    this.races.noteCycle();
   }
 
   async #loadEarlierRuns(): Promise<void> {
@@ -178,7 +178,7 @@ export class Run {
     // No replay makes these calls.
     if (scopes.isLeftBehind || scope?.step === null) return;
     const isAlone = scope ? scope.working + scope.waits <= ownCount : !this.#hasOtherWork(ownCount);
-    if (isAlone) races.noteTurn();
+    if (isAlone) races.noteCycle();
     else if (races.isLate) this.replay.late.add(key, this.order.highest, scope?.step);
   }
 

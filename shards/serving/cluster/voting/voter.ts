@@ -79,10 +79,10 @@ export class Voter implements BallotListener {
   #afterFlush(send: () => void): void {
     // Proposers repeat their messages, so some may be dropped while the disk hangs.
     if (this.#outbox.length < MAX_WAITING) this.#outbox.push(send);
-    this.#exchange.turn.unsettle();
+    this.#exchange.cycle.unsettle();
   }
 
-  /** Called at the end of a turn. A node whose disk refuses its votes stays silent. */
+  /** Called at the end of a cycle. A node whose disk refuses its votes stays silent. */
   flush(): void {
     const outbox = this.#outbox;
     if (outbox.length === 0 || this.#isFlushing) return;

@@ -34,7 +34,7 @@ export class BodyReader {
   }
 
   /**
-   * The unpacked body. Its room is released, so put a large one into the pool in the same turn. Rejects with
+   * The unpacked body. Its room is released, so put a large one into the pool in the same cycle. Rejects with
    * OVERLOADED if too many bodies are being read.
    */
   async read(call: HttpCall, room: BodyRoom): Promise<Uint8Array> {

@@ -12,7 +12,7 @@ import type { Session } from '../../../live/routing/session.js';
 import type { Sink } from '../../../live/routing/sink.js';
 import { checkSubscribing } from '../commands.js';
 import type { ConnectionContext } from '../context.js';
-import { messageOf, pastMessageOf, pastOf, TEXT_TURN_BYTES, turnBytesAfter } from '../json-message.js';
+import { cycleBytesAfter, messageOf, pastMessageOf, pastOf, TEXT_CYCLE_BYTES } from '../json-message.js';
 import type { AuthorisedCall } from './answer.js';
 import { readEventId } from './event-id.js';
 import { EventWriter, type StreamEvent } from './event-writer.js';
@@ -80,7 +80,7 @@ export class EventStreams {
       stream.endSession();
     };
     this.#responses++;
-    // A timer for each stream spreads the writes over many turns.
+    // A timer for each stream spreads the writes over many cycles.
     const timer = setInterval(() => writer.beat(stream.position()), this.#limits.heartbeat).unref();
     res.once('close', () => {
       writer.close();
@@ -162,7 +162,7 @@ interface HeldEvent {
 
 export class EventStream implements Sink {
   readonly announces = false;
-  turnBytes = TEXT_TURN_BYTES;
+  cycleBytes = TEXT_CYCLE_BYTES;
   readonly writer: EventWriter;
   readonly session: Session;
   readonly #context: ConnectionContext;
@@ -251,7 +251,7 @@ export class EventStream implements Sink {
         this.#write('', 'position', this.position());
       }
     }
-    this.turnBytes = turnBytesAfter(chunk.size);
+    this.cycleBytes = cycleBytesAfter(chunk.size);
     exchange.pool.give(chunk);
   }
 

@@ -13,7 +13,7 @@ import type { Chunk } from '../../../base/queues/chunks.js';
 import type { Session } from '../../../live/routing/session.js';
 import { cancel } from '../cancels.js';
 import type { ConnectionContext } from '../context.js';
-import { messageOf, TEXT_TURN_BYTES } from '../json-message.js';
+import { messageOf, TEXT_CYCLE_BYTES } from '../json-message.js';
 import { JsonRequests } from '../json-requests.js';
 import { idleSink } from './event-stream.js';
 
@@ -47,7 +47,11 @@ export class OpenRequests {
     this.#requests = new JsonRequests(context, session, (code, message, reference) =>
       this.#settle(reference, new FlowbusError(code, message)),
     );
-    session.attach({ ...idleSink(() => {}), turnBytes: TEXT_TURN_BYTES, send: (chunk) => this.#read(chunk) });
+    session.attach({
+      ...idleSink(() => {}),
+      cycleBytes: TEXT_CYCLE_BYTES,
+      send: (chunk) => this.#read(chunk),
+    });
   }
 
   get isEmpty(): boolean {

@@ -54,7 +54,7 @@ export class HttpPublishers {
     this.#shared = new HttpPublisher(context, HTTP_SENDER);
   }
 
-  /** Use the result in the same turn. Throws LIMIT_REACHED. */
+  /** Use the result in the same cycle. Throws LIMIT_REACHED. */
   of({ identity: { name } }: Rights): HttpPublisher {
     if (name === HTTP_SENDER) return this.#shared;
     const publisher = this.#named.getOrInsertComputed(name, () => new HttpPublisher(this.#context, name));

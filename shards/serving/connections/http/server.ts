@@ -52,9 +52,9 @@ export interface HttpServerOptions {
   first?: number;
   /** Milliseconds for each further request to arrive; default 80,000. */
   idle?: number;
-  /** Whether a connection has used its portion of this turn. If so, its input waits. Default: never. */
+  /** Whether a connection has used its portion of this cycle. If so, its input waits. Default: never. */
   isSpent?: (socket: Duplex) => boolean;
-  /** Runs `work` in a later turn. Default: `setImmediate`. */
+  /** Runs `work` in a later cycle. Default: `setImmediate`. */
   defer?: (work: () => void) => void;
   /** Called before the server works for a client. */
   occupy?: (client: Occupant) => void;
@@ -92,7 +92,7 @@ class HttpConnection {
   pipelines = false;
   /** The next response closes the connection. */
   closesAfterResponse = false;
-  /** `due`: the input has waited, so its next piece passes even if the turn is used up. */
+  /** `due`: the input has waited, so its next piece passes even if the cycle is used up. */
   input: 'flowing' | 'deferred' | 'due' = 'flowing';
   /** The first request has not arrived yet. */
   first = true;
@@ -176,15 +176,15 @@ class HttpConnections {
     this.#onData = function (bytes) {
       const connection = connections.#connections.get(this)!;
       occupy(connection);
-      connections.#readInTurn(connection, bytes);
+      connections.#readInCycle(connection, bytes);
     };
     this.#onClose = function () {
       connections.remove(this);
     };
   }
 
-  /** Parses the bytes, or puts them back for a later turn. */
-  #readInTurn(connection: HttpConnection, bytes: Buffer): void {
+  /** Parses the bytes, or puts them back for a later cycle. */
+  #readInCycle(connection: HttpConnection, bytes: Buffer): void {
     const { socket, input } = connection;
     if (input === 'due' || (input === 'flowing' && !this.#isSpent(socket))) {
       connection.input = 'flowing';
@@ -277,7 +277,7 @@ class HttpConnections {
     }
   }
 
-  /** The client's end stays in the kernel meanwhile, as in `#readInTurn`. */
+  /** The client's end stays in the kernel meanwhile, as in `#readInCycle`. */
   #serveLater(connection: HttpConnection, serve: () => void): void {
     stopReading(connection.socket);
     this.#defer(() => {

@@ -42,7 +42,7 @@ export async function stats({ query }: HttpCall, { context }: HttpApi): Promise<
   };
 }
 
-/** Fetches the minutes page by page, which also keeps each turn short. */
+/** Fetches the minutes page by page, which also keeps each cycle short. */
 export async function history(call: HttpCall, { context }: HttpApi): Promise<undefined> {
   const { query } = call;
   checkNames(query, ['window', 'node']);

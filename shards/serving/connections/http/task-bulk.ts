@@ -20,8 +20,8 @@ import { handler, type TaskHandler } from './tasks.js';
 
 const MAX_ADDRESS = 255;
 const MAX_BODY = MAX_BULK_BATCH * 1024;
-/** This many changes begin in one turn of the shard. Other clients are served in between. */
-const CHANGES_PER_TURN = 32;
+/** This many changes begin in one cycle of the shard. Other clients are served in between. */
+const CHANGES_PER_CYCLE = 32;
 /** These refusals say that the task is no longer the one that was counted. */
 const OUTDATED: readonly string[] = ['UNKNOWN_TASK', 'TASK_NOT_FAILED', 'TASK_OUTDATED'];
 
@@ -52,7 +52,7 @@ export function changeTasks(action: BulkAction): TaskHandler {
         action === 'retry'
           ? ({ ...options, kind: 'retry', token: idOfRetry(steps), counted: { createdAt, steps } } as const)
           : ({ kind: 'cancelled', counted: { createdAt } } as const);
-      if (changes.push(change(caller, { call: 'step', task, ...step }, result)) % CHANGES_PER_TURN === 0)
+      if (changes.push(change(caller, { call: 'step', task, ...step }, result)) % CHANGES_PER_CYCLE === 0)
         await api.context.exchange.chores.nextSlice('changing tasks');
     }
     await Promise.all(changes);

@@ -15,7 +15,7 @@ import type { Replicas } from './replicas.js';
 const WINDOW = 1024;
 /**
  * One step of a fill skips 512 messages, or sends 64 small ones, or 256 KiB. The refused publishers of the mailbox keep
- * the shard busy with their repeats. With a step for each message, the fill would get only a few messages into each turn.
+ * the shard busy with their repeats. With a step for each message, the fill would get only a few messages into each cycle.
  */
 const FILL_COST = { step: 256 * 1024, skip: 512, send: 4096 };
 

@@ -209,7 +209,7 @@ export class Feeds {
           this.#assured.pass(entry, to, entry.offset, (_stored, code) => resolve(code), true),
         ),
       );
-      this.#exchange.turn.unsettle();
+      this.#exchange.cycle.unsettle();
     }
     return sent;
   }

@@ -140,7 +140,7 @@ export class Standbys {
     for (const [from, to] of gapsOf(keeps.ranges, keeps.from, keeps.to)) {
       for (let offset = copy.byOffset.next(from); offset < to; offset = copy.byOffset.next(offset)) {
         copy.gone(offset);
-        this.#exchange.turn.unsettle();
+        this.#exchange.cycle.unsettle();
         yield;
       }
       yield;

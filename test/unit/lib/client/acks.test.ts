@@ -3,27 +3,27 @@ import { Acks } from '../../../../lib/client/mailboxes/acks.js';
 import { ACK_SIZE, RETRY_AS_USUAL } from '../../../../lib/wire/delivery.js';
 import { FrameType, readU32, readU64 } from '../../../../lib/wire/frame.js';
 
-/** `turn`: how many turns of the event loop ended before the frame was sent. */
+/** `cycle`: how many turns of the event loop ended before the frame was sent. */
 interface Sent {
   type: FrameType;
   runs: string[];
-  turn: number;
+  cycle: number;
 }
 
 describe('Acks', () => {
   let sent: Sent[];
-  let turn: number;
+  let cycle: number;
   let arrived: () => void;
   let acks: Acks;
   let counting: boolean;
 
   beforeEach(() => {
     sent = [];
-    turn = 0;
+    cycle = 0;
     arrived = () => {};
     counting = true;
     const count = (): void => {
-      turn++;
+      cycle++;
       if (counting) setImmediate(count);
     };
     setImmediate(count);
@@ -33,7 +33,7 @@ describe('Acks', () => {
         if (type === FrameType.ack)
           for (let o = 0; o < payload.length; o += ACK_SIZE)
             runs.push(`${readU32(payload, o)}: ${readU64(payload, o + 4)} + ${readU32(payload, o + 12)}`);
-        sent.push({ type, runs, turn });
+        sent.push({ type, runs, cycle });
         arrived();
       },
       (mailbox) => (mailbox === 1 ? 100 : 1),
@@ -80,7 +80,7 @@ describe('Acks', () => {
       acks.ack(1, 1000, false);
       give();
       await next();
-      assert.ok(sent[0].turn <= 1, `after ${sent[0].turn} turns`);
+      assert.ok(sent[0].cycle <= 1, `after ${sent[0].cycle} turns`);
     });
 
   it('go ahead of a nack, and are sent once', async () => {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextCycle } from 'node:timers/promises';
 import { type SlotUser, WorkSlots } from '../../../../lib/client/tasks/work-slots.js';
 
 function userOf(address: string, parent: string | null = null, lane = 2): SlotUser {
@@ -39,7 +39,7 @@ describe('the slots of a worker', () => {
     const seated: string[] = [];
     for (const user of [top, other, middle])
       void slots.take(user).then(() => seated.push(user.record!.address));
-    await nextTurn();
+    await nextCycle();
     assert.deepEqual(seated.sort(), ['middle', 'top']);
   });
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextCycle } from 'node:timers/promises';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
 
 describe('Semaphore', () => {
@@ -16,19 +16,19 @@ describe('Semaphore', () => {
       });
     const [a, ...others] = ['a', 'b', 'c'].map(run);
     assert.deepEqual(begun, []);
-    await nextTurn();
+    await nextCycle();
     assert.deepEqual(begun, ['a', 'b']);
 
     ends[0]();
     await assert.rejects(a, /a fails/);
     others.push(run('d'));
-    await nextTurn();
+    await nextCycle();
     assert.deepEqual(begun, ['a', 'b', 'c']);
     assert.equal(semaphore.count, 3);
 
     ends[1]();
     ends[2]();
-    await nextTurn();
+    await nextCycle();
     ends[3]();
     assert.deepEqual(await Promise.all(others), ['b', 'c', 'd']);
     assert.equal(semaphore.count, 0);

@@ -6,7 +6,7 @@ import { TimeSlice } from '../../../../lib/queues/time-budget.js';
 describe('TimeSlice', () => {
   afterEach(() => mock.reset());
 
-  it('gives the work one share in each turn, however often it is scheduled', async () => {
+  it('gives the work one share in each cycle, however often it is scheduled', async () => {
     let steps = 0;
     // Each step takes a millisecond.
     mock.method(performance, 'now', () => steps);

@@ -127,18 +127,18 @@ describe('an agent that is handed over', () => {
   it('goes to the shard that it calls once that has file descriptors for it, and stays there', async () => {
     const { a, mover } = await begin();
     const { affinity, exchange } = a.shards[0];
-    const turn = async (active: number, onlyUnsettled: boolean, spare: number): Promise<number> => {
+    const cycle = async (active: number, onlyUnsettled: boolean, spare: number): Promise<number> => {
       const terms = { onlyUnsettled, spare: Array(SHARDS).fill(spare) };
       await answered(a.shards[mover.slot].departures.rebalance(active, terms));
       await cluster.run();
       return mover.slot;
     };
-    assert.equal(await turn(2, true, 1), 0);
+    assert.equal(await cycle(2, true, 1), 0);
     for (let round = 0; round <= ROUNDS.gain; round++) {
       for (let call = 0; call < 1000; call++) affinity.called(mover.session.agent.agentId, 2);
       atOnce(affinity.judge(exchange.clock + round * 2 * ROUND_TIME));
     }
-    assert.deepEqual([await turn(2, true, 0), await turn(2, true, 1), await turn(1, false, 1)], [0, 2, 2]);
+    assert.deepEqual([await cycle(2, true, 0), await cycle(2, true, 1), await cycle(1, false, 1)], [0, 2, 2]);
   });
 
   it('keeps its session if a resume reaches the new shard before the socket', async () => {

@@ -110,7 +110,7 @@ describe('two shards', () => {
     // Pretend that they were in flight for two minutes.
     for (const item of wires.queues[1][1]) item.stamp = (item.stamp - 120_000) >>> 0;
     wires.run([0, 1]);
-    shards[1].exchange.endTurn();
+    shards[1].exchange.endCycle();
     assert.equal(sink.frames, 1);
     assert.equal(drops(block, Reason.expired), 1);
   });
@@ -181,7 +181,7 @@ describe('the number of an agent that has left', () => {
     assert.notEqual(next(), session.sender.number);
     slow.unsent = 0;
     subscriber.touch();
-    exchange.endTurn();
+    exchange.endCycle();
     assert.equal(slow.frames, 1);
     assert.equal(next(), session.sender.number);
   });
@@ -284,9 +284,9 @@ describe('a session that was stuck', () => {
       assert.ok(session.lanes.bytes <= 128 * 1024);
       sink.unsent = 0;
       session.touch();
-      // One turn sends, and the second handles the effects.
-      shard.exchange.endTurn();
-      shard.exchange.endTurn();
+      // One cycle sends, and the second handles the effects.
+      shard.exchange.endCycle();
+      shard.exchange.endCycle();
       assert.ok(sink.frames > 0 && sink.missed > 0);
       assert.equal(sink.frames + sink.missed, total);
     });
@@ -432,7 +432,7 @@ describe('a shard whose peer restarts', () => {
       });
     });
     const counts = (sinks: Counter[]) => {
-      shards[0].exchange.endTurn();
+      shards[0].exchange.endCycle();
       return sinks.map(({ frames }) => frames);
     };
     wires.run([0, 1]);
@@ -532,9 +532,9 @@ describe('a link that is stuck', () => {
     shards[0].sessions.attach(late, new Counter());
     wires.full = false;
     for (const peer of shards[0].exchange.peers) peer?.touch();
-    // The other shard sends its agent one turn's portion at a time, and has control messages to send.
-    for (let turn = 0; turn < 400; turn++) {
-      for (const shard of shards) shard.exchange.endTurn();
+    // The other shard sends its agent one cycle's portion at a time, and has control messages to send.
+    for (let cycle = 0; cycle < 400; cycle++) {
+      for (const shard of shards) shard.exchange.endCycle();
       wires.run([0, 1]);
     }
     assert.equal(publisher.credit.holds.size, 0);

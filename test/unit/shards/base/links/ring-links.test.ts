@@ -53,7 +53,7 @@ describe('links of a successor', () => {
 describe('the rings of a dead worker', () => {
   afterEach(() => mock.restoreAll());
 
-  /** Each record takes `ms` of a clock of its own. Returns the records, and `turn` after each batch. */
+  /** Each record takes `ms` of a clock of its own. Returns the records, and `cycle` after each batch. */
   async function drain(ms: number): Promise<string[]> {
     let now = 0;
     await using rings = new SharedRings(3);
@@ -81,7 +81,7 @@ describe('the rings of a dead worker', () => {
 
   const fromDead = (count: number): string[] => new Array(count).fill('from 1');
 
-  it('are read over several turns, while the rings of other workers wait', async () => {
+  it('are read over several cycles, while the rings of other workers wait', async () => {
     const got = await drain(1);
     assert.deepEqual(got.slice(0, 8), [...fromDead(3), 'turn', ...fromDead(3), 'turn']);
     assert.deepEqual(

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextCycle } from 'node:timers/promises';
 import { atOnce, Chores, LONG_STEP, type Steps } from '../../../../../shards/base/queues/chores.js';
 
 describe('Chores', () => {
@@ -44,11 +44,11 @@ describe('Chores', () => {
     assert.equal(await chores.run('other', count('other', 10_000)), 10_000);
   });
 
-  it('runs one long step per turn, and rotates among the chores', async () => {
+  it('runs one long step per cycle, and rotates among the chores', async () => {
     for (const name of 'ab') chores.start(name, count(name, 5, LONG_STEP));
     for (const expected of ['ab', 'aba', 'abab']) {
       assert.equal(done.join(''), expected);
-      await nextTurn();
+      await nextCycle();
     }
   });
 
@@ -58,12 +58,12 @@ describe('Chores', () => {
     mock.timers.enable({ apis: ['setTimeout'] });
     try {
       chores.paced('walk', count('w', 9, LONG_STEP));
-      await nextTurn();
+      await nextCycle();
       messages++;
-      for (let turn = 0; turn < 5; turn++) await nextTurn();
+      for (let cycle = 0; cycle < 5; cycle++) await nextCycle();
       assert.equal(done.length, 3);
       mock.timers.tick(1);
-      await nextTurn();
+      await nextCycle();
       assert.equal(done.length, 5);
     } finally {
       mock.timers.reset();
@@ -80,7 +80,7 @@ describe('Chores', () => {
 
   it('restarts a background chore only after it has ended', async () => {
     for (const round of 'ab') chores.background('sweep', count(round, 2, LONG_STEP));
-    while (!chores.isIdle) await nextTurn();
+    while (!chores.isIdle) await nextCycle();
     chores.background('sweep', count('c', 1));
     assert.equal(done.join(''), 'aac');
   });
@@ -88,7 +88,7 @@ describe('Chores', () => {
   it('runs no step after stop()', async () => {
     chores.start('a', count('a', 5, LONG_STEP));
     chores.stop();
-    await nextTurn();
+    await nextCycle();
     assert.deepEqual(done, ['a']);
   });
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { setImmediate as turn } from 'node:timers/promises';
+import { setImmediate as cycle } from 'node:timers/promises';
 import { Chores } from '../../../../../shards/base/queues/chores.js';
-import { JOBS_PER_TURN, MAX_ENTRIES, WorkQueue } from '../../../../../shards/base/queues/work-queue.js';
+import { JOBS_PER_CYCLE, MAX_ENTRIES, WorkQueue } from '../../../../../shards/base/queues/work-queue.js';
 
 const upTo = (length: number) => Array.from({ length }, (_, i) => i);
 
@@ -17,11 +17,11 @@ describe('WorkQueue', () => {
   });
   afterEach(() => chores.stop());
 
-  it('runs the first jobs at once, and the others in order, a portion in each turn', async () => {
+  it('runs the first jobs at once, and the others in order, a portion in each cycle', async () => {
     queue.addEach(upTo(100), (i) => done.push(i));
     queue.add(() => done.push(100));
-    for (let turns = 1; !chores.isIdle; turns++, await turn())
-      assert.deepEqual(done, upTo(Math.min(101, turns * JOBS_PER_TURN)));
+    for (let cycles = 1; !chores.isIdle; cycles++, await cycle())
+      assert.deepEqual(done, upTo(Math.min(101, cycles * JOBS_PER_CYCLE)));
     queue.add(() => done.push(101));
     assert.deepEqual(done, upTo(102));
   });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { aloneShard, FakeClient, turn } from '../../fake-client.js';
+import { aloneShard, cycle, FakeClient } from '../../fake-client.js';
 import { Counter, HELLO } from '../../wires.js';
 
 function sendingAgent() {
@@ -13,17 +13,17 @@ function sendingAgent() {
 }
 
 describe('a connection with waiting input', () => {
-  it('is replaced only after two turns without input', async () => {
+  it('is replaced only after two cycles without input', async () => {
     const { context, sink } = sendingAgent();
     const next = FakeClient.binary(context);
     next.greet(HELLO.agentId, [], null);
     for (let i = 0; i < 10; i++) {
       sink.hasWaitingInput = i % 2 === 1;
-      await turn();
+      await cycle();
     }
     assert.equal(sink.closed, false);
     sink.hasWaitingInput = false;
-    while (next.welcome === null) await turn();
+    while (next.welcome === null) await cycle();
     assert.equal(sink.closed, true);
   });
 
@@ -31,7 +31,7 @@ describe('a connection with waiting input', () => {
     const { sessions, session, sink } = sendingAgent();
     const waited = sessions.awaitInputOf('a').then(() => 'ended');
     sink.hasWaitingInput = false;
-    for (let i = 0; i < 10; i++) assert.equal(await Promise.race([waited, turn()]), undefined);
+    for (let i = 0; i < 10; i++) assert.equal(await Promise.race([waited, cycle()]), undefined);
     sessions.lost(session, false);
     await waited;
   });
@@ -42,7 +42,7 @@ describe('a connection with waiting input', () => {
     older.receive(Buffer.from('{"op":"hello","agentId":"a"}'), false);
     const epoch = sessions.epochFor('a', exchange.clock + 1);
     sessions.presence.heard({ ...session.agent, shard: 1, session: 'later', epoch });
-    while (older.texts.length === 0) await turn();
+    while (older.texts.length === 0) await cycle();
     const { op, code } = JSON.parse(older.texts[0]);
     assert.deepEqual([op, code, sessions.directory.get('a')?.session], ['goaway', 'AGENT_REPLACED', 'later']);
   });
@@ -50,20 +50,20 @@ describe('a connection with waiting input', () => {
   it('is still read by a stopping shard', async () => {
     const { shard, sink } = sendingAgent();
     shard.drain(60_000);
-    await turn();
+    await cycle();
     assert.deepEqual([sink.pause.mock.callCount(), shard.quiet(0)], [0, false]);
     sink.hasWaitingInput = false;
-    while (!shard.quiet(0)) await turn();
+    while (!shard.quiet(0)) await cycle();
     assert.equal(sink.pause.mock.callCount(), 1);
   });
 
   it('is awaited for 8 s at most', async () => {
     const { exchange, sessions } = sendingAgent();
-    await turn();
+    await cycle();
     const waited = sessions.awaitInputOf('a').then(() => 'ended');
-    exchange.turn.clock += 7999;
-    assert.equal(await Promise.race([waited, turn()]), undefined);
-    exchange.turn.clock += 2;
-    assert.equal(await Promise.race([waited, turn()]), 'ended');
+    exchange.cycle.clock += 7999;
+    assert.equal(await Promise.race([waited, cycle()]), undefined);
+    exchange.cycle.clock += 2;
+    assert.equal(await Promise.race([waited, cycle()]), 'ended');
   });
 });

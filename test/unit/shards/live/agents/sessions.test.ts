@@ -4,7 +4,7 @@ import { Encoding, FrameType } from '../../../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../../../lib/wire/writer.js';
 import { newSessionName } from '../../../../../shards/live/agents/sessions.js';
 import type { ConnectionContext } from '../../../../../shards/serving/connections/context.js';
-import { aloneShard, FakeClient, turn } from '../../fake-client.js';
+import { aloneShard, cycle, FakeClient } from '../../fake-client.js';
 
 describe('a session whose connections break', () => {
   /** Sets up a subscriber of `x`, and a function that resumes it as if it had received nothing. */
@@ -40,7 +40,7 @@ describe('a session whose connections break', () => {
     const miss = (client: FakeClient): void => {
       client.receive(abilitiesFrame(Ability.topicHolds));
       session.queue.missing(5);
-      context.exchange.endTurn();
+      context.exchange.endCycle();
     };
     miss(reader);
     const second = await back();
@@ -62,8 +62,8 @@ describe('a session whose connections break', () => {
     const lost = FakeClient.binary(context);
     lost.blind = true;
     lost.greet('reader', ['x'], resume);
-    // The other shard learns of the second hello one turn later.
-    const settled = () => turn().then(turn);
+    // The other shard learns of the second hello one cycle later.
+    const settled = () => cycle().then(cycle);
     const last = await back({ ...context, interest: { settled } as ConnectionContext['interest'] });
     assert.deepEqual([last.welcome?.missed, last.messages.length], [3, 0]);
   });

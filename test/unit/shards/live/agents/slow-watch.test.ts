@@ -111,8 +111,8 @@ describe('SlowWatch', () => {
   it('keeps listing a subscriber that holds and releases in turns, and logs it once', () => {
     const session = subscriber('logger', { robot: ['a'] });
     const { held } = session.pressure;
-    for (let turn = 0; turn < 20; turn++) {
-      session.pressure.held = turn % 2 === 0 ? held : NOBODY;
+    for (let cycle = 0; cycle < 20; cycle++) {
+      session.pressure.held = cycle % 2 === 0 ? held : NOBODY;
       pass(3, [session]);
       assert.deepEqual(names(), ['logger']);
     }

@@ -48,7 +48,7 @@ function makeNode(retainedBytes = 262_144, workers = 2) {
   /** Waits for the end of all chores. */
   const settle = async () => {
     do await new Promise(setImmediate);
-    while (!exchange.chores.isIdle || !exchange.turn.flushes.isEmpty);
+    while (!exchange.chores.isIdle || !exchange.cycle.flushes.isEmpty);
   };
   let agents = 0;
   const subscriber = (patterns: string[]) => {
@@ -132,7 +132,7 @@ describe('the workers that share a store of last values', () => {
     const most = fill('first');
     assert.ok(most > 50);
     for (const [round, name] of ['again', 'third'].entries()) {
-      exchange.turn.clock += 62_000 * (round + 1);
+      exchange.cycle.clock += 62_000 * (round + 1);
       shards[0].check(exchange);
       await settle();
       assert.equal(fill(name), most);

@@ -11,7 +11,7 @@ import { subscribe } from '../../../../../shards/serving/connections/commands.js
 import type { ConnectionContext } from '../../../../../shards/serving/connections/context.js';
 import { HttpPublisher, HttpPublishers } from '../../../../../shards/serving/connections/http/publishers.js';
 import { Cluster, frameOf, type Node, type Reader } from '../../cluster.js';
-import { FakeClient, turn, unhurried } from '../../fake-client.js';
+import { cycle, FakeClient, unhurried } from '../../fake-client.js';
 import { OwnTime } from '../../serving/cluster/own-time.js';
 import { publishFrames } from '../../wires.js';
 
@@ -89,7 +89,7 @@ class Bench {
   }
 
   flush(slot: number): void {
-    this.node.shards[slot].exchange.endTurn();
+    this.node.shards[slot].exchange.endCycle();
   }
 
   async settle(): Promise<void> {
@@ -235,7 +235,7 @@ describe('last values of one topic, published on four shards', () => {
     assert.deepEqual(bench.readers[2].heard.map(Number), [0, 1, 2, 3, 3]);
   });
 
-  it('reach a new subscriber over several turns if they are large', async () => {
+  it('reach a new subscriber over several cycles if they are large', async () => {
     const bench = await Bench.open();
     const topics = Array.from({ length: 10 }, (_, i) => `s.${i}`);
     for (const topic of topics) bench.publish(0, topic, 2, true, 30_000);
@@ -334,7 +334,7 @@ describe('last values of one topic, published on four shards', () => {
       const { exchange, retained } = bench.node.shards[2];
       bench.publish(0, 's.a', 2, true);
       await bench.settle();
-      // This many patterns take more than one turn.
+      // This many patterns take more than one cycle.
       const patterns = ['s.*', ...Array.from({ length: 100 }, (_, i) => `other.${i}`)];
       const { session, sink } = bench.node.agent('new', 2, patterns);
       let isAnswered = false;
@@ -361,7 +361,7 @@ describe('a last value behind many older ones in a link', () => {
   let time: OwnTime;
   let bench: Bench;
   let context: ConnectionContext;
-  /** The records that shard 2 was offered in each turn, newest first. Each takes 0.1 ms. */
+  /** The records that shard 2 was offered in each cycle, newest first. Each takes 0.1 ms. */
   let offers: number[];
 
   beforeEach(async () => {
@@ -385,12 +385,12 @@ describe('a last value behind many older ones in a link', () => {
   }
 
   /** Runs turns in which no link delivers by itself, until the reader on shard 2 has everything. */
-  async function assertShortTurns(eachTurn = () => {}) {
+  async function assertShortCycles(eachCycle = () => {}) {
     while (bench.readers[2].heard.length < ALL.length && offers.length < 10 * OLDER) {
       offers.unshift(0);
-      eachTurn();
+      eachCycle();
       time.pass(1);
-      await turn();
+      await cycle();
     }
     assert.deepEqual(bench.readers[2].heard, ALL);
     assert.ok(Math.max(...offers) <= 20, String(offers));
@@ -425,14 +425,14 @@ describe('a last value behind many older ones in a link', () => {
   it('waits in its own link', async () => {
     fillLink();
     bench.publish(1, 's.a', 2, true);
-    await assertShortTurns(() => bench.node.wires.deliverPath(2, 1, false, 1));
+    await assertShortCycles(() => bench.node.wires.deliverPath(2, 1, false, 1));
   });
 
   for (const protocol of ['binary', 'json'] as const) {
     it(`waits in a ${protocol} connection`, async () => {
       const { send } = await connect(protocol);
       fillLink();
-      await assertShortTurns(send);
+      await assertShortCycles(send);
     });
 
     it(`waits in the queue for the rate of a ${protocol} connection`, async () => {
@@ -441,7 +441,7 @@ describe('a last value behind many older ones in a link', () => {
       mock.method(session.rate, 'admit', () => false, { times: 1 });
       send();
       fillLink();
-      await assertShortTurns();
+      await assertShortCycles();
     });
   }
 
@@ -451,7 +451,7 @@ describe('a last value behind many older ones in a link', () => {
     send();
     fillLink();
     session.credit.unhold('s.a');
-    await assertShortTurns();
+    await assertShortCycles();
   });
 
   it('waits in an HTTP request', async () => {
@@ -462,14 +462,14 @@ describe('a last value behind many older ones in a link', () => {
       ?.then(() =>
         new HttpPublisher(context, 'http').publish('s.a', Buffer.from(NEWEST), Encoding.text, options),
       );
-    await assertShortTurns();
+    await assertShortCycles();
   });
 
   it('waits in the snapshot of a subscriber', async () => {
     fillLink();
     bench.publish(1, 's.a', 2, true);
     context.retained.give(context.exchange, context.sessions.locate('reader-2') as Session, ['s.*']);
-    await assertShortTurns();
+    await assertShortCycles();
   });
 
   it('leaves before a stopping shard tells the others that it has finished', async () => {
@@ -481,7 +481,7 @@ describe('a last value behind many older ones in a link', () => {
     shards[2].drain();
     for (const other of context.exchange.peers) if (other !== null) other.unfinished = 0;
     assert.equal(shards[2].quiet(0), false);
-    await assertShortTurns(() => {
+    await assertShortCycles(() => {
       for (const urgent of [true, false]) wires.deliverPath(3, 2, urgent, 9);
       if (context.retained.order.hasWaiting) assert.equal(peer.unfinished, 2);
       send();
@@ -518,9 +518,9 @@ describe('a last value behind many older ones in a link', () => {
       time.pass(1000);
       send();
       assert.equal(isHeld(), true);
-      if (ending === 'is published') await assertShortTurns(send);
+      if (ending === 'is published') await assertShortCycles(send);
       else for (let i = 0; i < 2; i++) context.retained.check(context.exchange);
-      await turn();
+      await cycle();
       assert.equal(isHeld(), false);
     });
 });

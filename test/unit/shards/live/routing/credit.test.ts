@@ -6,7 +6,7 @@ import { ALL_TOPICS } from '../../../../../shards/live/routing/holds.js';
 import type { Session } from '../../../../../shards/live/routing/session.js';
 import type { ConnectionContext } from '../../../../../shards/serving/connections/context.js';
 import { HttpPublisher } from '../../../../../shards/serving/connections/http/publishers.js';
-import { aloneShard, FakeClient, turn } from '../../fake-client.js';
+import { aloneShard, cycle, FakeClient } from '../../fake-client.js';
 
 const KIB = 1024;
 const SIZE = 16 * KIB;
@@ -37,7 +37,7 @@ describe('credit to publish', () => {
     json: async (context: ConnectionContext) => {
       const client = FakeClient.json(context);
       client.receive(Buffer.from('{"op":"hello","agentId":"publisher"}'), false);
-      await turn();
+      await cycle();
       const text = Buffer.from(JSON.stringify({ op: 'publish', topic: 'x', data: 'x'.repeat(SIZE) }));
       return { client, publish: () => client.receive(text, false) };
     },
@@ -114,7 +114,7 @@ describe('credit to publish', () => {
     subscriber.sink = sink;
     for (let i = 0; i < MANY && !subscriber.lanes.empty; i++) {
       subscriber.touch();
-      context.exchange.endTurn();
+      context.exchange.endCycle();
     }
     assert.equal(publish(), 'ok');
   });
@@ -171,7 +171,7 @@ describe('the send limit', () => {
     const urgent = got(0);
     assert.ok(urgent >= 55 && urgent <= 64, `${urgent} came`);
     // The session is not flushed again until it raises the limit.
-    assert.ok(context.exchange.turn.flushes.isEmpty);
+    assert.ok(context.exchange.cycle.flushes.isEmpty);
     want(1024 * KIB);
     assert.deepEqual([got(0), got(1), got(2)], [100, 100, 100]);
   });
@@ -200,7 +200,7 @@ describe('the send limit', () => {
     publish(100);
     assert.ok(got(2) < 100);
     context.sessions.pause();
-    context.exchange.endTurn();
+    context.exchange.endCycle();
     assert.equal(got(2), 100);
   });
 

@@ -13,7 +13,7 @@ import {
   MESSAGE_OVERHEAD,
 } from '../../../../../shards/serving/connections/held-publishes.js';
 import { HttpPublisher } from '../../../../../shards/serving/connections/http/publishers.js';
-import { aloneShard, FakeClient, turn } from '../../fake-client.js';
+import { aloneShard, cycle, FakeClient } from '../../fake-client.js';
 
 const SIZE = 16 * 1024;
 /** More than a backlog holds. */
@@ -34,8 +34,8 @@ describe('holds by topic', () => {
     const payload = new Uint8Array(8);
     writeU64(payload, 0, limit);
     client.receive(controlFrame(FrameType.credit, 0, Encoding.bytes, payload));
-    // A connection gets only a portion of its backlog in each turn.
-    while (!context.exchange.turn.flushes.isEmpty) context.exchange.endTurn();
+    // A connection gets only a portion of its backlog in each cycle.
+    while (!context.exchange.cycle.flushes.isEmpty) context.exchange.endCycle();
   }
 
   const ask = (client: FakeClient, pattern: string, whenSlow: WhenSlow): void =>
@@ -127,7 +127,7 @@ describe('holds by topic', () => {
       for (const later of [0, 1000]) pressure.check(now + later);
       handles(slow, 3 * SIZE);
       pressure.check(now + 1250);
-      context.exchange.endTurn();
+      context.exchange.endCycle();
       assert.deepEqual([...client.held], []);
     });
 
@@ -180,7 +180,7 @@ describe('holds by topic', () => {
     const client = FakeClient.json(context);
     const say = (op: object) => client.receive(Buffer.from(JSON.stringify(op)), false);
     say({ op: 'hello', agentId: 'publisher' });
-    await turn();
+    await cycle();
     const { credit } = [...context.sessions.all()].find(({ agent }) => agent.agentId === 'publisher')!;
     let sent = 0;
     const publish = () => say({ op: 'publish', topic: 'busy', data: `${sent++}`.padEnd(SIZE) });
@@ -203,10 +203,10 @@ describe('holds by topic', () => {
       ],
     );
     assert.equal(other.messages.length, 1);
-    // On a busy machine, the held messages would need more than one turn.
+    // On a busy machine, the held messages would need more than one cycle.
     context.scheduler.isSpent = () => false;
     handles(slow, Number.MAX_SAFE_INTEGER);
-    await turn();
+    await cycle();
     handles(slow, Number.MAX_SAFE_INTEGER);
     assert.deepEqual(
       texts(slow).filter((text) => !text.endsWith('x')),
@@ -219,7 +219,7 @@ describe('holds by topic', () => {
       const hello = Buffer.from('{"op":"hello","agentId":"publisher"}');
       const client = FakeClient.json(context);
       client.receive(hello, false);
-      await turn();
+      await cycle();
       let sent = 0;
       while (sent < 4 * MANY && !client.paused)
         client.receive(
@@ -230,12 +230,12 @@ describe('holds by topic', () => {
       const session = context.sessions.locate('publisher');
       if (how === 'leaves') client.leave();
       else FakeClient.json(context).receive(hello, false);
-      await turn();
+      await cycle();
       if (how === 'leaves') {
         assert.equal(context.sessions.locate('publisher'), session, 'the publishes still obey the hold');
         handles(slow, Number.MAX_SAFE_INTEGER);
       }
-      while (context.sessions.locate('publisher') === session) await turn();
+      while (context.sessions.locate('publisher') === session) await cycle();
       handles(slow, Number.MAX_SAFE_INTEGER);
       assert.equal(slow.messages.length, sent);
       assert.equal(context.exchange.pool.held, 0);
@@ -294,9 +294,9 @@ describe('holds by topic', () => {
         for (let i = 0; i < MANY; i++) publish(`log.${i % topics}`, `${i}`);
         assert.deepEqual([client.held.size, client.paused], [0, false]);
         handles(logger, Number.MAX_SAFE_INTEGER);
-        context.exchange.endTurn();
+        context.exchange.endCycle();
         context.sessions.check();
-        context.exchange.endTurn();
+        context.exchange.endCycle();
         const heard = texts(logger).map(Number);
         assert.ok(heard.length < 20);
         assert.equal(heard.length + logger.missed.skipped, MANY);
@@ -311,7 +311,7 @@ describe('holds by topic', () => {
       const { client, publish } = await publisher(true);
       const check = (): void => {
         context.sessions.check();
-        context.exchange.endTurn();
+        context.exchange.endCycle();
       };
       const states = (): string[] => texts(slow).filter((text) => text !== '');
       publish('busy');

@@ -63,9 +63,9 @@ describe('Overtaking', () => {
 
   /** Runs turns until the shard has nothing more to send. */
   function flush(): void {
-    for (let turns = 0; session.flushesSoon || session.flushesLater; turns++) {
-      assert.ok(turns < 1000, 'the session is flushed without end');
-      exchange.endTurn();
+    for (let cycles = 0; session.flushesSoon || session.flushesLater; cycles++) {
+      assert.ok(cycles < 1000, 'the session is flushed without end');
+      exchange.endCycle();
     }
   }
 
@@ -178,7 +178,7 @@ describe('Overtaking', () => {
         if (random.once(100)) patterns = ['a.*', 'a.1', 'b', 'c'].filter(() => random.once(2));
         if (random.once(20)) say(patterns, random.below(60 * KIB));
         if (random.once(50)) session.setSendLimit(session.window.handed + random.below(20 * KIB));
-        if (random.once(5)) exchange.endTurn();
+        if (random.once(5)) exchange.endCycle();
       }
       say(['a.*'], 64 * MIB);
       assert.equal(

@@ -73,7 +73,7 @@ function batch(shard: Shard, session: Session, topics: readonly string[]): void 
   });
   const bytes = Buffer.concat(frames);
   assert.deepEqual(publishFrames(shard, session, bytes), []);
-  exchange.endTurn();
+  exchange.endCycle();
 }
 
 const expected = (topics: readonly string[], wanted: (topic: string) => boolean) =>

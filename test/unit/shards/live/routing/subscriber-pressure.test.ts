@@ -27,7 +27,7 @@ function rig(limit = LIMIT) {
   const parts = {
     settings: { stallLimit: 5000 },
     underPressure: new Set<SubscriberPressure>(),
-    turn: { now: 0 },
+    cycle: { now: 0 },
     bursts: new WorkQueue(new Chores(), 'holds'),
     topicIds: new TopicIds(0),
     hold: (from: SenderId, topic: string) => calls.push(`hold ${from.text} ${topic}`),

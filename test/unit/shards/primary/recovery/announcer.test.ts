@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { setImmediate as turn } from 'node:timers/promises';
+import { setImmediate as cycle } from 'node:timers/promises';
 import { Announcer } from '../../../../../shards/primary/recovery/announcer.js';
 import { RecoveryRecord } from '../../../../../shards/primary/recovery/record.js';
 
@@ -7,7 +7,7 @@ describe('the announcer of recovery', () => {
   it('publishes an entry once, after it is saved and a shard answers', async () => {
     const log: string[] = [];
     let isUp = false;
-    const save = () => turn().then(() => void log.push('saved'));
+    const save = () => cycle().then(() => void log.push('saved'));
     const announcer = new Announcer(save, async ({ call }) => {
       if (call === 'publish') log.push(call);
       return isUp ? { op: 'passed' } : null;

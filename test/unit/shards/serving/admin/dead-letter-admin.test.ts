@@ -155,7 +155,7 @@ describe('dead letters on two shards', () => {
     await answered(shards[0].deadLetterAdmin.replay({ id }));
     run();
     nack(0, consumer.session, mailbox, consumer.subscriber.got[5].offset, 'second');
-    shards[1].mailboxes.turn();
+    shards[1].mailboxes.cycle();
 
     // Kill the shard, so that it closes nothing.
     lose(1);
@@ -197,7 +197,7 @@ describe('dead letters on two shards', () => {
     const consumer = open(0, 'c');
     await groupOn(1, 0, consumer.session);
     assured(0, publisher.session, 'work.x', 'a');
-    for (const shard of shards) shard.exchange.endTurn();
+    for (const shard of shards) shard.exchange.endCycle();
     const [record] = wires.queues[1].flat().filter(({ kind }) => kind === RecordKind.assured);
     record.bytes[record.bytes.length - 1] ^= 1;
     run();
@@ -222,7 +222,7 @@ describe('dead letters on two shards', () => {
     const consumer = open(0, 'c');
     await groupOn(1, 0, consumer.session);
     assured(0, publisher.session, 'work.x', 'a');
-    for (const shard of shards) shard.exchange.endTurn();
+    for (const shard of shards) shard.exchange.endCycle();
     const [path] = wires.queues[1].filter((items) => items.some(({ kind }) => kind === RecordKind.assured));
     const [{ bytes }] = path.splice(
       path.findIndex(({ kind }) => kind === RecordKind.assured),
@@ -361,7 +361,7 @@ describe('dead letters on two shards', () => {
           home.mailbox.withdraw(entry);
           home.onDead(entry, 'expired');
         }
-        while (home.dying > 0) shards[slot].mailboxes.turn();
+        while (home.dying > 0) shards[slot].mailboxes.cycle();
       }
     };
     die();
@@ -409,7 +409,7 @@ describe('dead letters on two shards', () => {
           home.onDead(entry, 'expired');
         }
       }
-      shard.mailboxes.turn();
+      shard.mailboxes.cycle();
     }
     const all: string[] = [];
     let cursor: string | null = null;

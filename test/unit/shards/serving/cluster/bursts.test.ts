@@ -1,4 +1,4 @@
-/** One event can concern a whole fleet. A worker must not serve all of it in one turn. */
+/** One event can concern a whole fleet. A worker must not serve all of it in one cycle. */
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { LANE_NORMAL } from '../../../../../lib/wire/frame.js';
@@ -26,7 +26,7 @@ async function assertSpread(count: () => number): Promise<void> {
   assert.equal(count(), MANY);
 }
 
-describe('a burst of work takes several turns', () => {
+describe('a burst of work takes several cycles', () => {
   let a: Node;
   let b: Node;
 

@@ -31,21 +31,21 @@ function stop(node: string): void {
 
 /** Returns the number of turns that the cluster has needed. */
 async function stepUntil(holds: () => boolean): Promise<number> {
-  let turns = 0;
-  for (; !holds(); turns++) await cluster.step();
-  return turns;
+  let cycles = 0;
+  for (; !holds(); cycles++) await cluster.step();
+  return cycles;
 }
 
 describe('a mailbox that replaces a stopped node', () => {
   eachWithCluster();
 
-  it('fills its new copy in few turns, even if each turn leaves time for only one step', async () => {
+  it('fills its new copy in few turns, even if each cycle leaves time for only one step', async () => {
     const [home, copy, witness] = await begin(500);
     const { replica } = cluster.named(home).shards[0].table.named(GROUP)!.home!;
     mock.getter(TimeSlice.prototype, 'isSpent', () => true);
     stop(copy);
-    const turns = await stepUntil(() => replica!.isWhole && replica!.place!.notice.node === witness);
-    assert.ok(turns < 200, `${turns} turns`);
+    const cycles = await stepUntil(() => replica!.isWhole && replica!.place!.notice.node === witness);
+    assert.ok(cycles < 200, `${cycles} turns`);
   });
 
   it('walks its waiting messages once to refuse them, however many checks pass meanwhile', async () => {
@@ -59,9 +59,9 @@ describe('a mailbox that replaces a stopped node', () => {
     mock.method(shard.exchange.chores, 'background', (_name: string, steps: Steps) => atOnce(steps));
     skipTime(4000);
     for (let check = 0; check < 20; check++) shard.check(0);
-    const turns = await stepUntil(() => shard.exchange.chores.isIdle);
+    const cycles = await stepUntil(() => shard.exchange.chores.isIdle);
     assert.equal(publisher.sink.refused.length, 300);
-    assert.ok(turns < 600, `${turns} turns`);
+    assert.ok(cycles < 600, `${cycles} turns`);
   });
 
   it('refuses no message once it has won the vote, however long that has taken', async () => {

@@ -73,7 +73,7 @@ describe('subscriptions between nodes', () => {
     );
   });
 
-  it('reach a new node over several turns, with the changes that come meanwhile', async () => {
+  it('reach a new node over several cycles, with the changes that come meanwhile', async () => {
     const cluster = new Cluster();
     const [a, b] = [await cluster.add('a', 4), await cluster.add('b', 4)];
     const patterns = Array.from({ length: 3000 }, (_, i) => `t.${i}`);
@@ -83,7 +83,7 @@ describe('subscriptions between nodes', () => {
     await cluster.run();
     const looks = mock.method(a.gateway, 'wants').mock;
     cluster.link('a', 'b');
-    a.gateway.exchange.endTurn();
+    a.gateway.exchange.endCycle();
     assert.ok(looks.callCount() <= 1024, `${looks.callCount()} patterns in a turn`);
     looks.restore();
     a.shards[0].interest.subscribe(sessions[0], ['comes']);

@@ -211,7 +211,7 @@ describe('mailboxes of a cluster', () => {
     const publisher = open(a, 0, 'p');
     await assured(publisher, 'work.x', '1');
     const { exchange } = a.gateway;
-    exchange.turn.clock += 60_000;
+    exchange.cycle.clock += 60_000;
     const { mock: tick } = mock.method(exchange, 'tick', () => exchange.now);
     a.gateway.check();
     tick.restore();
@@ -354,7 +354,7 @@ describe('mailboxes of a cluster', () => {
       cluster.link('a', 'b');
       const publisher = open(a, 0, 'p');
       await assured(publisher, topic, '1');
-      a.gateway.exchange.turn.clock += 11_000;
+      a.gateway.exchange.cycle.clock += 11_000;
       a.gateway.mailboxes.check(true);
       await cluster.run();
       await assured(publisher, topic, '2');

@@ -72,7 +72,7 @@ describe('gateways', () => {
     const { session } = a.agent('publisher', 0);
     await cluster.run();
     a.publish(0, session, 'x', 2, ['1']);
-    a.shards[0].exchange.endTurn();
+    a.shards[0].exchange.endCycle();
     a.wires.deliver();
     const [batch] = cluster.links.get('a b')!.sent.splice(0);
     const before = b.wires.flushes[0];
@@ -88,7 +88,7 @@ describe('gateways', () => {
     const bystander = d.agent('at-d', 0, ['y']);
     await cluster.run();
     a.publish(0, session, 'x', 2, ['1', '2']);
-    a.gateway.exchange.endTurn();
+    a.gateway.exchange.endCycle();
     await cluster.run();
     for (const { sink } of subscribers) assert.deepEqual(payloads(sink), ['1', '2']);
     assert.deepEqual(bystander.sink.got, []);

@@ -41,7 +41,7 @@ describe('a mailbox whose home is lost', () => {
       await checkAfter(60_000);
       await checkAfter(60_000);
       const { home, copy, witness } = table.named(name)!.notice.placement!;
-      // With thousands of mailboxes, the turn of this one is far off.
+      // With thousands of mailboxes, the cycle of this one is far off.
       mock.method(Copies.prototype, 'reachChanged', () => {});
       const agent = open(cluster.named(nodeOf(witness!)), 0, 'caller');
       const homeNow = () => agent.node.shards[0].table.named(name)!.notice.node;

@@ -133,7 +133,7 @@ describe('batches of another node', () => {
     const notice = { handle: handleOf(1, 1), name: 'group:g:to.a', pattern: 'to.a', epoch: 1, node: 'b' };
     b.gateway.mailboxes.table.add({ ...notice, kind: 'group' }, null);
     take(Buffer.concat([...announcements, ...Array.from({ length: 600 }, () => frame(WHOLE))]));
-    b.gateway.exchange.endTurn();
+    b.gateway.exchange.endCycle();
     assert.equal(b.wires.queues[1].filter(hasMessages).length, 3);
   });
 
@@ -141,7 +141,7 @@ describe('batches of another node', () => {
     const { cluster, b, sink, take } = await setUp();
     const run = [0, 1, 0].map((topic) => frame({ ...WHOLE, topic, payload: `${topic}` }));
     take(Buffer.concat([...announcements, ...run]));
-    b.gateway.exchange.endTurn();
+    b.gateway.exchange.endCycle();
     const records = b.wires.queues[1].filter(hasMessages);
     assert.equal(records.length, 1);
     await cluster.run();
@@ -157,7 +157,7 @@ describe('batches of another node', () => {
     const { cluster, b, sink, take } = await setUp();
     const run = Array.from({ length: 90 }, (_, i) => frame({ ...WHOLE, topic: i % 2, payload: `${i}` }));
     take(Buffer.concat([...announcements, ...run]));
-    b.gateway.exchange.endTurn();
+    b.gateway.exchange.endCycle();
     assert.equal(b.wires.queues[1].filter(hasMessages).length, 3);
     await cluster.run();
     assert.equal(sink.got.length, 90);
@@ -187,8 +187,8 @@ describe('batches of another node', () => {
     assert.equal(b.gateway.exchange.counters[C.protocolErrors], 1);
     await cluster.run();
     a.publish(0, session, 'to.a', 2, ['2']);
-    a.gateway.exchange.endTurn();
-    for (const shard of a.shards) shard.exchange.endTurn();
+    a.gateway.exchange.endCycle();
+    for (const shard of a.shards) shard.exchange.endCycle();
     a.wires.deliver();
     const types = cluster
       .way('a', 'b')

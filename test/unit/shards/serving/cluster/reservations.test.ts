@@ -61,7 +61,7 @@ describe('a new task with a copy and an idle worker', () => {
     copy = cluster.named(replica!.place!.notice.node);
   });
 
-  it('crosses nodes as bytes, in batches with the other tasks of its turn', async () => {
+  it('crosses nodes as bytes, in batches with the other tasks of its cycle', async () => {
     const third = cluster.nodes.find((node) => node !== home && node !== copy)!;
     const ids = Array.from({ length: 50 }, (_, i) => `"task ${i}"`);
     const carried = { [home.name]: [] as number[], [copy.name]: [] as number[] };

@@ -94,7 +94,7 @@ describe('a task', () => {
     const tries = mock.method(writer, 'storeOwn').mock;
     a.isFull = true;
     a.shards[0].consuming.left(ann.session, GOODBYE);
-    for (let turn = 0; turn < 20; turn++) await cluster.step();
+    for (let cycle = 0; cycle < 20; cycle++) await cluster.step();
     assert.equal(tries.callCount(), 1);
     a.isFull = false;
     await checkAfter(250);

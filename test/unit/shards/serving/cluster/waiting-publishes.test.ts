@@ -10,7 +10,7 @@ describe('many publishes that wait for another node', () => {
   eachWithCluster();
   afterEach(() => mock.restoreAll());
 
-  it('are refused over several turns when its link is lost', async () => {
+  it('are refused over several cycles when its link is lost', async () => {
     const { publisher, topic } = await replicated();
     cluster.way('a', 'b').stuck = true;
     await assured(publisher, topic, ...IDS);
@@ -21,7 +21,7 @@ describe('many publishes that wait for another node', () => {
     assert.deepEqual(publisher.sink.refused, REFUSALS);
   });
 
-  it('are refused over several turns when no copy comes', async () => {
+  it('are refused over several cycles when no copy comes', async () => {
     const { name, topic } = await replicated();
     const b = cluster.named('b');
     const slot = b.shards.findIndex(({ table }) => table.named(name)!.home !== null);

@@ -18,7 +18,7 @@ describe('BinaryConnection', () => {
     assert.deepEqual(marks, [now]);
   });
 
-  it('defers the queries of a batch that exceed its portion of a turn', async () => {
+  it('defers the queries of a batch that exceed its portion of a cycle', async () => {
     const { context } = aloneShard();
     const { connection } = await FakeClient.join(context, 'asker');
     context.scheduler.isSpent = () => true;
@@ -28,7 +28,7 @@ describe('BinaryConnection', () => {
     for (let batch: Buffer | null = Buffer.concat(new Array(5).fill(question)); batch !== null;) {
       connection.alive();
       batch = connection.receive(batch, true);
-      context.exchange.endTurn();
+      context.exchange.endCycle();
       left.push((batch?.length ?? 0) / question.length);
     }
     assert.deepEqual(left, [4, 3, 2, 1, 0]);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { setImmediate as turn } from 'node:timers/promises';
+import { setImmediate as cycle } from 'node:timers/promises';
 import type { TaskCall } from '../../../../../lib/wire/calls/tasks.js';
 import type { TaskAnswer, TaskRecord } from '../../../../../lib/wire/task.js';
 import type { Reply } from '../../../../../shards/live/control/task-query.js';
@@ -27,7 +27,7 @@ class Bench {
       this.#homes.push(() => reply.answer({ task: {} as TaskRecord, steps: [], after: 0 }));
     const context = {
       maxPayload: 65_536,
-      exchange: { turn: { open() {} } },
+      exchange: { cycle: { open() {} } },
       taskRouter: { call },
     };
     this.calls = new ClientCalls(
@@ -52,9 +52,9 @@ class Bench {
   }
 
   async answerAll(): Promise<void> {
-    await turn();
+    await cycle();
     for (const answer of this.#homes.splice(0)) answer();
-    await turn();
+    await cycle();
   }
 }
 

@@ -1,4 +1,4 @@
-/** A shard's sockets share one read buffer, so every byte that waits for a later turn must be a copy. */
+/** A shard's sockets share one read buffer, so every byte that waits for a later cycle must be a copy. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
@@ -14,7 +14,7 @@ import type { ConnectionContext } from '../../../../../shards/serving/connection
 import { InputScheduler } from '../../../../../shards/serving/connections/turn-share.js';
 import { WebSocketAcceptor } from '../../../../../shards/serving/connections/websocket.js';
 import { until } from '../../../../support/until.js';
-import { aloneShard, FakeClient, turn } from '../../fake-client.js';
+import { aloneShard, cycle, FakeClient } from '../../fake-client.js';
 import { HELLO as PLAIN_HELLO } from '../../wires.js';
 
 const MASK = Buffer.of(1, 2, 3, 4);
@@ -82,7 +82,7 @@ describe('a socket that reads into the shared buffer', () => {
   async function agent(): Promise<{ pair: Pair; scheduler: InputScheduler; context: ConnectionContext }> {
     const { context } = aloneShard();
     const pair = await open();
-    const scheduler = new InputScheduler(context.exchange.turn);
+    const scheduler = new InputScheduler(context.exchange.cycle);
     new WebSocketAcceptor({ ...context, scheduler }).adopt(pair.adopted, HELLO);
     await until('the welcome', () => pair.answers !== '');
     return { pair, scheduler, context };
@@ -167,7 +167,7 @@ describe('a socket that reads into the shared buffer', () => {
     await answer(pair, short.toString('latin1'));
   });
 
-  it('keeps the text of a JSON client for a later turn', async () => {
+  it('keeps the text of a JSON client for a later cycle', async () => {
     const { pair, scheduler } = await jsonAgent();
     scheduler.isSpent = () => true;
     await sendAndOverwrite(pair, masked(First.text, Buffer.from('{"op":"ping","ref":7}')));
@@ -282,7 +282,7 @@ describe('a socket that reads into the shared buffer', () => {
     await answer(pair, 'in fragments');
   });
 
-  it('keeps a message that waits for a later turn', async () => {
+  it('keeps a message that waits for a later cycle', async () => {
     const { pair, scheduler } = await agent();
     const deferred: (() => void)[] = [];
     scheduler.isSpent = () => true;
@@ -293,7 +293,7 @@ describe('a socket that reads into the shared buffer', () => {
     await answer(pair, 'deferred');
   });
 
-  it('handles the messages that wait for a later turn, although their socket has broken', async () => {
+  it('handles the messages that wait for a later cycle, although their socket has broken', async () => {
     const { pair, scheduler, context } = await agent();
     const subscriber = await FakeClient.join(context, 'subscriber', ['news']);
     const [{ sender }] = context.sessions.all();
@@ -379,7 +379,7 @@ describe('a socket that reads into the shared buffer', () => {
         all.filter(({ adopted }) => adopted.writableEnded || adopted.closed).length;
       for (const { client } of all) end(client);
       for (let before = 0; before < all.length;) {
-        await turn();
+        await cycle();
         assert.ok(closing() - before <= 32, `${closing() - before} sockets closed in one turn`);
         before = closing();
       }

@@ -22,7 +22,7 @@ import {
   writeHeader,
 } from '../../../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../../../lib/wire/writer.js';
-import { aloneShard, FakeClient, turn } from '../../fake-client.js';
+import { aloneShard, cycle, FakeClient } from '../../fake-client.js';
 
 const MAX_PAYLOAD = 64 * 1024;
 const writer = new FrameWriter(MAX_PAYLOAD);
@@ -306,7 +306,7 @@ describe('a connection that gets arbitrary input', function () {
             return frame;
           });
           attacker.receive(Buffer.concat(frames));
-          await turn();
+          await cycle();
           endsAsItShould(attacker);
           assert.equal(attacker.closeReason, null);
           goesOn();
@@ -335,7 +335,7 @@ describe('a connection that gets arbitrary input', function () {
       fc.property(bytes, async (message) => {
         const attacker = FakeClient.binary(context);
         attacker.receive(message);
-        await turn();
+        await cycle();
         assert.notEqual(attacker.welcome === null, attacker.closeReason === null);
         goesOn();
         attacker.leave();
@@ -385,10 +385,10 @@ describe('a connection that gets arbitrary input', function () {
         const attacker = FakeClient.json(context);
         if (polite) {
           attacker.receive(Buffer.from('{"op":"hello","agentId":"json"}'), false);
-          await turn();
+          await cycle();
         }
         for (const message of list) attacker.receive(Buffer.from(message), false);
-        await turn();
+        await cycle();
         for (const answer of attacker.texts.map(
           (json) => JSON.parse(json) as { op: string; code: ErrorCode },
         )) {

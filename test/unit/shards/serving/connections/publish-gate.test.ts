@@ -7,7 +7,7 @@ import type { Session } from '../../../../../shards/live/routing/session.js';
 import type { ConnectionContext } from '../../../../../shards/serving/connections/context.js';
 import { MAX_PASSING_BYTES, PublishGate } from '../../../../../shards/serving/connections/publish-gate.js';
 import { until } from '../../../../support/until.js';
-import { aloneShard, FakeClient, turn } from '../../fake-client.js';
+import { aloneShard, cycle, FakeClient } from '../../fake-client.js';
 import { TestApi } from './http/test-api.js';
 
 /** It goes to the topic `t`, unless it names a topic or the agent that it `asks`. */
@@ -147,7 +147,7 @@ describe('the gate for publishes', () => {
         await send({});
         assert.equal(entered.callCount(), 1);
         const remove = OBSTACLES[obstacle](context, entered.calls[0].arguments[0]);
-        context.exchange.endTurn();
+        context.exchange.endCycle();
 
         let outcome = (await send(message)) ?? (reader.messages.length === 2 ? 'delivered' : undefined);
         const sentAt = performance.now();
@@ -157,8 +157,8 @@ describe('the gate for publishes', () => {
         );
         context.exchange.tick();
         remove();
-        await turn();
-        context.exchange.endTurn();
+        await cycle();
+        context.exchange.endCycle();
         outcome ??= reader.messages.length === 2 ? 'delayed' : 'dropped';
         assert.equal(outcome, expected);
         assert.equal(reader.messages.length, outcome === 'delivered' || outcome === 'delayed' ? 2 : 1);

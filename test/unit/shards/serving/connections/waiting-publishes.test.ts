@@ -23,7 +23,7 @@ describe('publishes that wait when their session ends', () => {
     await until('the stand-in', () => session.unfinished === 0);
     client.receive(publish({ data: 'after' }), false);
     shard.sessions.end(session, 'HEARTBEAT_TIMEOUT', 'The agent was silent.');
-    shard.exchange.endTurn();
+    shard.exchange.endCycle();
     assert.deepEqual([reader.messages.length, client.closeReason], [2, 'HEARTBEAT_TIMEOUT']);
   });
 

@@ -73,14 +73,14 @@ describe('Affinity', () => {
     assert.deepEqual(far, ['other']);
   });
 
-  let turns = 0;
+  let cycles = 0;
   const STAYS: Record<string, () => void> = {
     'calls slowly': () => call('other', (BUSY_RATE * ROUND_TIME) / 1000 - 1),
     'calls two nodes alike': () => {
       call('other', 60);
       call('third', 40);
     },
-    'calls two nodes in turn': () => call(turns++ % 4 < 2 ? 'other' : 'third', 100),
+    'calls two nodes in turn': () => call(cycles++ % 4 < 2 ? 'other' : 'third', 100),
     'also publishes': () => {
       call('other', 1000);
       agent.tally.sent++;
@@ -152,7 +152,7 @@ describe('Affinity', () => {
       call(1, 400);
       call(HERE, 600);
     });
-    for (let turn = 0; turn < 3; turn++) {
+    for (let cycle = 0; cycle < 3; cycle++) {
       holds(ROUNDS.lose - 1, () => call(2, 1000));
       holds(1, () => call(HERE, 1000));
     }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextCycle } from 'node:timers/promises';
 import { atOnce } from '../../../../../shards/base/queues/chores.js';
 import { KeyFilter } from '../../../../../shards/stored/archive/key-filter.js';
 import { encodeRows } from '../../../../../shards/stored/archive/rows.js';
@@ -12,7 +12,7 @@ const NEW = recordsOf('new', 1000);
 
 /** How many of 1,000 new addresses need a look-up. */
 async function lookUpsOf(filter: KeyFilter): Promise<number> {
-  await nextTurn();
+  await nextCycle();
   return NEW.filter(({ address }) => filter.mayHave(address)).length;
 }
 
@@ -39,8 +39,8 @@ describe('the filter of archived keys', () => {
     await lookUpsOf(filter);
     const added = recordsOf('added', 2500);
     await new Disk(2 ** 30, dataDir).add(...added.map((record) => rowOf(record)));
-    for (let turn = 0; turn < 4; turn++) {
-      await nextTurn();
+    for (let cycle = 0; cycle < 4; cycle++) {
+      await nextCycle();
       assert.ok(added.every(({ address }) => filter.mayHave(address)));
     }
     assert.ok((await lookUpsOf(filter)) < 20);
@@ -64,7 +64,7 @@ describe('the filter of archived keys', () => {
     await lookUpsOf(filter);
     const added = recordsOf('added', 20_000);
     await disk.add(...added.map((record) => rowOf(record)));
-    for (let turn = 0; turn < 12; turn++) await lookUpsOf(filter);
+    for (let cycle = 0; cycle < 12; cycle++) await lookUpsOf(filter);
     assert.ok((await lookUpsOf(filter)) < 20);
     assert.ok(added.every(({ address }) => filter.mayHave(address)));
   });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setImmediate as nextCycle } from 'node:timers/promises';
 import { Chores } from '../../../../../shards/base/queues/chores.js';
 import { ArchiveRecall, type RecallParts } from '../../../../../shards/stored/archive/recall.js';
 
@@ -27,7 +27,7 @@ describe('A home that has started while its copy is away', () => {
     for (let n = 0; n < 2; n++) {
       exchange.clock += 1000;
       recall.check();
-      await nextTurn();
+      await nextCycle();
     }
     return recall.isOver;
   }

@@ -155,7 +155,7 @@ describe('the retention of archived tasks', () => {
     const endedAt = Date.now() - 32 * DAY;
     const openAfter = (days: number, conversation: string, tenant?: string) =>
       recordOf('open', { state: 'asking', conversation, tenant, createdAt: endedAt + days * DAY });
-    const turns = ['earlier', 'foreign', 'late', 'needed'];
+    const cycles = ['earlier', 'foreign', 'late', 'needed'];
     for (const silent of [[], ['b']]) {
       const disk = new Disk();
       disk.silent = silent;
@@ -166,26 +166,26 @@ describe('the retention of archived tasks', () => {
         openAfter(29, 'needed'),
       ];
       await disk.add(
-        ...turns.map((id) => rowOf(recordOf(id, { conversation: id, endedAt }))),
+        ...cycles.map((id) => rowOf(recordOf(id, { conversation: id, endedAt }))),
         rowOf(recordOf('old', { endedAt })),
       );
       disk.retention.check();
       await until('the sweep', () => !disk.ids.includes('old'));
-      assert.deepEqual(disk.ids, silent.length > 0 ? turns : ['needed']);
+      assert.deepEqual(disk.ids, silent.length > 0 ? cycles : ['needed']);
     }
   });
 
   it('keeps the links of evicted turns within their portion, and without their names, until archiveAge', async () => {
     const disk = new Disk(LIMIT);
     const endedAt = Date.now() - 3 * DAY;
-    const turns = Array.from({ length: 600 }, (_, i) =>
+    const cycles = Array.from({ length: 600 }, (_, i) =>
       recordOf(`secret-${i}`, { conversation: `secret-${i}`, endedAt: endedAt + i }),
     );
     const gapsOf = (at: number) => {
-      const query = { mailbox: '', conversation: digestOf(turns[at]), after: 0, upTo: Date.now() };
+      const query = { mailbox: '', conversation: digestOf(cycles[at]), after: 0, upTo: Date.now() };
       return disk.archive.read(removedTurnsIn, { op: 'removed-turns', ...query })!.map(({ gap }) => gap);
     };
-    await disk.add(...turns.map((turn) => rowOf(turn)));
+    await disk.add(...cycles.map((cycle) => rowOf(cycle)));
     await fill(disk, 'busy');
     assert.deepEqual([gapsOf(0), gapsOf(599)], [[], ['evicted']]);
     assert.doesNotMatch(String(disk.archive.read((db) => db.all('SELECT * FROM removed_turns'))), /secret/);

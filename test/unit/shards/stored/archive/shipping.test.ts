@@ -37,17 +37,17 @@ describe('archived tasks on their way to another node', () => {
 
   it('bring the links of evicted turns, but only those of their own mailbox', async () => {
     const [home, copy] = [new Disk(), new Disk()];
-    const turns = Array.from({ length: 150 }, (_, i) => recordOf(`t${i}`, { conversation: `c${i}` }));
+    const cycles = Array.from({ length: 150 }, (_, i) => recordOf(`t${i}`, { conversation: `c${i}` }));
     const foreign = recordOf('foreign', { to: 'capability:b', conversation: 'c' });
-    await home.add(...[...turns, foreign].map((turn) => rowOf(turn)));
+    await home.add(...[...cycles, foreign].map((cycle) => rowOf(cycle)));
     const seqs = home.archive.read((db) => db.all<[number]>('SELECT seq FROM tasks'))!;
     await home.archive.run('remove', seqs.map(([seq]) => ({ seq })) as never, 'evicted');
     await catchUp(home, copy);
-    const gapsOf = (turn: TaskRecord) => {
-      const query = { mailbox: turn.to, conversation: digestOf(turn), after: 0, upTo: Date.now() };
+    const gapsOf = (cycle: TaskRecord) => {
+      const query = { mailbox: cycle.to, conversation: digestOf(cycle), after: 0, upTo: Date.now() };
       return copy.archive.read(removedTurnsIn, { op: 'removed-turns', ...query })!.map(({ gap }) => gap);
     };
-    assert.deepEqual([turns[0], turns[149], foreign].map(gapsOf), [['evicted'], ['evicted'], []]);
+    assert.deepEqual([cycles[0], cycles[149], foreign].map(gapsOf), [['evicted'], ['evicted'], []]);
   });
 
   it('tell from which time on their usage is complete, also if none is left', async () => {

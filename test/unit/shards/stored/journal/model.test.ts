@@ -19,9 +19,9 @@ class Life {
   readonly #journals: Journal[] = [];
   journal: Journal;
   live = new Map<number, MailboxEntry>();
-  /** The messages of this turn. */
+  /** The messages of this cycle. */
   #fresh: MailboxEntry[] = [];
-  /** The live offsets after the last written turn, and after the turn before. */
+  /** The live offsets after the last written turn, and after the cycle before. */
   #durable = new Set<number>();
   #before = new Set<number>();
   /** Offsets that have left, but whose gone records a full disk may have refused. */
@@ -105,7 +105,7 @@ class Life {
     this.journal.gone(1, entry);
   }
 
-  turn(): void {
+  cycle(): void {
     const { journal } = this;
     const name = this.#last();
     this.#safe = [name, statSync(name).size];
@@ -143,7 +143,7 @@ class Life {
 
   check(): void {
     this.journal.check();
-    this.turn();
+    this.cycle();
     if (this.isFull) return;
     // Their gone records are in the last write, which may be torn.
     for (const offset of this.#owed) this.#before.add(offset);
@@ -194,7 +194,7 @@ describe('a journal', () => {
           for (const { what, size, which } of steps) {
             if (what < 7) life.put(size);
             else if (what < 12) life.leave(which);
-            else if (what < 17) life.turn();
+            else if (what < 17) life.cycle();
             else if (what === 17) life.check();
             else if (what === 18) {
               life.isFull = which % 3 === 0;

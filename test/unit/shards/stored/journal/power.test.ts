@@ -83,8 +83,8 @@ class Scene {
     this.acked.delete(first[0]);
   }
 
-  /** Ends a turn. Publishers get their acks when the messages are safe. */
-  turn(): void {
+  /** Ends a cycle. Publishers get their acks when the messages are safe. */
+  cycle(): void {
     const published = [...this.entries.keys()].filter((offset) => !this.acked.has(offset));
     assert.ok(this.#journal.flush());
     this.#journal.settled((safe) => {
@@ -149,7 +149,7 @@ describe('Journal at a loss of power', () => {
       const scene = new Scene(root);
       for (const size of [600, 1500, 100]) {
         scene.publish(size);
-        scene.turn();
+        scene.cycle();
       }
       const file = readFileSync(segmentPath(root, 1));
       assert.ok(file.length > scene.written + 100_000);
@@ -179,7 +179,7 @@ describe('Journal at a loss of power', () => {
         arbitrary: fc.record({ op: fc.constant('publish' as const), size: fc.integer({ min: 1, max: 40 }) }),
       },
       { weight: 1, arbitrary: fc.record({ op: fc.constant('consume' as const), size: fc.constant(0) }) },
-      { weight: 3, arbitrary: fc.record({ op: fc.constant('turn' as const), size: fc.constant(0) }) },
+      { weight: 3, arbitrary: fc.record({ op: fc.constant('cycle' as const), size: fc.constant(0) }) },
       { weight: 2, arbitrary: fc.record({ op: fc.constant('sync' as const), size: fc.constant(0) }) },
     );
     let run = 0;

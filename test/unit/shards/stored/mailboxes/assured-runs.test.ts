@@ -158,7 +158,7 @@ describe('runs of assured messages', () => {
     await groupOn(1, 0, consumer.session, { prefetch: 1000 });
     const messages = counts(0, 10).map((count) => ({ count }));
     batch(publisher, messages);
-    shards[0].exchange.endTurn();
+    shards[0].exchange.endCycle();
     const [{ bytes }] = wires.queues[1].flat().filter(({ kind }) => kind === RecordKind.assured);
     for (const items of wires.queues[1]) items.length = 0;
     const crashCount = { step: 0 };

@@ -106,7 +106,7 @@ describe('assured publishes on two shards', () => {
     const consumer = open(0, 'c');
     await groupOn(1, 0, consumer.session);
     const { mailbox } = await groupOn(0, 0, consumer.session, {}, 'near.*');
-    // Without a consumer, no lease timer can end a turn.
+    // Without a consumer, no lease timer can end a cycle.
     shards[0].consuming.leave(consumer.session, mailbox);
     run();
     shards[1].exchange.peers[0]!.listening = false;

@@ -88,7 +88,7 @@ describe('nearly full mailboxes of two shards', () => {
       };
       press();
       assert.equal(live.session.credit.holds.size, 1);
-      shards[home].exchange.turn.now += 5000;
+      shards[home].exchange.cycle.now += 5000;
       shards[home].mailboxes.check();
       run();
       assert.equal(live.session.credit.holds.size, 0);

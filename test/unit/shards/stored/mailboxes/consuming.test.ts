@@ -163,7 +163,7 @@ describe('consumers of two shards', () => {
           return shards[1].consuming.consume(session, request).then(() => answers.push(agentId));
         };
         const requests = [ask('idle'), ask('c')];
-        for (let turn = 0; turn < 10; turn++) await answered(Promise.resolve());
+        for (let cycle = 0; cycle < 10; cycle++) await answered(Promise.resolve());
         assert.deepEqual(answers, ['c']);
         flush.resolve(true);
         await answered(Promise.all(requests));

@@ -200,7 +200,7 @@ describe('the dispatchers of two shards', () => {
     const { group } = await groupOn(0, 1, slow.session, { lease: 60_000 });
     fill(slow);
     for (const id of ['a', 'b', 'c']) assured(0, publisher.session, 'work.x', id);
-    shards[0].exchange.endTurn();
+    shards[0].exchange.endCycle();
     const records = wires.queues[1].flat().filter(({ kind }) => kind === RecordKind.deliver);
     assert.equal(records.length, 1, 'one run');
     run();

@@ -37,7 +37,7 @@ describe('a message for many mailboxes', () => {
   });
   afterEach(() => mock.restoreAll());
 
-  it('is stored over several turns, and acked once all mailboxes have it', async () => {
+  it('is stored over several cycles, and acked once all mailboxes have it', async () => {
     assured(0, publisher.session, 'work.all', 'a');
     run();
     assert.deepEqual([heldOn(0), publisher.subscriber.stored], [STEP_WORK, []]);
@@ -45,7 +45,7 @@ describe('a message for many mailboxes', () => {
     assert.deepEqual([heldOn(0) + heldOn(1), publisher.subscriber.stored], [GROUPS, [`a=${GROUPS}`]]);
   });
 
-  it('is stored over several turns if it is live', async () => {
+  it('is stored over several cycles if it is live', async () => {
     publish(shards[0], publisher.session, 'work.all', NORMAL);
     run();
     assert.deepEqual([heldOn(0), heldOn(1)], [STEP_WORK, STEP_WORK]);
@@ -59,7 +59,7 @@ describe('a message for many mailboxes', () => {
     assert.equal(localGroupsOf(route), localGroupsOf(route));
   });
 
-  it('reaches fewer mailboxes in a turn if it is large, and is verified once on each shard', async () => {
+  it('reaches fewer mailboxes in a cycle if it is large, and is verified once on each shard', async () => {
     const checks = mock.method(Integrity.prototype, 'holds').mock;
     publish(shards[0], publisher.session, 'work.all', NORMAL, 16_000);
     assert.equal(heldOn(0), STEP_WORK / 8);
@@ -122,7 +122,7 @@ describe('a message for many mailboxes', () => {
   it('spends its time to live while it waits', () => {
     const { exchange, mailboxes } = shards[0];
     assured(0, publisher.session, 'work.all', 'a', 0, { ttl: 60_000 });
-    exchange.turn.clock += 60_000.5;
+    exchange.cycle.clock += 60_000.5;
     mailboxes.writer.fanOut.finish();
     const alive = homesOf(0).filter(({ mailbox }) => mailbox.expiresAt > exchange.wall.now());
     assert.equal(alive.length, STEP_WORK);

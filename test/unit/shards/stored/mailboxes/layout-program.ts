@@ -20,7 +20,7 @@ shard.sessions.attach(session, new Subscriber());
 async function mailboxWithMessage(topic: string, prefetch: number) {
   const handle = await shard.consuming.consume(session, spec(session, 'g', topic, { prefetch }));
   publishAssured(shard, session, topic, 'id');
-  shard.exchange.endTurn();
+  shard.exchange.endCycle();
   return { number: numberOfHandle(handle), mailbox: shard.table.find(handle)!.home!.mailbox };
 }
 
@@ -28,7 +28,7 @@ const { mailbox: idle } = await mailboxWithMessage('idle', 0);
 const waiting = new MailboxEntry();
 const { number } = await mailboxWithMessage('failing', 1);
 shard.mailboxes.nack(session.sender.number, number, 1, 'no', NO_RETRY);
-shard.exchange.endTurn();
+shard.exchange.endCycle();
 const { mailbox: latest } = await mailboxWithMessage('latest', 1);
 
 const { size: letters } = shard.mailboxes.letters;

@@ -89,7 +89,7 @@ describe('mailboxes of two shards', () => {
 
     lose(1);
     assured(0, publisher.session, 'work.x', 'refused');
-    shards[0].exchange.endTurn();
+    shards[0].exchange.endCycle();
     assert.deepEqual(publisher.subscriber.refused, ['refused: MAILBOX_UNAVAILABLE']);
     await revive(1);
     assured(0, publisher.session, 'work.x', 'b');
@@ -323,7 +323,7 @@ describe('mailboxes of two shards', () => {
     }
   });
 
-  it('expire a large backlog over many turns, and deliver the rest', async () => {
+  it('expire a large backlog over many cycles, and deliver the rest', async () => {
     const publisher = open(0, 'p');
     const consumer = open(0, 'c');
     const { group, mailbox } = await groupOn(0, 0, consumer.session, { lease: 60_000 });
@@ -468,13 +468,13 @@ describe('mailboxes of two shards', () => {
         Buffer.from(bytes.subarray(end - ids[offset - 1].length, end)).toString(),
       );
     };
-    const turn = (n: number): void => {
+    const cycle = (n: number): void => {
       assured(0, publisher.session, 'busy.x', `x${n}`, 10_000);
-      shards[0].exchange.endTurn();
+      shards[0].exchange.endCycle();
       ack(0, busy.session, other, busy.subscriber.got.at(-1)!.offset);
     };
     full = true;
-    for (let i = 0; i < 300 && refused === 0; i++) turn(i);
+    for (let i = 0; i < 300 && refused === 0; i++) cycle(i);
     assert.ok(refused > 0);
     const most = files();
     full = false;
@@ -492,7 +492,7 @@ describe('mailboxes of two shards', () => {
       return [...home!.entries].length;
     };
     for (let i = 0; i < 40; i++) {
-      turn(1000 + i);
+      cycle(1000 + i);
       assert.equal(found(), ids.length);
     }
     await runUntil(() => shards[0].exchange.chores.isIdle);

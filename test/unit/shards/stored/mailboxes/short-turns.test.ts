@@ -43,12 +43,12 @@ describe('shards with many mailboxes or messages', () => {
     await idle();
   }
 
-  /** Ends a turn of shard 0, in which `ms` pass between two reads of the clock. */
-  function endTurnAtPace(ms: number): void {
+  /** Ends a cycle of shard 0, in which `ms` pass between two reads of the clock. */
+  function endCycleAtPace(ms: number): void {
     const start = performance.now();
     let reads = 0;
     const clock = mock.method(performance, 'now', () => start + ms * reads++);
-    shards[0].exchange.endTurn();
+    shards[0].exchange.endCycle();
     clock.mock.restore();
   }
 
@@ -86,47 +86,47 @@ describe('shards with many mailboxes or messages', () => {
     assert.deepEqual([C.mailboxes, C.mailboxMessages, C.mailboxInFlight].map(total), [400, 399, 399]);
   });
 
-  it('deliver a backlog over several turns, in order', async () => {
+  it('deliver a backlog over several cycles, in order', async () => {
     const { group, ids, home } = await backlog('work', 3000);
     const { session, subscriber } = open(0, 'c');
     const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 3000 }));
-    endTurnAtPace(0);
+    endCycleAtPace(0);
     assert.ok(home.mailbox.inFlight > 1000 && home.mailbox.inFlight < 1500);
     await answered(joined);
     await runUntil(() => subscriber.got.length === 3000);
     assert.deepEqual(subscriber.texts, ids);
   });
 
-  it('deliver less in a turn if the code is slow', async () => {
+  it('deliver less in a cycle if the code is slow', async () => {
     const { group, ids, home } = await backlog('work', 500);
     const { session, subscriber } = open(0, 'c');
     const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 500 }));
-    endTurnAtPace(5);
+    endCycleAtPace(5);
     assert.ok(home.mailbox.inFlight > 0 && home.mailbox.inFlight < 100);
     await answered(joined);
     await runUntil(() => subscriber.got.length === 500);
     assert.deepEqual(subscriber.texts, ids);
   });
 
-  it('deliver as much as a turn has stored, however slow the code is', async () => {
+  it('deliver as much as a cycle has stored, however slow the code is', async () => {
     const { session, subscriber } = open(0, 'c');
     await groupOn(0, 0, session, { prefetch: 500 });
     for (let i = 0; i < 500; i++) assured(0, session, 'work.x', `${i}`);
-    endTurnAtPace(5);
+    endCycleAtPace(5);
     assert.equal(subscriber.got.length, 500);
   });
 
-  it('share the time for deliveries among the turns of one pass of the event loop', async () => {
+  it('share the time for deliveries among the cycles of one pass of the event loop', async () => {
     const { group, home } = await backlog('work', 3000);
     const { session } = open(0, 'c');
     const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 3000 }));
     const delivered = (): number => {
       const before = home.mailbox.inFlight;
-      endTurnAtPace(0.5);
+      endCycleAtPace(0.5);
       return home.mailbox.inFlight - before;
     };
     const [first, second] = [delivered(), delivered()];
-    shards[0].exchange.turn.pass++;
+    shards[0].exchange.cycle.pass++;
     const third = delivered();
     assert.ok(first > 200 && second < 100 && third > 200, `${[first, second, third]}`);
     await answered(joined);
@@ -142,22 +142,22 @@ describe('shards with many mailboxes or messages', () => {
       shards[0].consuming.consume(worker, spec(worker, group, `work${i}`, { prefetch: 1100 })),
     );
     assured(0, session, 'quick', 'now');
-    endTurnAtPace(0);
+    endCycleAtPace(0);
     assert.deepEqual(subscriber.texts, ['now']);
     await answered(Promise.all(joined));
   });
 
-  it('deliver from a long mailbox while short ones use up each turn', async () => {
+  it('deliver from a long mailbox while short ones use up each cycle', async () => {
     const { group, home } = await backlog('work', 100);
     const { session } = open(0, 'c');
     await joinMany(session);
     const joined = shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 100 }));
-    // Each pass has two turns, and the first one uses up its time.
+    // Each pass has two cycles, and the first one uses up its time.
     for (let pass = 0; pass < 2; pass++) {
-      shards[0].exchange.turn.pass++;
-      for (let turn = 0; turn < 2; turn++) {
+      shards[0].exchange.cycle.pass++;
+      for (let cycle = 0; cycle < 2; cycle++) {
         for (const other of homesOf(0)) shards[0].mailboxes.touch(other);
-        endTurnAtPace(0.5);
+        endCycleAtPace(0.5);
       }
     }
     assert.equal(home.mailbox.inFlight, 100);
@@ -168,7 +168,7 @@ describe('shards with many mailboxes or messages', () => {
     const { session } = open(0, 'c');
     await groupOn(0, 0, session, { prefetch: 100 });
     const queues = (['soon', 'later'] as const).map(
-      (name) => mock.method(shards[0].exchange.turn.flushes, name).mock,
+      (name) => mock.method(shards[0].exchange.cycle.flushes, name).mock,
     );
     const publisher = open(1, 'p').session;
     const queuesFor = (count: number): boolean[] => {
@@ -207,7 +207,7 @@ describe('shards with many mailboxes or messages', () => {
     return { ...made, session };
   }
 
-  it('requeue the messages of a consumer over several turns, and let none overtake them', async () => {
+  it('requeue the messages of a consumer over several cycles, and let none overtake them', async () => {
     const { group, mailbox, ids, home, session } = await holder();
     shards[0].consuming.leave(session, mailbox);
     assert.ok(home.mailbox.inFlight > 500);
@@ -263,7 +263,7 @@ describe('shards with many mailboxes or messages', () => {
     await answered(shards[0].consuming.consume(session, spec(session, group, 'work', { prefetch: 16 })));
     const { exchange, mailboxes, inbound } = shards[0];
     const { number } = session.sender;
-    exchange.turn.work = 0;
+    exchange.cycle.work = 0;
     for (let offset = 1; offset <= 8; offset++)
       mailboxes.nack(number, home.number, offset, '', RETRY_AS_USUAL);
     assert.ok(inbound.isClockDue());
@@ -362,14 +362,14 @@ describe('shards with many mailboxes or messages', () => {
     assert.equal(entries.filter(({ storedAt }) => Math.abs(Date.now() - storedAt) < 1e6).length, 800);
   });
 
-  it('pack the backlogs of many groups over several turns', async () => {
+  it('pack the backlogs of many groups over several cycles', async () => {
     const { session } = open(0, 'c');
     for (let i = 0; i < 20; i++) await consume(0, session, `g${i}`, 'work', { prefetch: 0 });
     for (let i = 0; i < 2048; i++) assured(0, session, 'work', `${i}`);
     run();
     const blocks = mock.method(EntryBlock, 'take').mock;
     assured(0, session, 'work', 'one too many');
-    shards[0].exchange.endTurn();
+    shards[0].exchange.endCycle();
     // The 1,025 messages behind the front of a mailbox take two blocks.
     assert.equal(blocks.callCount(), 2);
     await runUntil(() => blocks.callCount() === 20 * 2);

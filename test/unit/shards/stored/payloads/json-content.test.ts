@@ -7,9 +7,9 @@ import { MAX_INLINE_SIZE, noticeOf, STAND_IN_BODY, standInValue } from '../../..
 import type { TaskAnswer } from '../../../../../lib/wire/task.js';
 import { FrameWriter } from '../../../../../lib/wire/writer.js';
 import {
+  cycleBytesAfter,
   pastMessageOf,
-  TEXT_TURN_BYTES,
-  turnBytesAfter,
+  TEXT_CYCLE_BYTES,
 } from '../../../../../shards/serving/connections/json-message.js';
 import { stepsAsJson } from '../../../../../shards/stored/payloads/json-content.js';
 
@@ -53,11 +53,11 @@ describe('packed payloads as JSON', () => {
     }
   });
 
-  it('gives a connection fewer frames in a turn while they unpack to much', () => {
-    turnBytesAfter(1);
+  it('gives a connection fewer frames in a cycle while they unpack to much', () => {
+    cycleBytesAfter(1);
     received(PACKED, TEXT.length);
-    assert.ok(turnBytesAfter(250) < 250);
-    assert.equal(turnBytesAfter(250), TEXT_TURN_BYTES);
+    assert.ok(cycleBytesAfter(250) < 250);
+    assert.equal(cycleBytesAfter(250), TEXT_CYCLE_BYTES);
   });
 
   it('ends a page of packed steps early, where the next read goes on', () => {

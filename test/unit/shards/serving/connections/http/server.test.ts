@@ -79,7 +79,7 @@ describe('HTTP server of a shard', () => {
     assert.deepEqual(server.answered, [0, 0, 0]);
   });
 
-  it('lets a request wait while the turn is used up, and serves it although its client has ended', async () => {
+  it('lets a request wait while the cycle is used up, and serves it although its client has ended', async () => {
     const deferred: (() => void)[] = [];
     const busy = await TestApi.open({}, { isSpent: () => true, defer: (work) => deferred.push(work) });
     try {
@@ -98,7 +98,7 @@ describe('HTTP server of a shard', () => {
     }
   });
 
-  it('serves pipelined requests in later turns, although their client has ended', async () => {
+  it('serves pipelined requests in later cycles, although their client has ended', async () => {
     const busy: TestApi = await TestApi.open({}, { isSpent: () => busy.published.length > 0 });
     try {
       const socket = busy.connect(true);
