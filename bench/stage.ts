@@ -299,11 +299,11 @@ export class Stage {
     return [before, this.usage()];
   }
 
-  /** Sums these flowbus metrics over all workers. In a cluster it reads the publishers' node. */
+  /** Sums these flowbus metrics over all engines. In a cluster it reads the publishers' node. */
   async counters(...names: string[]): Promise<number[]> {
     const response = await this.#get('/metrics');
     const text = await response.text();
-    // One line for each worker.
+    // One line for each engine.
     return names.map((name) =>
       [...text.matchAll(new RegExp(`^${name}(?:{[^}]*})? (\\S+)$`, 'gm'))].reduce(
         (sum, [, number]) => sum + Number(number),

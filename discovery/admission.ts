@@ -30,7 +30,7 @@ export class Admission {
     this.#startedAt = now;
   }
 
-  /** Continues after a restart of the mesh worker, whose previous process ended with `refusal`. */
+  /** Continues after a restart of the mesh engine, whose previous process ended with `refusal`. */
   resume(refusal: string | null, now: number): void {
     this.#stage = refusal === null ? 'member' : 'doubted';
     if (refusal !== null) this.#verdict = { reason: refusal.replace(PREFIX, ''), at: now };

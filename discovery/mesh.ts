@@ -1,4 +1,4 @@
-/** The entry point of the mesh. `ops/` starts it in the mesh worker, next to a gateway to the shards. */
+/** The entry point of the mesh. `ops/` starts it in the mesh engine, next to a gateway to the shards. */
 import { randomInt } from 'node:crypto';
 import { FlowbusError } from '../lib/errors.js';
 import type { MeshGateway } from '../lib/mesh.js';

@@ -34,7 +34,7 @@ const REPAIR_TICK = 1000;
 /** Time that gossip gets to start on a new connection (ms). It takes longer on a busy machine. */
 const GOSSIP_BEGINS = 3000;
 /**
- * Acknowledgements are delayed this long (ms), so that one covers many batches. Each stops both mesh workers for
+ * Acknowledgements are delayed this long (ms), so that one covers many batches. Each stops both mesh engines for
  * up to half a millisecond, and no message waits for one.
  */
 const ACK_DELAY = 200;

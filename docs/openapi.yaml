@@ -2604,7 +2604,7 @@ components:
       content: { application/json: { schema: { $ref: '#/components/schemas/ErrorBody' } } }
     MeshDown:
       description: >-
-        The node's mesh worker is down, or silent for 3 s (`MESH_DOWN`). Or a rebalance does not know all mailboxes yet
+        The node's mesh is down, or silent for 3 s (`MESH_DOWN`). Or a rebalance does not know all mailboxes yet
         (`MAILBOX_UNAVAILABLE`).
       content: { application/json: { schema: { $ref: '#/components/schemas/ErrorBody' } } }
     ClusterConflict:
@@ -2623,7 +2623,7 @@ components:
       content: { application/json: { schema: { $ref: '#/components/schemas/ErrorBody' } } }
     ActingNodeSilent:
       description: >-
-        The acting node does not respond (`OVERLOADED`), or the mesh worker is down (`MESH_DOWN`). Repeat the call.
+        The acting node does not respond (`OVERLOADED`), or the mesh is down (`MESH_DOWN`). Repeat the call.
       content: { application/json: { schema: { $ref: '#/components/schemas/ErrorBody' } } }
     CannotRevoke:
       description: The node needs no tokens, or remembers 10,000 names already (`CANNOT_REVOKE`).
@@ -4527,7 +4527,7 @@ components:
             successRate: { type: number, description: 'The fraction of successes. Without traffic, it is 1.' }
             retryRate: { type: number, description: The fraction of deliveries from mailboxes that repeat an earlier one. }
             deadLetters: { type: integer, format: int64, description: New dead letters. }
-            restarts: { type: integer, description: Worker processes that were replaced. }
+            restarts: { type: integer, description: Processes of shards that were replaced. }
         resource:
           type: object
           required: [cpuUtilization, memoryUsage, networkUtilization, connectionCount]
@@ -4567,7 +4567,7 @@ components:
             An array as long as `at` for each field of `latency`, `throughput`, `reliability` and `resource` in
             `Figures`, such as `p99`. A minute in which no node ran is null. `liveP50`, `liveP95` and `liveP99` are the
             only series of `liveLatency`. `nodes` counts the nodes that ran, and `unresponsive` the seconds in which
-            their workers were unresponsive.
+            their shards were unresponsive.
         nodes: { type: array, items: { type: string }, description: The nodes that the history covers. }
         missing: { $ref: '#/components/schemas/Missing' }
     Health:
@@ -4585,7 +4585,7 @@ components:
           type: array
           items: { type: string }
           description: >-
-            The codes of `/v1/findings`. They do not change the status. Absent if there are none, or if the mesh worker
+            The codes of `/v1/findings`. They do not change the status. Absent if there are none, or if the mesh
             does not answer within 250 ms.
         warnings:
           type: array

@@ -166,7 +166,7 @@ export interface LetterPage {
   readonly cursor: string | null;
   /**
    * The shards and nodes that did not answer, whose letters are missing here. An entry is `<shard>`, in a
-   * cluster `<shard>@<node>`, or `<node>` for a whole node. `*` means all other nodes: the mesh worker did
+   * cluster `<shard>@<node>`, or `<node>` for a whole node. `*` means all other nodes: the mesh engine did
    * not list them.
    */
   readonly missing: readonly string[];

@@ -16,7 +16,7 @@ export function linuxCall(signature: string): LibcFunction | null {
 
 /**
  * Returns a function of this process by its C signature, or null if it is missing or native code cannot be loaded. It
- * loads synchronously, because a worker's next step may depend on the call.
+ * loads synchronously, because an engine's next step may depend on the call.
  */
 export function posixCall(signature: string): LibcFunction | null {
   try {

@@ -1,7 +1,7 @@
 /**
- * The interfaces between a node's broker and the mesh. `shards/` has the gateway, a worker whose subscribers
+ * The interfaces between a node's broker and the mesh. `shards/` has the gateway, an engine whose subscribers
  * are the other nodes. `discovery/` has the mesh, which finds nodes and carries bytes between them. `ops/`
- * joins the two in one process, the mesh worker. They know each other only through this file.
+ * joins the two in one process, the mesh engine. They know each other only through this file.
  *
  *   shards ══ links ══ gateway ── Mesh, MeshGateway ── mesh ══ streams ══ mesh of the other node
  */
@@ -21,7 +21,7 @@ export function brokenAfter(failoverAfter: number): number {
 }
 
 /**
- * A node's primary sends `text` to this port of a linked node while the mesh worker is held up, for example by a long cycle
+ * A node's primary sends `text` to this port of a linked node while the mesh engine is held up, for example by a long cycle
  * of shard 0. That node then takes the silence for no failure.
  */
 export interface Excuse {

@@ -1,5 +1,5 @@
 /**
- * An excuse says that a node lives, although its mesh worker is held up. The node's primary sends it, as the only bytes
+ * An excuse says that a node lives, although its mesh engine is held up. The node's primary sends it, as the only bytes
  * of a new connection. It is a digest of the link's two sessions, which only the two nodes know.
  */
 import { hash } from 'node:crypto';

@@ -21,13 +21,13 @@ export interface MemoryPlan {
   /** For the backlogs of all agents, and for those of the links to all other nodes. */
   readonly agentBacklogs: number;
   readonly nodeBacklogs: number;
-  /** The rings between the workers shrink until the shared memory fits into this. */
+  /** The rings between the engines shrink until the shared memory fits into this. */
   readonly segment: number;
   /** For the message ids by which one shard recognises duplicates. */
   readonly knownIds: number;
   /** The messages of open tasks in one mailbox: a task's input, and each of its events. */
   readonly taskMessages: number;
-  /** The least that V8 must allow the heap of a worker. */
+  /** The least that V8 must allow the heap of an engine. */
   readonly heap: number;
   /** A shard may allocate this much between two small collections. V8 takes up to three times as much for it. */
   readonly young: number;

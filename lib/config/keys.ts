@@ -23,7 +23,7 @@ const SECOND = 1000;
 const MINUTE = 60 * SECOND;
 const DAY = 24 * 60 * MINUTE;
 
-/** A sender number has 6 bits for the worker; the mesh worker and a few spare ones need slots too. */
+/** A sender number has 6 bits for the engine; the mesh engine and a few spare ones need slots too. */
 export const MAX_SHARDS = 60;
 /** 36^6 is 2.2 billion, so two nodes of one cluster are unlikely to draw the same random name. */
 const NODE_NAME_SPACE = 36 ** 6;
@@ -90,7 +90,7 @@ const SETTINGS = {
     kind.integer(1, MAX_SHARDS),
     shardsPerMachine,
     "one per core, within a container's quota, and at most one per 256MiB of memory",
-    'maximum number of shards, each a worker process; they start when the load or a mailbox needs them',
+    'maximum number of shards, each a process; they start when the load or a mailbox needs them',
   ),
   minShards: setting(
     kind.integer(1, MAX_SHARDS),

@@ -1,4 +1,4 @@
-/** The ports and addresses of the mesh. The mesh worker imports this file without loading the parsers. */
+/** The ports and addresses of the mesh. The mesh engine imports this file without loading the parsers. */
 import type { BrokerConfig } from './keys.js';
 
 /** The offset of the default mesh port. It keeps local nodes on neighbouring ports from colliding. */

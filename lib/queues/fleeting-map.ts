@@ -1,6 +1,6 @@
 /**
  * A `Map` for values that soon leave again. A busy `Map` outgrows its table all the time, and V8 keeps the old tables
- * with all their values until a full collection. That can cost a worker a third of its time. Here each value lies in a
+ * with all their values until a full collection. That can cost an engine a third of its time. Here each value lies in a
  * box, which is emptied when the value leaves. Browsers load this file: no Node built-ins.
  */
 export class FleetingMap<K extends string | number, V> {

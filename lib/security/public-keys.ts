@@ -13,7 +13,7 @@ const ALGORITHMS: Readonly<Record<string, readonly string[]>> = {
 
 type JsonWebKey = webcrypto.JsonWebKey & { readonly kid?: unknown };
 
-/** Plain data, because the primary sends it to the workers. */
+/** Plain data, because the primary sends it to the engines. */
 export interface PublicKey {
   /** The `alg` of its entry in the key set, or else all that its kind allows. */
   readonly algorithms: readonly string[];

@@ -19,7 +19,7 @@ export interface LimitsSection {
 }
 
 /**
- * Plain data, because the primary sends it to the workers. An optional section is left out while it is empty, so
+ * Plain data, because the primary sends it to the engines. An optional section is left out while it is empty, so
  * that the file has the same digest as on a node of 0.5.0.
  */
 export interface RightsFile {

@@ -48,7 +48,7 @@ export interface Reliability {
   readonly errors: number;
   /** Messages that became dead letters. */
   readonly deadLetters: number;
-  /** Worker processes that were replaced. */
+  /** Engine processes that were replaced. */
   readonly restarts: number;
 }
 
@@ -93,7 +93,7 @@ export interface ShardStats extends Figures {
   readonly state: ShardState;
 }
 
-/** The figures of a node also cover its primary and its mesh worker. */
+/** The figures of a node also cover its primary and its mesh engine. */
 export interface NodeStats extends Figures {
   readonly node: string;
   /** The milliseconds that the figures cover. Beyond a minute, the window begins with a whole minute. */
@@ -123,7 +123,7 @@ export interface MinuteFigures extends Latency, Throughput, Reliability, Resourc
   readonly liveP99: number | null;
   /** The nodes that ran in this minute. */
   readonly nodes: number;
-  /** Seconds in which a worker was unresponsive, added up over the workers. */
+  /** Seconds in which an engine was unresponsive, added up over the engines. */
   readonly unresponsive: number;
 }
 

@@ -1,5 +1,5 @@
 /**
- * A JSON value in a telemetry block. One worker writes it, and any process reads it without a lock.
+ * A JSON value in a telemetry block. One engine writes it, and any process reads it without a lock.
  *
  *   checksum   4 bytes   of the text, so that a reader detects a concurrent write
  *   length     4 bytes

@@ -1,6 +1,6 @@
 /**
- * The table of slow agents in a worker's telemetry block lists each slow agent and the publishers that it
- * holds back. The worker writes it once a second. Every shard reads all tables, so a stuck shard hides no
+ * The table of slow agents in an engine's telemetry block lists each slow agent and the publishers that it
+ * holds back. The engine writes it once a second. Every shard reads all tables, so a stuck shard hides no
  * agent.
  */
 import { JsonCell } from './json-cell.js';
@@ -47,7 +47,7 @@ export function worstOf(agents: readonly SlowAgent[]): SlowAgent[] {
   return agents.toSorted((a, b) => rank(a) - rank(b) || b.waiting - a.waiting).slice(0, MAX_AGENTS);
 }
 
-/** The table of one worker. Only that worker writes it. */
+/** The table of one engine. Only that engine writes it. */
 export class SlowTable {
   readonly #cell: JsonCell<SlowAgent[]>;
 

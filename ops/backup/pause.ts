@@ -25,7 +25,7 @@ function statusOf(pid: number): { isHalted: boolean; parent: number } {
 
 const areHalted = (pids: readonly number[]): boolean => pids.every((pid) => statusOf(pid).isHalted);
 
-/** The primary and its workers, or none if the node does not run. */
+/** The primary and its engines, or none if the node does not run. */
 function processesIn(dataDir: string): number[] {
   const owner = ownerIn(dataDir);
   if (owner?.pid === undefined || isDead(owner)) return [];

@@ -54,7 +54,7 @@ function checkView(view: readonly ClusterNode[], size = sizeOf(view)): void {
 
 async function wait(options: Options, output: Output): Promise<Exit> {
   const client = new HttpClient(options);
-  // A wrong URL or token must fail at once, and with its own exit code. A mesh worker that is down will return.
+  // A wrong URL or token must fail at once, and with its own exit code. A mesh engine that is down will return.
   await client.ask('GET', '/v1/cluster').catch((error) => {
     if (error.code !== 'MESH_DOWN') throw error;
   });

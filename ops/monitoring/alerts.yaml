@@ -30,7 +30,7 @@ groups:
           description: Check that the node runs, what its /readyz says, and that the token of Prometheus has not expired.
 
       - alert: FlowbusNodeCutOff
-        # Only the mesh worker has links. Nodes that have never met report no finding.
+        # Only the mesh has links. Nodes that have never met report no finding.
         expr: >-
           sum by (job, instance) (flowbus_nodes{worker="mesh"})
           < on (job) group_left count by (job) (flowbus_nodes{worker="mesh"}) - 1
@@ -48,14 +48,14 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: 'Worker {{ $labels.worker }} of {{ $labels.instance }} does not run.'
-          description: The node could not replace the worker. Its log says why.
+          summary: 'Shard {{ $labels.worker }} of {{ $labels.instance }} does not run.'
+          description: The node could not replace the shard. Its log says why.
 
       - alert: FlowbusWorkerRestarted
         expr: increase(flowbus_restarts_total[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: 'Worker {{ $labels.worker }} of {{ $labels.instance }} was replaced.'
+          summary: 'Shard {{ $labels.worker }} of {{ $labels.instance }} was replaced.'
           description: The process died or froze. The log of the node says why.
 
       - alert: FlowbusCertificateExpiring
@@ -213,5 +213,5 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Worker {{ $labels.worker }} of {{ $labels.instance }} often takes over 10 ms for a cycle.'
+          summary: 'Shard {{ $labels.worker }} of {{ $labels.instance }} often takes over 10 ms for a cycle.'
           description: The machine may lack processor time, or its disk may be slow. The log names very long turns.

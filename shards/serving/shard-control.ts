@@ -1,5 +1,5 @@
 /**
- * Dispatches the control messages and records that other workers send to a shard. Messages that every worker
+ * Dispatches the control messages and records that other engines send to a shard. Messages that every engine
  * handles alike, such as subscriptions and holds, are handled in routing/ instead.
  */
 
@@ -33,7 +33,7 @@ import type { Pulse } from './admin/pulse.js';
 import type { Arrivals } from './handover/arrivals.js';
 import type { Departures } from './handover/departures.js';
 
-/** The parts of a shard that other workers address. `Shard` implements this. */
+/** The parts of a shard that other engines address. `Shard` implements this. */
 export interface ShardParts {
   readonly table: MailboxTable;
   readonly mailboxes: Mailboxes<Relocation>;
@@ -188,7 +188,7 @@ export class ShardControl implements ControlHandler {
         break;
       case 'consumers-dropped':
         exchange.chores.start(
-          'consumers of a lost worker',
+          'consumers of a lost shard',
           consuming.consumeAgainAfterLoss(message.slot, this.#sessions.all()),
         );
         break;
@@ -251,7 +251,7 @@ export class ShardControl implements ControlHandler {
   }
 
   /**
-   * A worker has died. Its sessions stop consuming, and its unanswered publishes may or may not be stored.
+   * An engine has died. Its sessions stop consuming, and its unanswered publishes may or may not be stored.
    */
   lost(slot: number): void {
     if (this.#sessions.presence.isGateway(slot)) {

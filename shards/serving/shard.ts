@@ -78,7 +78,7 @@ import { TokenWatch } from './security/token-watch.js';
 import { ShardControl, type ShardParts } from './shard-control.js';
 
 /**
- * How long a new shard waits for the state of the other workers (ms). After that it takes connections anyway.
+ * How long a new shard waits for the state of the other engines (ms). After that it takes connections anyway.
  */
 const SYNC_TIMEOUT = 5000;
 
@@ -86,14 +86,14 @@ const TO_AGENTS = { frames: C.deliveriesOut, bytes: C.deliveryBytesOut, batches:
 
 export interface ShardBoot {
   slot: number;
-  /** The number of workers on the node. The slot behind the shards' slots is the gateway's. */
+  /** The number of engines on the node. The slot behind the shards' slots is the gateway's. */
   workers: number;
   incarnation: number;
   /** The shards that have never been started. Default: none. */
   asleep?: readonly number[];
   /** This shard starts for the first time, in a node that runs already. */
   isWoken?: boolean;
-  /** Unix time minus the machine's monotonic clock (ms). All workers of the node use the same value. */
+  /** Unix time minus the machine's monotonic clock (ms). All engines of the node use the same value. */
   clockOffset: number;
   node: string;
   config: BrokerConfig;
@@ -163,20 +163,20 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     history: History,
     retained: Retained,
   ) {
-    const { config, slot, workers, incarnation, clockOffset, node } = boot;
+    const { config, slot, workers: engines, incarnation, clockOffset, node } = boot;
     this.#node = node;
     this.links = links;
     this.#counters = block.counters;
     this.#onBreaker = onBreaker;
     // A woken shard gets agents at once. Without the gateway's state, it would forward nothing to other nodes.
-    this.#waitingFor = new Set(boot.isWoken && workers > config.shards ? [config.shards] : []);
+    this.#waitingFor = new Set(boot.isWoken && engines > config.shards ? [config.shards] : []);
     const { agentBacklogs, knownIds, taskMessages } = memoryPlanFor(config.memory);
     this.exchange = new Exchange(
       {
         node,
         slot,
         incarnation,
-        workers,
+        engines,
         shards: config.shards,
         asleep: boot.asleep,
         backlog: config.backlog,
@@ -240,7 +240,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.payloads = new Payloads(this, numbers, config);
     this.cluster = new ClusterView(
       this.exchange,
-      workers > config.shards ? config.shards : null,
+      engines > config.shards ? config.shards : null,
       config.replicas,
     );
     this.pulse = new Pulse(this.exchange, this.mailboxes.writer, () => this.tasks.archive.repair.losses);
@@ -277,7 +277,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     this.assured = new Assured(this.exchange, this.mailboxes.writer, this.backpressure, history, this.table);
     const { relocation } = this.mailboxes;
     relocation.begin(this.assured);
-    if (workers > config.shards)
+    if (engines > config.shards)
       relocation.beginCluster(this.assured, config.replicas > 1, {
         ask: async (other, query) => expectAnswer(await this.queries.one(other, query), 'standby'),
       });
@@ -329,7 +329,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
       this.#told(peer.slot);
     });
     this.inbound = new Inbound(this.exchange, this.interest, control, incarnation);
-    for (let peer = 0; peer < workers; peer++)
+    for (let peer = 0; peer < engines; peer++)
       this.exchange.peers.push(peer === slot ? null : new Peer(this.exchange, peer, links.to(peer)));
   }
 
@@ -359,7 +359,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   }
 
   /**
-   * Starts reading the links. Resolves when the workers in `living` have sent their state, or after a
+   * Starts reading the links. Resolves when the engines in `living` have sent their state, or after a
    * timeout.
    */
   async start(living: readonly number[]): Promise<void> {
@@ -377,7 +377,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     clearTimeout(timer);
   }
 
-  /** The primary reports that another worker's process has ended. */
+  /** The primary reports that another engine's process has ended. */
   peerDown(slot: number, incarnation: number): void {
     const peer = this.exchange.peers[slot];
     if (peer != null) this.inbound.peerDown(this.links, peer, incarnation, () => this.#told(slot));
@@ -433,7 +433,7 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
     return retiring.left;
   }
 
-  /** Resolves when all workers of the node know of the change. Rejects with the errors of `retire`. */
+  /** Resolves when all engines of the node know of the change. Rejects with the errors of `retire`. */
   async retirement(change: RetirementChange): Promise<Retirement> {
     const retiring = this.#retiring;
     if (change === 'begin') this.retire();

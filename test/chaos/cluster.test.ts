@@ -1,4 +1,4 @@
-/** A cluster of three brokers whose nodes and mesh workers are killed, retired or refused. */
+/** A cluster of three brokers whose nodes and mesh engines are killed, retired or refused. */
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
@@ -228,7 +228,7 @@ describe('a cluster that loses nodes', function () {
     );
   });
 
-  it('survives the death of a mesh worker without disconnecting the agents of other shards', async () => {
+  it('survives the death of a mesh engine without disconnecting the agents of other shards', async () => {
     if (process.platform !== 'linux') return;
     const [publisher, near, far] = await Promise.all([
       join(a.url, nameOn(1, 'publisher')),
@@ -321,7 +321,7 @@ describe('a cluster that loses nodes', function () {
     assert.equal((await ready(a)).status, 200);
   });
 
-  it('keeps a ready node ready, and a refused one refused, when their mesh workers restart', async () => {
+  it('keeps a ready node ready, and a refused one refused, when their mesh engines restart', async () => {
     if (process.platform !== 'linux') return;
     const ports = [await freePort(), await freePort()];
     const seeds = ports.map((port) => `127.0.0.1:${port}`).join();

@@ -5,7 +5,7 @@
 import { createServer } from 'node:http';
 import { WebSocketServer } from 'ws';
 import { joinPrimary, readBootData, reportFailure } from '../../shards/primary/processes/primary-channel.js';
-import { hasMeshWorker, type PrimaryMessage } from '../../shards/primary/processes/worker-protocol.js';
+import { hasMeshEngine, type PrimaryMessage } from '../../shards/primary/processes/worker-protocol.js';
 
 const boot = readBootData();
 const faults = (process.env.ECHO_WORKER ?? '').split(',');
@@ -57,7 +57,7 @@ const channel = joinPrimary({
     }, 5);
   },
   connections: () => open,
-  meshWork: hasMeshWorker(boot) ? () => 0 : undefined,
+  meshWork: hasMeshEngine(boot) ? () => 0 : undefined,
 });
 
 if (faults.includes('says-why')) reportFailure('DATA_DIR_UNWRITABLE', 'dataDir /nowhere: cannot be written');

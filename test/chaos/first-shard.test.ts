@@ -1,4 +1,4 @@
-/** The mesh worker shares the process of shard 0. That saves a process, and must make no failure worse. */
+/** The mesh engine shares the process of shard 0. That saves a process, and must make no failure worse. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { mkdirSync, renameSync, rmdirSync } from 'node:fs';
@@ -105,7 +105,7 @@ describe('Three nodes with copies', function () {
   });
 });
 
-describe('A mesh worker in the process of shard 0', function () {
+describe('A mesh engine in the process of shard 0', function () {
   this.timeout(120_000);
   const nodes: RunningNode[] = [];
 

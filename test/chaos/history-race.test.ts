@@ -34,7 +34,7 @@ describe('history between processes', () => {
   it('never returns an overwritten record, and reports the loss', async function () {
     this.timeout(120_000);
     const sizes = {
-      workers: 2,
+      engines: 2,
       metricsBytes: 0,
       urgentBytes: 1024,
       bulkBytes: 1024,

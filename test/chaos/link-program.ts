@@ -26,7 +26,7 @@ const segment = attachSegment(4);
 const links = new RingLinks({
   slot: Number(process.argv[2]),
   segment,
-  doorbells: Array.from({ length: segment.sizes.workers }, (_, slot) => [5 + 2 * slot, 6 + 2 * slot]),
+  doorbells: Array.from({ length: segment.sizes.engines }, (_, slot) => [5 + 2 * slot, 6 + 2 * slot]),
   onPoison: (_from, _urgent, _kind, _stamp, src, start, end) => {
     poison.push(Buffer.from(src.subarray(start, end)).toString());
   },

@@ -540,7 +540,7 @@ describe('the primary', function () {
     });
   });
 
-  describe('the mesh worker', () => {
+  describe('the mesh engine', () => {
     let log = '';
     const seen = () => (existsSync(log) ? readFileSync(log, 'utf8').trim().split('\n') : []);
 

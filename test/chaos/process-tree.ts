@@ -7,7 +7,7 @@ export function descendantsOf(pid: number): number[] {
   return children.map(Number).flatMap((child) => [child, ...descendantsOf(child)]);
 }
 
-/** The process of shard 0 and the mesh worker, below the primary `pid`. */
+/** The process of shard 0 and the mesh engine, below the primary `pid`. */
 export function firstShardOf(pid: number): number {
   return descendantsOf(pid).find((one) => readFileSync(`/proc/${one}/cmdline`).includes('first-shard'))!;
 }

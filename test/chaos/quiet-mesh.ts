@@ -1,9 +1,9 @@
 /**
- * The echo worker as shard 0, with a mesh worker that knows no other node. QUIET_MESH selects a fault. QUIET_MESH_LOG
- * names a file in which the mesh worker records its events.
+ * The echo worker as shard 0, with a mesh engine that knows no other node. QUIET_MESH selects a fault. QUIET_MESH_LOG
+ * names a file in which the mesh engine records its events.
  */
 import { appendFileSync } from 'node:fs';
-import { send, WorkerChannel } from '../../shards/primary/processes/worker-channel.js';
+import { EngineChannel, send } from '../../shards/primary/processes/worker-channel.js';
 
 const fault = process.env.QUIET_MESH ?? '';
 
@@ -11,7 +11,7 @@ function note(text: string): void {
   if (process.env.QUIET_MESH_LOG) appendFileSync(process.env.QUIET_MESH_LOG, `${text}\n`);
 }
 
-new WorkerChannel({
+new EngineChannel({
   onPeerUp: (slot, incarnation) => note(`up ${slot}.${incarnation}`),
   onPeerDown: (slot, incarnation) => note(`down ${slot}.${incarnation}`),
   onSecrets: () => {},

@@ -43,7 +43,7 @@ describe('flowbus cluster retire', function () {
     const heir = member('heir', '--join', leaver.address);
     await heir.start();
     await untilComplete([leaver, heir]);
-    // The shard learns a moment after the mesh worker that the other node can take mailboxes.
+    // The shard learns a moment after the mesh engine that the other node can take mailboxes.
     await until(
       'a retirement',
       async () => (await new Command(['cluster', 'retire'], leaver.url).exit()) === 0,

@@ -33,7 +33,7 @@ describe('ring between two processes', () => {
   it(`passes ${COUNT} records unchanged`, async function () {
     this.timeout(120_000);
     const sizes = {
-      workers: 2,
+      engines: 2,
       metricsBytes: 0,
       urgentBytes: RING_BYTES,
       bulkBytes: RING_BYTES,

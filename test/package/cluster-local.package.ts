@@ -49,7 +49,7 @@ describe('npm run cluster', function () {
     );
     await until('two nodes', async () => {
       const response = await fetch(`${nodes[1].url.replace('ws', 'http')}/v1/cluster`);
-      // As long as the shard has not heard from the mesh worker.
+      // As long as the shard has not heard from the mesh engine.
       if (response.status === 503) return false;
       const seen = ((await response.json()) as { nodes: ClusterNode[] }).nodes;
       return seen.filter(({ state }) => state === 'alive').length === 2;

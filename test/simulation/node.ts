@@ -40,12 +40,12 @@ import type { End } from './sockets.js';
 import { Twins } from './twins.js';
 import { Process, type World } from './world.js';
 
-/** As in the worker of a shard (ms). */
+/** As in the engine of a shard (ms). */
 const CHECK_INTERVAL = 250;
-/** As in the mesh worker (ms): how often it checks whether it knows the cluster, and how long it waits. */
+/** As in the mesh engine (ms): how often it checks whether it knows the cluster, and how long it waits. */
 const JOIN_INTERVAL = 20;
 const JOIN_PATIENCE = 10_000;
-/** The bytes that each worker has for history, and by default for retained values. */
+/** The bytes that each engine has for history, and by default for retained values. */
 const STORE_BYTES = 256 * 1024;
 
 /** The free bytes of a disk: usually, and with each sickness that has fewer. */
@@ -54,7 +54,7 @@ const FREE_WHEN: Partial<Record<Sickness, number>> = { cramped: 2 ** 21, full: 0
 
 /** The time until a killed process is replaced (ms). */
 const RESTART = [80, 200] as const;
-/** The time until the other workers learn that a process was killed (ms). */
+/** The time until the other engines learn that a process was killed (ms). */
 const NOTICE = [1, 5] as const;
 /** The time from the readiness of shard 0 until the mesh listens (ms). */
 const LISTEN = [1, 50] as const;
@@ -69,7 +69,7 @@ interface Worker {
   readonly process: Process;
   readonly exchange: Exchange;
   readonly ends: Set<End>;
-  /** The worker has started. A ready shard accepts connections. */
+  /** The engine has started. A ready shard accepts connections. */
   isReady: boolean;
   /** `carried` is null for a new connection. */
   accept(end: End, carried: MoveMessage['carried'] | null): void;
@@ -120,7 +120,7 @@ export class SimulatedNode {
   /** Ends the wait for a shard that is handing agents over, if that shard dies. */
   #rebalancing: { worker: Worker; end: () => void } | null = null;
   /** The shards, then the gateway. */
-  readonly #workers: (Worker | null)[];
+  readonly #engines: (Worker | null)[];
   readonly #incarnations: number[];
   readonly #limitTables = new Map<string, Float64Array>();
   #links: NodeLinks;
@@ -154,10 +154,10 @@ export class SimulatedNode {
     this.#delays = new Random(world.seed, `delays of ${name}`);
     const { shards } = this.#config;
     this.#placement = this.#placementOver(shards);
-    const workers = shards + (mesh === null ? 0 : 1);
-    this.#workers = Array.from({ length: workers }, () => null);
-    this.#incarnations = this.#workers.map(() => 0);
-    this.#links = new NodeLinks(world, name, workers, links);
+    const engines = shards + (mesh === null ? 0 : 1);
+    this.#engines = Array.from({ length: engines }, () => null);
+    this.#incarnations = this.#engines.map(() => 0);
+    this.#links = new NodeLinks(world, name, engines, links);
     this.#segment = this.#newSegment();
     this.#disk = new SimulatedDisk(this.#config.dataDir!, new Random(world.seed, `disk of ${name}`));
     onFlushesIn(this.#config.dataDir!, (fd, done) => this.#flush(fd, done));
@@ -186,10 +186,10 @@ export class SimulatedNode {
     this.#incarnations.fill(0);
     this.#limitTables.clear();
     this.#sparesFirst = false;
-    this.#links = new NodeLinks(this.#world, this.name, this.#workers.length, this.#linkSettings);
+    this.#links = new NodeLinks(this.#world, this.name, this.#engines.length, this.#linkSettings);
     this.#segment = this.#newSegment();
     const { shards, minShards, dataDir } = this.#config;
-    // The primary does this before it starts a worker.
+    // The primary does this before it starts an engine.
     mkdirSync(dataDir!, { recursive: true });
     diskOf(dataDir!);
     this.#placement = this.#placementOver(Math.min(minShards, shards));
@@ -204,7 +204,7 @@ export class SimulatedNode {
     return [...Array(this.#config.shards).keys()].filter((slot) => !this.#asleep.has(slot));
   }
 
-  /** The workers in the process of a shard. */
+  /** The engines in the process of a shard. */
   #slotsWith(shard: number): number[] {
     return shard === 0 && this.#mesh !== null ? [0, this.#config.shards] : [shard];
   }
@@ -221,25 +221,25 @@ export class SimulatedNode {
   }
 
   async #spread(active: number, sparesFirst: boolean): Promise<void> {
-    if (this.#workers[0] === null) return;
+    if (this.#engines[0] === null) return;
     await Promise.all([...this.#asleep].filter((slot) => slot < active).map((slot) => this.#wake(slot)));
-    if (!this.#workers.slice(0, active).every((worker) => worker?.isReady)) return;
+    if (!this.#engines.slice(0, active).every((engine) => engine?.isReady)) return;
     this.#sparesFirst = sparesFirst && active > 1 && this.#mesh !== null;
     if (this.#newHomes !== null) this.#newHomes.sparesFirst = this.#sparesFirst;
     this.#placement = this.#placementOver(active);
     for (let tries = 0, left = 1; left > 0 && tries < RETRIES; tries++) {
       await this.#world.sleep(tries * RETRY);
       left = 0;
-      for (const worker of [...this.#workers])
-        if (worker !== null) left += await this.#rebalance(worker, active);
+      for (const engine of [...this.#engines])
+        if (engine !== null) left += await this.#rebalance(engine, active);
     }
   }
 
-  async #rebalance(worker: Worker, active: number): Promise<number> {
-    if (!worker.isReady || worker.process.isDead) return 0;
+  async #rebalance(engine: Worker, active: number): Promise<number> {
+    if (!engine.isReady || engine.process.isDead) return 0;
     const left = await new Promise<number>((resolve) => {
-      this.#rebalancing = { worker, end: () => resolve(0) };
-      this.#world.after(0, () => worker.rebalance(active, this.#sparesFirst).then(resolve), worker.process);
+      this.#rebalancing = { worker: engine, end: () => resolve(0) };
+      this.#world.after(0, () => engine.rebalance(active, this.#sparesFirst).then(resolve), engine.process);
     });
     await this.#world.sleep(0);
     return left;
@@ -255,10 +255,10 @@ export class SimulatedNode {
 
   #placementOver(active: number): Placement {
     const isSpared = (slot: number): boolean =>
-      slot === 0 && this.#sparesFirst && this.#workers.slice(1, active).some((other) => other?.isReady);
+      slot === 0 && this.#sparesFirst && this.#engines.slice(1, active).some((other) => other?.isReady);
     return new Placement(active, {
       isLive: (slot) => this.isRunning(slot) && !isSpared(slot),
-      connections: (slot) => this.#workers[slot]?.ends.size ?? 0,
+      connections: (slot) => this.#engines[slot]?.ends.size ?? 0,
     });
   }
 
@@ -281,9 +281,9 @@ export class SimulatedNode {
   }
 
   #killAll(): boolean {
-    const workers = this.#awake.flatMap((shard) => this.#slotsWith(shard));
-    if (!workers.every((slot) => this.isRunning(slot))) return false;
-    for (const slot of workers) this.#kill(slot);
+    const engines = this.#awake.flatMap((shard) => this.#slotsWith(shard));
+    if (!engines.every((slot) => this.isRunning(slot))) return false;
+    for (const slot of engines) this.#kill(slot);
     this.#asleep.clear();
     return true;
   }
@@ -331,16 +331,16 @@ export class SimulatedNode {
   }
 
   isRunning(slot: number): boolean {
-    return this.#workers[slot]?.isReady === true;
+    return this.#engines[slot]?.isReady === true;
   }
 
-  /** Kills a shard's process like `kill -9`. The other workers are notified, and a new process replaces it after `delay` ms. */
+  /** Kills a shard's process like `kill -9`. The other engines are notified, and a new process replaces it after `delay` ms. */
   async crash(slot: number, delay = 0): Promise<void> {
-    if (!this.#workers[slot]?.isReady) return;
+    if (!this.#engines[slot]?.isReady) return;
     const incarnation = this.#incarnations[slot];
     const slots = this.#slotsWith(slot);
     for (const dead of slots) this.#kill(dead);
-    for (const other of this.#workers) {
+    for (const other of this.#engines) {
       if (other === null) continue;
       let notice = 0;
       for (const dead of slots) {
@@ -355,7 +355,7 @@ export class SimulatedNode {
 
   /** Pauses a shard's process for `time` ms, unless it is already paused. */
   async pause(slot: number, time: number): Promise<void> {
-    const process = this.#workers[slot]?.process;
+    const process = this.#engines[slot]?.process;
     const { now } = this.#world;
     if (process !== undefined && process.stillUntil <= now) process.stillUntil = now + time;
   }
@@ -386,31 +386,31 @@ export class SimulatedNode {
     end.destroy();
     moved.unshift(head);
     const give = (): void =>
-      this.#give(moved, this.#workers[slot]?.isReady ? slot : this.#placement.place(agentId), carried);
+      this.#give(moved, this.#engines[slot]?.isReady ? slot : this.#placement.place(agentId), carried);
     this.#world.after(this.#delays.between(...MOVE), give, moved.process);
   }
 
   #give(end: End, slot: number, carried: MoveMessage['carried'] | null): void {
-    const worker = this.#workers[slot] ?? null;
-    if (worker === null) {
+    const engine = this.#engines[slot] ?? null;
+    if (engine === null) {
       end.destroy();
       return;
     }
-    end.process = worker.process;
-    worker.ends.add(end);
-    end.once('close', () => worker.ends.delete(end));
-    this.#world.after(0, () => worker.accept(end, carried), worker.process);
+    end.process = engine.process;
+    engine.ends.add(end);
+    end.once('close', () => engine.ends.delete(end));
+    this.#world.after(0, () => engine.accept(end, carried), engine.process);
   }
 
-  /** Measures the state that the workers keep for live messages, including the routes of `topics`. */
+  /** Measures the state that the engines keep for live messages, including the routes of `topics`. */
   inMemory(topics: readonly string[]): Map<string, number> {
     const sums = new Map<string, number>();
     const add = (name: string, value: number): void => {
       sums.set(name, (sums.get(name) ?? 0) + value);
     };
-    for (const worker of this.#workers) {
-      if (worker === null) continue;
-      const { exchange } = worker;
+    for (const engine of this.#engines) {
+      if (engine === null) continue;
+      const { exchange } = engine;
       const { pool, underPressure, peers } = exchange;
       add('bytes queued for sessions', pool.held);
       add('subscribers that are behind', underPressure.size);
@@ -431,7 +431,7 @@ export class SimulatedNode {
 
   #newSegment(): AttachedSegment {
     const sizes = {
-      workers: this.#workers.length,
+      engines: this.#engines.length,
       metricsBytes: TELEMETRY_BYTES,
       // Simulated links need no rings.
       urgentBytes: 0,
@@ -443,10 +443,10 @@ export class SimulatedNode {
   }
 
   #kill(slot: number): void {
-    const { process, ends, close } = this.#workers[slot]!;
+    const { process, ends, close } = this.#engines[slot]!;
     process.isDead = true;
     if (this.#rebalancing?.worker.process === process) this.#rebalancing.end();
-    this.#workers[slot] = null;
+    this.#engines[slot] = null;
     this.#twins.forget(slot);
     this.#links.kill(slot);
     for (const end of ends) end.orphan();
@@ -456,7 +456,7 @@ export class SimulatedNode {
   }
 
   /**
-   * Starts the process of a shard. Resolves when its workers are ready, or it is killed. `asleep` lists the shards that
+   * Starts the process of a shard. Resolves when its engines are ready, or it is killed. `asleep` lists the shards that
    * slept when the process was forked.
    */
   async #begin(shard: number, asleep = [...this.#asleep]): Promise<void> {
@@ -476,8 +476,8 @@ export class SimulatedNode {
     // The primary tells the processes of each other.
     const tell = (to: number, of: number): void => {
       for (const slot of this.#slotsWith(to)) {
-        const worker = this.#workers[slot]!;
-        world.after(this.#delays.between(0.1, 1), () => worker.exchange.sleepers.ready(of), worker.process);
+        const engine = this.#engines[slot]!;
+        world.after(this.#delays.between(0.1, 1), () => engine.exchange.sleepers.ready(of), engine.process);
       }
     };
     for (const other of this.#awake) {
@@ -488,16 +488,16 @@ export class SimulatedNode {
     await startGateway?.();
   }
 
-  #serve(slot: number, worker: Worker): void {
-    this.#workers[slot] = worker;
-    worker.exchange.sleepers.wake = (asleep) =>
+  #serve(slot: number, engine: Worker): void {
+    this.#engines[slot] = engine;
+    engine.exchange.sleepers.wake = (asleep) =>
       this.#world.after(0, () => this.#wake(asleep), this.#world.test);
   }
 
   #boot(slot: number): ShardBoot {
     return {
       slot,
-      workers: this.#workers.length,
+      workers: this.#engines.length,
       incarnation: ++this.#incarnations[slot],
       clockOffset: this.#world.timeOfDay() - this.#world.now,
       node: this.name,
@@ -524,7 +524,7 @@ export class SimulatedNode {
     if (feeds !== null && this.#world.seed % 4 > 0) feeds.limits = { bytes: 1, messages: 1, age: 100 };
     if (this.#world.seed % 5 > 0)
       shard.mailboxes.relocation.copies.cataloging.limits = { messages: 1, age: 100 };
-    const names = this.#workers.map((_, worker) => String(worker));
+    const names = this.#engines.map((_, engine) => String(engine));
     const { http, webSocket } = openConnections(boot, shard, {
       telemetry: new SharedTelemetry(buffer, this.#segment.metrics(0).offset, names),
       verify: null,
@@ -541,10 +541,10 @@ export class SimulatedNode {
     this.#restore(slot, process, shard);
     this.#twins.watch(shard, () => process.isDead);
     // Wait only for the other shards. The gateway syncs in its own time.
-    const living = [...this.#workers.keys()].filter(
+    const living = [...this.#engines.keys()].filter(
       (peer) => peer !== slot && peer < config.shards && !boot.asleep!.includes(peer),
     );
-    const worker: Worker = {
+    const engine: Worker = {
       process,
       exchange: shard.exchange,
       ends: new Set(),
@@ -558,13 +558,13 @@ export class SimulatedNode {
       rebalance: (active, sparesFirst) =>
         shard.departures.rebalance(active, {
           onlyUnsettled: false,
-          spare: this.#workers.map(() => Number.POSITIVE_INFINITY),
+          spare: this.#engines.map(() => Number.POSITIVE_INFINITY),
           sparesFirst,
         }),
       peerDown: (peer, incarnation) => shard.peerDown(peer, incarnation),
       close: () => this.#keepingFlushedSizes(slot, () => shard.mailboxes.close()),
     };
-    this.#serve(slot, worker);
+    this.#serve(slot, engine);
     const slow = new SlowWatch(shard.exchange, block, this.#log);
     const started = shard.start(living);
     setInterval(() => {
@@ -573,7 +573,7 @@ export class SimulatedNode {
       slow.check(shard.sessions.all());
     }, CHECK_INTERVAL);
     await started;
-    worker.isReady = true;
+    engine.isReady = true;
   }
 
   /** Returns the function that starts the gateway. It resolves when the gateway has joined, or is killed. */
@@ -589,7 +589,7 @@ export class SimulatedNode {
       new History(slot, historyName(this.name), this.#segment, this.#config.history),
       new Retained(slot, this.#segment, boot.clockOffset, true),
     );
-    const worker: Worker = {
+    const engine: Worker = {
       process,
       exchange: gateway.exchange,
       ends: new Set(),
@@ -599,12 +599,12 @@ export class SimulatedNode {
       peerDown: (peer, incarnation) => gateway.peerDown(peer, incarnation),
       close: end,
     };
-    this.#serve(slot, worker);
+    this.#serve(slot, engine);
     this.#newHomes = gateway.mailboxes.newHomes;
     this.#newHomes.sparesFirst = this.#sparesFirst;
     if (this.#world.seed % 3 > 0) this.#waver(this.#newHomes);
     return () => {
-      const join = (): void => void this.#join(gateway, worker).then(end);
+      const join = (): void => void this.#join(gateway, engine).then(end);
       this.#world.after(this.#delays.between(...LISTEN), join, process);
       return hasEnded;
     };
@@ -620,8 +620,8 @@ export class SimulatedNode {
     };
   }
 
-  async #join(gateway: Gateway, worker: Worker): Promise<void> {
-    const { process } = worker;
+  async #join(gateway: Gateway, engine: Worker): Promise<void> {
+    const { process } = engine;
     gateway.attach(this.#mesh!.join(this.name, process, gateway));
     const started = gateway.start();
     setInterval(() => gateway.check(), CHECK_INTERVAL);
@@ -631,7 +631,7 @@ export class SimulatedNode {
       await new Promise((resolve) => this.#world.after(JOIN_INTERVAL, () => resolve(null), process));
     gateway.joined();
     await gateway.settled();
-    worker.isReady = true;
+    engine.isReady = true;
   }
 
   /** A killed process flushes nothing when it closes its files, so it must not note that it has. */

@@ -10,8 +10,8 @@ import { openPipe, type Pipe } from '../../shards/base/memory/unnamed.js';
 export const copyOfDescriptor: (fd: number) => number = posixCall('int dup(int fd)')!;
 
 /** A segment in this process's own memory, for shards whose links are imitated. */
-export function privateSegment(workers: number, historyBytes = 0, retainedBytes = 262_144): AttachedSegment {
-  const sizes = { workers, metricsBytes: 0, urgentBytes: 4096, bulkBytes: 4096, historyBytes, retainedBytes };
+export function privateSegment(engines: number, historyBytes = 0, retainedBytes = 262_144): AttachedSegment {
+  const sizes = { engines, metricsBytes: 0, urgentBytes: 4096, bulkBytes: 4096, historyBytes, retainedBytes };
   return new AttachedSegment(sizes, new ArrayBuffer(segmentBytes(sizes)));
 }
 
@@ -22,9 +22,9 @@ export class SharedRings {
   readonly doorbells: readonly Pipe[];
   readonly #opened: RingLinks[] = [];
 
-  constructor(workers: number, urgentBytes = 4096, bulkBytes = 4096) {
+  constructor(engines: number, urgentBytes = 4096, bulkBytes = 4096) {
     const sizes: SegmentSizes = {
-      workers,
+      engines,
       metricsBytes: 0,
       urgentBytes,
       bulkBytes,
@@ -33,7 +33,7 @@ export class SharedRings {
     };
     this.fd = createSegment(sizes);
     this.segment = attachSegment(this.fd);
-    this.doorbells = Array.from({ length: workers }, openPipe);
+    this.doorbells = Array.from({ length: engines }, openPipe);
   }
 
   /** The links of a worker in this process. */

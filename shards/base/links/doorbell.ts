@@ -1,5 +1,5 @@
 /**
- * Wakes an idle worker. The worker marks itself asleep in shared memory, and waits for a byte in its pipe.
+ * Wakes an idle engine. The engine marks itself asleep in shared memory, and waits for a byte in its pipe.
  * A writer that publishes records for it clears the mark. If the mark was set, it writes the byte.
  * A writer in the same process needs no byte, and lets the reader run right behind it.
  *
@@ -25,7 +25,7 @@ export const ASLEEP = 1;
 /** The doorbells of this process, by slot. */
 const ringsHere = new Map<number, () => void>();
 
-/** A worker's own doorbell. It owns `fd`, the reading end of the pipe. */
+/** An engine's own doorbell. It owns `fd`, the reading end of the pipe. */
 export class Doorbell {
   readonly #socket: Socket;
 

@@ -1,5 +1,5 @@
 /**
- * The links between the workers of one node. They are one-way, ordered and bounded. ring-links.ts builds them
+ * The links between the engines of one node. They are one-way, ordered and bounded. ring-links.ts builds them
  * in shared memory.
  *
  * A link has two paths, urgent and bulk. The records of one path arrive whole and in order, or not at all if
@@ -39,7 +39,7 @@ export interface LinkOut {
    * Copies `src[start, end)` into the path as one record. `stamp` is when its oldest frame reached this node
    * (monotonic ms, low 32 bits). The peer sees the record after `flush()`, or earlier.
    *
-   * Returns false, and writes nothing, if the path is full. When the peer has made room, this worker's
+   * Returns false, and writes nothing, if the path is full. When the peer has made room, this engine's
    * `onBatchEnd()` is called even if nothing came in. Throws RangeError for more than MAX_RECORD bytes.
    */
   write(
@@ -86,7 +86,7 @@ export interface CrashCount {
 }
 
 /**
- * Gets a poison record in place of `onRecord`, so that a worker does not crash in a loop. A record is poison
+ * Gets a poison record in place of `onRecord`, so that an engine does not crash in a loop. A record is poison
  * if the last two readers died while handling it. For a record of assured messages, one is enough. The rules
  * of `onRecord` apply.
  */
@@ -101,22 +101,22 @@ export type OnPoison = (
   crashCount: CrashCount,
 ) => void;
 
-/** All links of one worker. */
+/** All links of one engine. */
 export interface Links {
   /**
-   * The link to worker `slot`. It stays the same object when that peer restarts. Records wait in it until the
-   * peer begins to read. Throws RangeError for this worker's own slot.
+   * The link to engine `slot`. It stays the same object when that peer restarts. Records wait in it until the
+   * peer begins to read. Throws RangeError for this engine's own slot.
    */
   to(slot: number): LinkOut;
-  /** Reads until `close()`. An idle worker never polls: a peer rings its doorbell. */
+  /** Reads until `close()`. An idle engine never polls: a peer rings its doorbell. */
   start(reader: LinkReader): Promise<void>;
   /**
-   * Reads the records that worker `slot` left behind when its process ended. They come before those of its
+   * Reads the records that engine `slot` left behind when its process ended. They come before those of its
    * successor. `onDrained` is called after them, perhaps in a later cycle. Do not call this from `onRecord`.
    */
   drain(slot: number, onDrained: () => void): void;
   /**
-   * Offers the next record of one path from worker `slot` to the reader. It may be called from `onRecord`.
+   * Offers the next record of one path from engine `slot` to the reader. It may be called from `onRecord`.
    * Returns false if the path is empty, or if its record is being handled.
    */
   readAhead(slot: number, urgent: boolean): boolean;

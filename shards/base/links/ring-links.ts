@@ -1,9 +1,9 @@
 /**
- * Links over rings in shared memory. In each cycle a worker reads a bounded batch from the urgent rings of all
+ * Links over rings in shared memory. In each cycle an engine reads a bounded batch from the urgent rings of all
  * peers, then from the bulk ones. When all are empty it sleeps until its doorbell rings. Polling once more
  * would cost a cycle, and seldom finds anything.
  *
- * Most shards of a large machine never start. So a worker looks only at the rings of peers that have opened their links.
+ * Most shards of a large machine never start. So an engine looks only at the rings of peers that have opened their links.
  */
 
 import { ringOffset } from '../memory/layout.js';
@@ -18,7 +18,7 @@ const BATCH_LIMIT = 256 * 1024;
 /** The time per cycle for all urgent rings (ms). The bulk rings get the same again. */
 const READING = 1.5;
 /**
- * After this time (ms), the rest of a dead worker's rings is read at once. The barriers of all workers wait for that,
+ * After this time (ms), the rest of a dead engine's rings is read at once. The barriers of all engines wait for that,
  * and give up after 2 s.
  */
 const LONGEST_DRAIN = 1000;
@@ -127,7 +127,7 @@ class RingPath implements RingSink {
   }
 }
 
-/** The paths of a dead worker that are not read to their end yet, the urgent one first. */
+/** The paths of a dead engine that are not read to their end yet, the urgent one first. */
 interface Drain {
   readonly paths: RingPath[];
   /** The bytes read from the first path. A dead writer leaves one ring at most, but a successor may go on writing. */
@@ -141,7 +141,7 @@ export interface RingLinksOptions {
   segment: AttachedSegment;
   /** By slot. */
   doorbells: readonly Pipe[];
-  /** Another worker that runs in this process. */
+  /** Another engine that runs in this process. */
   mate?: number;
   /** By default a poison record is skipped. */
   onPoison?: OnPoison;
@@ -152,7 +152,7 @@ export class RingLinks implements Links {
   readonly #segment: AttachedSegment;
   readonly #onPoison: OnPoison | undefined;
   readonly #doorbell: Doorbell;
-  /** Indexed by slot. Null at this worker's own. */
+  /** Indexed by slot. Null at this engine's own. */
   readonly #outs: (RingOut | null)[] = [];
   readonly #ringers: (Ringer | null)[] = [];
   /** The urgent paths of all peers, then their bulk ones. Empty until `start()`. */
@@ -174,12 +174,12 @@ export class RingLinks implements Links {
 
   constructor(options: RingLinksOptions) {
     const { slot, segment, doorbells } = options;
-    const { workers } = segment.sizes;
+    const { engines } = segment.sizes;
     this.#slot = slot;
     this.#segment = segment;
     this.#onPoison = options.onPoison;
     this.#doorbell = new Doorbell(doorbells[slot][0], slot, () => this.#onRing());
-    for (let peer = 0; peer < workers; peer++) {
+    for (let peer = 0; peer < engines; peer++) {
       if (peer === slot) {
         this.#ringers.push(null);
         this.#outs.push(null);
@@ -204,7 +204,7 @@ export class RingLinks implements Links {
   to(slot: number): LinkOut {
     const out = this.#outs[slot];
     if (out) return out;
-    throw new RangeError(`worker ${this.#slot} has no link to worker ${slot}`);
+    throw new RangeError(`engine ${this.#slot} has no link to engine ${slot}`);
   }
 
   async start(reader: LinkReader): Promise<void> {
@@ -279,7 +279,7 @@ export class RingLinks implements Links {
   }
 
   #onRing(): void {
-    // If this worker is awake, it has checked the rings since the byte was written, or is about to.
+    // If this engine is awake, it has checked the rings since the byte was written, or is about to.
     if (!this.#asleep || this.#closed) return;
     this.#asleep = false;
     this.#mark(AWAKE);
@@ -298,7 +298,7 @@ export class RingLinks implements Links {
   #readBatch(): void {
     this.#learnPeers();
     let busy = this.#drains.length !== 0;
-    // The other rings wait for the drains. An agent of the dead worker may have returned on another one, and its
+    // The other rings wait for the drains. An agent of the dead engine may have returned on another one, and its
     // new messages must not overtake its old ones.
     if (busy) this.#readDrains();
     else {
@@ -309,7 +309,7 @@ export class RingLinks implements Links {
     if (busy) this.#reader!.onBatchEnd();
   }
 
-  /** Reads the paths of dead workers, one after the other. They get the cycle's whole time for rings. */
+  /** Reads the paths of dead engines, one after the other. They get the cycle's whole time for rings. */
   #readDrains(): void {
     const drains = this.#drains;
     const end = performance.now() + 2 * READING;

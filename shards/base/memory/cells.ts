@@ -1,6 +1,6 @@
 /**
  * Shared memory in cells of 64 bytes. A record is a chain of cells, so free memory never needs compaction.
- * The free cells form a stack that workers change by compare-and-swap. A worker that dies loses the chain
+ * The free cells form a stack that engines change by compare-and-swap. An engine that dies loses the chain
  * that it holds, and harms nothing else.
  */
 

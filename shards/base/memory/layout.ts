@@ -1,22 +1,22 @@
 /**
- * The layout of a segment, as pure arithmetic. A segment is one file per node instance, which all its workers
- * map. The first worker brings the pages of the `commonSpans`, and each worker those of its `workerSpans`.
+ * The layout of a segment, as pure arithmetic. A segment is one file per node instance, which all its engines
+ * map. The first engine brings the pages of the `commonSpans`, and each engine those of its `engineSpans`.
  *
  *        0 ┌──────────────────────────────┐
  *          │ header                       │ one line: version, sizes, lock of the last values
  *      128 ├──────────────────────────────┤
- *          │ worker 0: asleep flag, peers │ one line, written by its peers
- *          │ worker 1: …                  │
+ *          │ engine 0: asleep flag, peers │ one line, written by its peers
+ *          │ engine 1: …                  │
  *          ├──────────────────────────────┤
- *          │ metrics of worker 0          │ metricsBytes, rounded up to lines
- *          │ metrics of worker 1 …        │
+ *          │ metrics of engine 0          │ metricsBytes, rounded up to lines
+ *          │ metrics of engine 1 …        │
  *          ├──────────────────────────────┤
  *          │ 0 → 1  urgent ring           │ 256 bytes of positions + urgentBytes
  *          │        bulk ring             │ 256 bytes of positions + bulkBytes
- *          │ 0 → 2  …                     │ every ordered pair of different workers
+ *          │ 0 → 2  …                     │ every ordered pair of different engines
  *          │ 1 → 0  …                     │
  *          ├──────────────────────────────┤
- *          │ history                      │ a pool of historyBytes, and one block for each worker
+ *          │ history                      │ a pool of historyBytes, and one block for each engine
  *          ├──────────────────────────────┤
  *          │ log of the last values       │ such a pool, of 2 MiB at most
  *          │ last values                  │ retainedBytes
@@ -33,7 +33,7 @@ export const VALUES_LOCK = 64;
 export const SEGMENT_VERSION = 4;
 
 /** Slots are six bits of a sender number. */
-export const MAX_WORKERS = 64;
+export const MAX_ENGINES = 64;
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -43,16 +43,16 @@ const MAX_VALUE_LOG = 2 * MIB;
 /** A record may have 128 KiB and a header, so 256 KiB is the least power of two that holds one. */
 const MIN_RING = 256 * KIB;
 /**
- * Rings shrink until the segment fits into this many bytes. The smallest rings of 64 workers take twice that.
+ * Rings shrink until the segment fits into this many bytes. The smallest rings of 64 engines take twice that.
  */
 export const LARGE_SEGMENT = 1024 * MIB;
 /** The fraction of free memory that a segment may take. Journals, sockets and heaps need the rest. */
 export const FRACTION = 1 / 2;
 
 export interface SegmentSizes {
-  /** Workers, 1 to 64; their slots are 0 to workers - 1. */
-  workers: number;
-  /** For the metrics of one worker. 0 is allowed. */
+  /** Engines, 1 to 64; their slots are 0 to engines - 1. */
+  engines: number;
+  /** For the metrics of one engine. 0 is allowed. */
   metricsBytes: number;
   /** Capacity of an urgent ring, a power of two. */
   urgentBytes: number;
@@ -64,7 +64,7 @@ export interface SegmentSizes {
 }
 
 export interface SegmentNeeds {
-  workers: number;
+  engines: number;
   metricsBytes: number;
   historyBytes: number;
   retainedBytes: number;
@@ -86,23 +86,23 @@ function pairBytes(sizes: SegmentSizes): number {
 }
 
 function ringsOffset(sizes: SegmentSizes): number {
-  return metricsOffset(sizes, sizes.workers);
+  return metricsOffset(sizes, sizes.engines);
 }
 
 export function historyOffset(sizes: SegmentSizes): number {
-  return ringsOffset(sizes) + sizes.workers * (sizes.workers - 1) * pairBytes(sizes);
+  return ringsOffset(sizes) + sizes.engines * (sizes.engines - 1) * pairBytes(sizes);
 }
 
-export function historyLayout({ workers, historyBytes }: SegmentSizes): PoolLayout {
-  return new PoolLayout(workers, historyBytes);
+export function historyLayout({ engines, historyBytes }: SegmentSizes): PoolLayout {
+  return new PoolLayout(engines, historyBytes);
 }
 
 export function valueLogOffset(sizes: SegmentSizes): number {
   return historyOffset(sizes) + historyLayout(sizes).bytes;
 }
 
-export function valueLogLayout({ workers, retainedBytes }: SegmentSizes): PoolLayout {
-  return new PoolLayout(workers, Math.min(retainedBytes, MAX_VALUE_LOG), MAX_RECORD);
+export function valueLogLayout({ engines, retainedBytes }: SegmentSizes): PoolLayout {
+  return new PoolLayout(engines, Math.min(retainedBytes, MAX_VALUE_LOG), MAX_RECORD);
 }
 
 export function retainedOffset(sizes: SegmentSizes): number {
@@ -119,21 +119,21 @@ export function asleepOffset(slot: number): number {
 }
 
 export function metricsOffset(sizes: SegmentSizes, slot: number): number {
-  return asleepOffset(sizes.workers) + slot * metricsStride(sizes);
+  return asleepOffset(sizes.engines) + slot * metricsStride(sizes);
 }
 
 /** Where the ring `from` → `to` begins. Throws RangeError when there is no such ring. */
 export function ringOffset(sizes: SegmentSizes, from: number, to: number, urgent: boolean): number {
-  const { workers } = sizes;
-  if (!(from >= 0 && from < workers && to >= 0 && to < workers) || from === to) {
-    throw new RangeError(`no ring from worker ${from} to worker ${to} of ${workers}`);
+  const { engines } = sizes;
+  if (!(from >= 0 && from < engines && to >= 0 && to < engines) || from === to) {
+    throw new RangeError(`no ring from engine ${from} to engine ${to} of ${engines}`);
   }
-  const pair = from * (workers - 1) + (to < from ? to : to - 1);
+  const pair = from * (engines - 1) + (to < from ? to : to - 1);
   return ringsOffset(sizes) + pair * pairBytes(sizes) + (urgent ? 0 : ringSize(sizes.urgentBytes));
 }
 
-function slotsOf({ workers }: SegmentSizes): number[] {
-  return Array.from({ length: workers }, (_, slot) => slot);
+function slotsOf({ engines }: SegmentSizes): number[] {
+  return Array.from({ length: engines }, (_, slot) => slot);
 }
 
 /** The offsets and layouts of the pools that are not turned off. */
@@ -145,17 +145,17 @@ function poolsOf(sizes: SegmentSizes): [offset: number, layout: PoolLayout][] {
   return pools.filter(([, { bytes }]) => bytes > 0);
 }
 
-/** Where the block begins that a worker brings into a pool. These blocks are the pool's last. */
+/** Where the block begins that an engine brings into a pool. These blocks are the pool's last. */
 function firstBlockAt({ blocksAt, queued, blockBytes }: PoolLayout, slot: number): number {
   return blocksAt + (queued + slot) * blockBytes;
 }
 
-/** The spans that any worker may touch behind the header, whichever other workers have started. */
+/** The spans that any engine may touch behind the header, whichever other engines have started. */
 export function commonSpans(sizes: SegmentSizes): Span[] {
-  // A reader of metrics learns from a block's first line that its worker has never run.
+  // A reader of metrics learns from a block's first line that its engine has never run.
   const firstLine = Math.min(LINE, sizes.metricsBytes);
   return [
-    [HEADER_BYTES, asleepOffset(sizes.workers)],
+    [HEADER_BYTES, asleepOffset(sizes.engines)],
     ...slotsOf(sizes).map(
       (slot): Span => [metricsOffset(sizes, slot), metricsOffset(sizes, slot) + firstLine],
     ),
@@ -165,12 +165,12 @@ export function commonSpans(sizes: SegmentSizes): Span[] {
 }
 
 /**
- * The spans that come into use when worker `slot` joins the `started` ones. No process has written there yet.
+ * The spans that come into use when engine `slot` joins the `started` ones. No process has written there yet.
  *
- * A worker looks at the positions of all its rings, but writes records only to workers that have started. So the
- * first worker of a pair brings the positions, and the second one the room for records.
+ * An engine looks at the positions of all its rings, but writes records only to engines that have started. So the
+ * first engine of a pair brings the positions, and the second one the room for records.
  */
-export function workerSpans(sizes: SegmentSizes, slot: number, started: ReadonlySet<number>): Span[] {
+export function engineSpans(sizes: SegmentSizes, slot: number, started: ReadonlySet<number>): Span[] {
   const spans: Span[] = [[metricsOffset(sizes, slot), metricsOffset(sizes, slot + 1)]];
   for (const [offset, pool] of poolsOf(sizes))
     spans.push([offset + firstBlockAt(pool, slot), offset + firstBlockAt(pool, slot + 1)]);
@@ -191,15 +191,15 @@ export function workerSpans(sizes: SegmentSizes, slot: number, started: Readonly
  * chooses those: most shards of a large machine never start, and their rings take no memory.
  */
 export function sizeSegment(needs: SegmentNeeds): SegmentSizes {
-  const { workers, metricsBytes, historyBytes, retainedBytes, free, largest = LARGE_SEGMENT } = needs;
-  if (!Number.isInteger(workers) || workers < 1 || workers > MAX_WORKERS) {
-    throw new RangeError(`workers must be 1 to ${MAX_WORKERS}, not ${workers}`);
+  const { engines, metricsBytes, historyBytes, retainedBytes, free, largest = LARGE_SEGMENT } = needs;
+  if (!Number.isInteger(engines) || engines < 1 || engines > MAX_ENGINES) {
+    throw new RangeError(`engines must be 1 to ${MAX_ENGINES}, not ${engines}`);
   }
   const most = Math.min(free * FRACTION, largest);
   let bulkBytes = MAX_BULK;
   for (;;) {
     const urgentBytes = Math.min(Math.max(bulkBytes / 4, MIN_RING), MAX_URGENT);
-    const sizes = { workers, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes };
+    const sizes = { engines, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes };
     if (segmentBytes(sizes) <= most || bulkBytes === MIN_RING) return sizes;
     bulkBytes /= 2;
   }

@@ -1,8 +1,8 @@
-/** A lock that workers of a node take in turn, for some microseconds each. */
+/** A lock that engines of a node take in turn, for some microseconds each. */
 
-/** A worker that holds the lock this long (ms) counts as stalled. The next one takes the lock from it. */
+/** An engine that holds the lock this long (ms) counts as stalled. The next one takes the lock from it. */
 const LONGEST = 1000;
-/** After this time (ms) a waiting worker checks whether the holder has died. */
+/** After this time (ms) a waiting engine checks whether the holder has died. */
 const SUSPECT = 1;
 /** Between two tries (ms). On a busy machine the holder needs the processor to go on. */
 const PAUSE = 0.05;

@@ -1,12 +1,12 @@
 /**
- * Backs a segment with memory, one worker at a time. A segment is a sparse file. A process that touches a hole
- * dies if there is no room for the page, even if it only reads. So the primary writes zeros wherever a worker
- * can reach, before that worker starts.
+ * Backs a segment with memory, one engine at a time. A segment is a sparse file. A process that touches a hole
+ * dies if there is no room for the page, even if it only reads. So the primary writes zeros wherever an engine
+ * can reach, before that engine starts.
  */
 import { closeSync, write } from 'node:fs';
 import { promisify } from 'node:util';
 import { FlowbusError } from '../../../lib/errors.js';
-import { commonSpans, FRACTION, type SegmentSizes, type Span, workerSpans } from './layout.js';
+import { commonSpans, engineSpans, FRACTION, type SegmentSizes, type Span } from './layout.js';
 import { roomForUnnamedFiles } from './unnamed.js';
 
 /** A span takes whole pages, so it may cost this many bytes more than its length. */
@@ -19,7 +19,7 @@ const writeAt = promisify(write);
 export class SegmentPages {
   readonly #fd: number;
   readonly #sizes: SegmentSizes;
-  /** The workers that have their pages. */
+  /** The engines that have their pages. */
   readonly #served = new Set<number>();
   /** Reservations run one after the other, because each depends on who has been served. */
   #last: Promise<unknown> = Promise.resolve();
@@ -31,7 +31,7 @@ export class SegmentPages {
   }
 
   /**
-   * Gives a worker its pages, among them the rings to and from all earlier workers. Rejects with
+   * Gives an engine its pages, among them the rings to and from all earlier engines. Rejects with
    * SHARED_MEMORY_FULL, and may then be called again.
    */
   reserve(slot: number): Promise<void> {
@@ -48,7 +48,7 @@ export class SegmentPages {
 
   async #reserve(slot: number): Promise<void> {
     if (this.#served.has(slot)) return;
-    const spans = workerSpans(this.#sizes, slot, this.#served);
+    const spans = engineSpans(this.#sizes, slot, this.#served);
     if (this.#served.size === 0) spans.push(...commonSpans(this.#sizes));
     const needed = Math.ceil(spans.reduce((sum, [start, end]) => sum + end - start + PAGE, 0) / FRACTION);
     // Ask first: beyond a container's limit, a write does not fail but kills a process.
@@ -62,7 +62,7 @@ export class SegmentPages {
     this.#served.add(slot);
   }
 
-  /** The rings of a large node take 100 MiB for each worker, so the writes must not block the primary. */
+  /** The rings of a large node take 100 MiB for each engine, so the writes must not block the primary. */
   async #fill([start, end]: Span): Promise<void> {
     for (let at = start; at < end && !this.#isClosed;)
       at += (await writeAt(this.#fd, ZEROS, 0, Math.min(ZEROS.length, end - at), at)).bytesWritten;

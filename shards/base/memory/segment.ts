@@ -1,11 +1,11 @@
-/** The primary creates a segment, and every worker attaches to it. See layout.ts for its contents. */
+/** The primary creates a segment, and every engine attaches to it. See layout.ts for its contents. */
 import { closeSync, ftruncateSync, readSync, writeSync } from 'node:fs';
 import { asleepOffset, metricsOffset, SEGMENT_VERSION, type SegmentSizes, segmentBytes } from './layout.js';
 import { mapFile, openUnnamedFile } from './unnamed.js';
 
 /** The words of the header that follow the version. */
 const SIZES = [
-  'workers',
+  'engines',
   'metricsBytes',
   'urgentBytes',
   'bulkBytes',
@@ -30,10 +30,10 @@ export function createSegment(sizes: SegmentSizes): number {
 export function attachSegment(fd: number): AttachedSegment {
   const header = new Int32Array(1 + SIZES.length);
   readSync(fd, header, { position: 0 });
-  const [version, workers, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes] = header;
+  const [version, engines, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes] = header;
   if (version !== SEGMENT_VERSION)
     throw new Error('the shared memory belongs to another version of flowbus: restart the node');
-  const sizes = { workers, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes };
+  const sizes = { engines, metricsBytes, urgentBytes, bulkBytes, historyBytes, retainedBytes };
   return new AttachedSegment(sizes, mapFile(fd, segmentBytes(sizes)));
 }
 
@@ -50,25 +50,25 @@ export class AttachedSegment {
     this.words = new Int32Array(buffer, 0, buffer.byteLength >>> 2);
   }
 
-  /** Index into `words` of the flag by which worker `slot` says that it waits for its doorbell. */
+  /** Index into `words` of the flag by which engine `slot` says that it waits for its doorbell. */
   asleepIndex(slot: number): number {
     return asleepOffset(this.checked(slot)) >> 2;
   }
 
-  /** Two words with a bit for each worker that may have written to worker `slot`. */
+  /** Two words with a bit for each engine that may have written to engine `slot`. */
   peersOf(slot: number): Int32Array {
     const index = this.asleepIndex(slot) + 1;
     return this.words.subarray(index, index + 2);
   }
 
-  /** The metrics of worker `slot`: `sizes.metricsBytes` bytes, at an offset that is a multiple of 128. */
+  /** The metrics of engine `slot`: `sizes.metricsBytes` bytes, at an offset that is a multiple of 128. */
   metrics(slot: number): { buffer: ArrayBuffer; offset: number; length: number } {
     const offset = metricsOffset(this.sizes, this.checked(slot));
     return { buffer: this.buffer, offset, length: this.sizes.metricsBytes };
   }
 
   private checked(slot: number): number {
-    if (slot >= 0 && slot < this.sizes.workers) return slot;
-    throw new RangeError(`no worker ${slot} of ${this.sizes.workers}`);
+    if (slot >= 0 && slot < this.sizes.engines) return slot;
+    throw new RangeError(`no engine ${slot} of ${this.sizes.engines}`);
   }
 }

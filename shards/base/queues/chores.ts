@@ -1,5 +1,5 @@
 /**
- * A worker does all long work as chores. A chore is a generator that yields after each small step. The worker
+ * An engine does all long work as chores. A chore is a generator that yields after each small step. The engine
  * runs steps for a fraction of a millisecond, then serves its agents. Anything may change across a `yield`,
  * so a chore must check its assumptions again.
  */
@@ -14,8 +14,8 @@ export const LONG_STEP = true;
  */
 const SLICE = 0.2;
 /**
- * Milliseconds between two slices of paced and of background chores, on a quiet and on a busy worker. The
- * kernel preempts a worker that never sleeps, and messages then wait for a whole time slice.
+ * Milliseconds between two slices of paced and of background chores, on a quiet and on a busy engine. The
+ * kernel preempts an engine that never sleeps, and messages then wait for a whole time slice.
  */
 const PACED: Rests = { quiet: 0, busy: 1 };
 const BACKGROUND: Rests = { quiet: 1, busy: 4 };
@@ -42,7 +42,7 @@ interface Chore {
 /** Names the work that runs from now on, see `Cycle.tick`. */
 type Tick = (name: string) => void;
 
-/** A count that rises with each message that passes the worker. */
+/** A count that rises with each message that passes the engine. */
 type Traffic = () => number;
 
 /** Only rises. All queues share it, so an inner chore also spends the first steps of the chore that starts it. */
@@ -157,7 +157,7 @@ export class Chores {
     if (!this.#inBackground.has(name)) this.#background.start(name, this.#alone(name, steps));
   }
 
-  /** Drops all chores when the worker ends. */
+  /** Drops all chores when the engine ends. */
   stop(): void {
     this.#awaited.clear();
     this.#paced.clear();

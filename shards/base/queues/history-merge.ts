@@ -1,6 +1,6 @@
 /**
  * Reads several histories as one. It walks back from their ends to the first wanted message, then forward,
- * merged by arrival time. It works in steps, so a long walk does not block the worker.
+ * merged by arrival time. It works in steps, so a long walk does not block the engine.
  */
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import type { HistoryCursor } from '../../../lib/wire/past.js';

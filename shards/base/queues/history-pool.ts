@@ -1,12 +1,12 @@
 /**
- * The blocks of shared memory that hold the rings of history-ring.ts. Each worker fills one block. Then it
- * swaps the full block for the oldest one of the node, whichever ring that belongs to. So one worker can use
- * the whole pool, and no worker waits for another.
+ * The blocks of shared memory that hold the rings of history-ring.ts. Each engine fills one block. Then it
+ * swaps the full block for the oldest one of the node, whichever ring that belongs to. So one engine can use
+ * the whole pool, and no engine waits for another.
  *
  *   ticket   one line: the number of swaps so far
  *   queue    the full blocks, in the order of the tickets
- *   rings    for each worker: one line of positions, then the table from its positions to blocks
- *   blocks   one for each position of the queue, and one for each worker
+ *   rings    for each engine: one line of positions, then the table from its positions to blocks
+ *   blocks   one for each position of the queue, and one for each engine
  */
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 
@@ -38,7 +38,7 @@ const NO_BLOCK = -1;
 
 /** `capacity`: bytes of records in full blocks. `room`: bytes of records in one block, a multiple of 8. */
 export class PoolLayout {
-  readonly workers: number;
+  readonly engines: number;
   readonly room: number;
   readonly queued: number;
   /** A block takes 2^shift positions of its ring. Padding covers the positions beyond its records. */
@@ -50,17 +50,17 @@ export class PoolLayout {
   readonly blockBytes: number;
   readonly bytes: number;
 
-  constructor(workers: number, capacity: number, room: number = Math.min(capacity, 4 * MAX_RECORD)) {
-    this.workers = workers;
+  constructor(engines: number, capacity: number, room: number = Math.min(capacity, 4 * MAX_RECORD)) {
+    this.engines = engines;
     this.room = room;
     this.queued = Math.ceil(capacity / room);
     this.shift = Math.ceil(Math.log2(room + 8));
-    this.tableLength = 2 ** Math.ceil(Math.log2(this.queued + workers + 1));
+    this.tableLength = 2 ** Math.ceil(Math.log2(this.queued + engines + 1));
     this.ringsAt = LINE + wholeLines(4 * this.queued);
     this.ringBytes = LINE + wholeLines(4 * this.tableLength);
-    this.blocksAt = this.ringsAt + workers * this.ringBytes;
+    this.blocksAt = this.ringsAt + engines * this.ringBytes;
     this.blockBytes = wholeLines(BLOCK_HEADER + room + 8);
-    this.bytes = capacity === 0 ? 0 : this.blocksAt + (this.queued + workers) * this.blockBytes;
+    this.bytes = capacity === 0 ? 0 : this.blocksAt + (this.queued + engines) * this.blockBytes;
   }
 }
 
@@ -114,11 +114,11 @@ export class HistoryPool {
   /** Empties the drawn block and puts it at `position` of the ring. False: the pool has no block. */
   open(slot: number, position: number): boolean {
     const { words } = this;
-    const { queued, workers } = this.layout;
+    const { queued, engines } = this.layout;
     const drawn = (this.ringAt(slot) >> 2) + DRAWN;
     for (let i = 0; i < queued && words[drawn] === NO_BLOCK; i++) words[drawn] = this.#swap(NO_BLOCK);
     const block = words[drawn] === 0 ? queued + slot : words[drawn] - 1;
-    if (block < 0 || block >= queued + workers) return false;
+    if (block < 0 || block >= queued + engines) return false;
     this.#evict(this.layout.blocksAt + block * this.layout.blockBytes);
     Atomics.store(words, this.#tableIndex(slot, position), block);
     return true;
@@ -135,13 +135,13 @@ export class HistoryPool {
   }
 
   /**
-   * Takes the block at this offset out of its ring. Other workers may take other blocks of that ring at the
+   * Takes the block at this offset out of its ring. Other engines may take other blocks of that ring at the
    * same time.
    */
   #evict(at: number): void {
     const { words } = this;
     const owner = words[at >> 2] - 1;
-    if (owner < 0 || owner >= this.layout.workers) return;
+    if (owner < 0 || owner >= this.layout.engines) return;
     const ring = this.ringAt(owner);
     for (let i = GONE_AT; i < GONE + LANE_COUNT; i++) this.#raise((ring >> 3) + i, this.#bits[(at >> 3) + i]);
     const end = words[(at >> 2) + 1];

@@ -60,11 +60,11 @@ class HistoryRegion {
   protected readonly room: number;
 
   constructor(pool: HistoryPool, slot: number) {
-    const { shift, queued, workers, room } = pool.layout;
+    const { shift, queued, engines, room } = pool.layout;
     const line = pool.ringAt(slot);
     this.pool = pool;
     this.slot = slot;
-    this.span = (queued + workers) << shift;
+    this.span = (queued + engines) << shift;
     this.mask = (1 << shift) - 1;
     this.room = room;
     this.control = pool.words.subarray(line >> 2);

@@ -261,7 +261,7 @@ export class Lanes {
     const stamp = lane.peekStamp();
     if (stamp === 0) return false;
     const chunk = lane.head!;
-    // Signed: another worker may have read the clock later than this one, and the clock wraps.
+    // Signed: another engine may have read the clock later than this one, and the clock wraps.
     if (((now - stamp) | 0) < readTimeToLive(chunk.bytes, chunk.start)) {
       if (this.newestStamp === 0 || ((stamp - this.newestStamp) | 0) > 0) this.newestStamp = stamp;
       return false;

@@ -8,7 +8,7 @@ import { type Chores, LONG_STEP, type Steps } from './chores.js';
 
 /** A job may take some 50 µs. */
 export const JOBS_PER_CYCLE = 32;
-/** Beyond this many waiting entries, the oldest one runs at once. That delays the worker, but loses nothing. */
+/** Beyond this many waiting entries, the oldest one runs at once. That delays the engine, but loses nothing. */
 export const MAX_ENTRIES = 2 ** 17;
 
 /** A job should not throw, because no caller is there to catch the error in a later cycle. */

@@ -47,7 +47,7 @@ export function tablesInFiles(
 }
 
 /**
- * For shards in one process, which pass the same `tables`. The defaults suit a worker that shares nothing.
+ * For shards in one process, which pass the same `tables`. The defaults suit an engine that shares nothing.
  */
 export function tablesInMemory(tables = new Map<string, Float64Array>(), slot = 0, shards = 1): LimitTables {
   return (limit, width) => {

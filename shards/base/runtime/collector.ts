@@ -1,5 +1,5 @@
 /**
- * Tunes V8's garbage collector for a worker. Marking a heap with 50,000 mailboxes takes 300 ms, and live
+ * Tunes V8's garbage collector for an engine. Marking a heap with 50,000 mailboxes takes 300 ms, and live
  * messages must keep flowing meanwhile. With V8's defaults, expiry and compaction raise their P99 to 20 ms
  * and more.
  *
@@ -29,7 +29,7 @@ const SMALL_HEAP_GROWTH = 300;
 const AMPLE_LIMIT = 2 * 1024 ** 3;
 /**
  * A heap counts as small up to this fraction of the node's memory, between `LARGE_HEAP` and `HUGE_HEAP`. `LARGE_HEAP` alone would
- * be too tight: shard 0 begins with 35 MiB if it has the mesh worker.
+ * be too tight: shard 0 begins with 35 MiB if it has the mesh engine.
  */
 const SMALL_FRACTION = 1 / 32;
 /** From this size on, a heap is compacted only if most of it is unused (bytes). */
@@ -59,17 +59,17 @@ export function noteBatch(bytes: number): void {
 export function tuneCollector(memory: number): void {
   // A parallel scavenge would wait for helper threads, which wait for a core.
   setFlagsFromString('--no-parallel-scavenge');
-  // Leave marking to the helper thread. Otherwise the worker would mark between cycles and never sleep.
+  // Leave marking to the helper thread. Otherwise the engine would mark between cycles and never sleep.
   setFlagsFromString('--no-incremental-marking-task');
   setGrowth(GROWTH);
   followHeap(Math.max(LARGE_HEAP, Math.min(HUGE_HEAP, memory * SMALL_FRACTION)));
 }
 
 /**
- * V8 compacts the heap of a worker that allocates little. With 100 MB, that stops the worker for 30 to 70 ms.
+ * V8 compacts the heap of an engine that allocates little. With 100 MB, that stops the engine for 30 to 70 ms.
  * Without compaction V8 still reuses the holes, but cannot give their memory back.
  *
- * After a burst of work, a worker holds 50 MiB that it has freed. It returns them in the next lull.
+ * After a burst of work, an engine holds 50 MiB that it has freed. It returns them in the next lull.
  */
 function followHeap(smallHeap: number): void {
   let compacts = true;
@@ -82,7 +82,7 @@ function followHeap(smallHeap: number): void {
     compacts = shouldCompact;
     const { user, system } = process.cpuUsage();
     if (!lull.begins((user + system) / 1000, performance.now(), batch)) return;
-    // Collecting a large heap stops the worker for 100 ms and more. That is worth it only after a large batch.
+    // Collecting a large heap stops the engine for 100 ms and more. That is worth it only after a large batch.
     if (used < (batch < LARGE_BATCH ? LARGE_HEAP : HUGE_HEAP)) giveMemoryBack();
     else trim();
     batch = 0;
@@ -103,14 +103,14 @@ export function noteShortage(is: boolean): void {
   giveMemoryBack();
 }
 
-/** A full collection stops the worker, so `giveMemoryBack` takes at most this fraction of its time. */
+/** A full collection stops the engine, so `giveMemoryBack` takes at most this fraction of its time. */
 const RELIEF_FRACTION = 1 / 20;
 let collect: (() => void) | undefined;
 let mallocTrim: ((pad: number) => unknown) | null | undefined;
 let reliefDue = 0;
 
 /**
- * Returns freed memory to the system. A worker that refuses messages allocates little, so V8 would not collect
+ * Returns freed memory to the system. An engine that refuses messages allocates little, so V8 would not collect
  * for minutes. And `malloc` would keep the freed pages. Returns false if it is too early for another collection.
  */
 export function giveMemoryBack(): boolean {

@@ -1,6 +1,6 @@
-/** Tells from a worker's processor time when it has come to rest after a burst of work. */
+/** Tells from an engine's processor time when it has come to rest after a burst of work. */
 
-/** A worker that uses more than this fraction of a core is busy. */
+/** An engine that uses more than this fraction of a core is busy. */
 const BUSY_FRACTION = 0.05;
 /** A burst has at least this much processor time, and a lull lasts at least this long (ms). */
 const BURST = 3000;
@@ -15,7 +15,7 @@ export class Lull {
   #busyAt = 0;
 
   /**
-   * Call this periodically, with the worker's processor time so far. Returns true once for each burst.
+   * Call this periodically, with the engine's processor time so far. Returns true once for each burst.
    * `batch`: the bytes that were paged out or taken over since the last lull.
    */
   begins(cpu: number, now: number, batch: number): boolean {

@@ -1,5 +1,5 @@
 /**
- * Measures the cycles of a worker, and names the chore or client that made one long. It allocates nothing
+ * Measures the cycles of an engine, and names the chore or client that made one long. It allocates nothing
  * for a short cycle.
  */
 import { C } from '../telemetry/counters.js';
@@ -29,12 +29,12 @@ function cpuTime(): number {
   return (user + system) / 1000;
 }
 
-/** The meter of the worker that runs now. The cycles of shard 0 and the mesh worker overlap, because they share a thread. */
+/** The meter of the engine that runs now. The cycles of shard 0 and the mesh engine overlap, because they share a thread. */
 let running: CycleMeter | null = null;
 
 /** All times are monotonic milliseconds. */
 export class CycleMeter {
-  /** The sum of all cycles, without the time that another worker took meanwhile. */
+  /** The sum of all cycles, without the time that another engine took meanwhile. */
   worked = 0;
   readonly #counters: Float64Array;
   /** Without an initial number, V8 would allocate each fraction that is stored here. */
@@ -85,7 +85,7 @@ export class CycleMeter {
     this.forget();
   }
 
-  /** Discards the cycle so far. A starting worker uses this, because it keeps no agent waiting. */
+  /** Discards the cycle so far. A starting engine uses this, because it keeps no agent waiting. */
   forget(): void {
     if (running === this) running = null;
     this.#occupant = null;
@@ -102,7 +102,7 @@ export class CycleMeter {
     }
     if (this.#unlogged === null || now - this.#loggedAt < LOG_INTERVAL) return;
     const { ms, by, byMs, cpuMs } = this.#unlogged;
-    // A limit on processor time stops a worker in any cycle. The client of that cycle is not to blame.
+    // A limit on processor time stops an engine in any cycle. The client of that cycle is not to blame.
     const hasWaited = cpuMs < ms / 2;
     log.warn(
       this.#unlogged,

@@ -1,7 +1,7 @@
 /**
- * The telemetry block holds everything that one worker counts, in a fixed layout. The blocks of a node lie
- * end to end in shared memory. Only the worker writes its block. Every process reads all blocks directly, so
- * a stuck worker cannot block a scrape. When a worker is killed, its successor keeps counting in the same
+ * The telemetry block holds everything that one engine counts, in a fixed layout. The blocks of a node lie
+ * end to end in shared memory. Only the engine writes its block. Every process reads all blocks directly, so
+ * a stuck engine cannot block a scrape. When an engine is killed, its successor keeps counting in the same
  * block.
  *
  *   offset      size
@@ -70,9 +70,9 @@ const LAYOUT_STAMP = ((): number => {
   return crc32(bytes, 0, bytes.length, 0) | 1;
 })();
 
-/** Locates the block of one worker for readers. */
+/** Locates the block of one engine for readers. */
 export interface BlockRegion {
-  /** The worker's name in metrics: `0`, `1` … for the shards, `mesh`, `primary`. */
+  /** The engine's name in metrics: `0`, `1` … for the shards, `mesh`, `primary`. */
   readonly worker: string;
   readonly buffer: ArrayBufferLike;
   /** The start of the block, a multiple of 8. */
@@ -81,7 +81,7 @@ export interface BlockRegion {
 
 /** Gives access to the blocks of a node. */
 export interface TelemetryReader {
-  /** Returns one region per worker, in a stable order. A region may be uninitialised. */
+  /** Returns one region per engine, in a stable order. A region may be uninitialised. */
   blocks(): readonly BlockRegion[];
 }
 
@@ -156,7 +156,7 @@ export function attachBlock(buffer: ArrayBufferLike, offset = 0): TelemetryBlock
   return block;
 }
 
-/** Returns a block for reading, or null if no worker of this version has attached to it. */
+/** Returns a block for reading, or null if no engine of this version has attached to it. */
 export function readBlock(region: BlockRegion): TelemetryBlock | null {
   const { buffer, offset } = region;
   if (buffer.byteLength < offset + TELEMETRY_BYTES) return null;
@@ -164,7 +164,7 @@ export function readBlock(region: BlockRegion): TelemetryBlock | null {
   return new TelemetryBlock(buffer, offset);
 }
 
-/** By worker: the blocks that are in use. */
+/** By engine: the blocks that are in use. */
 export function blocksOf(reader: TelemetryReader): Map<string, TelemetryBlock> {
   const blocks = new Map<string, TelemetryBlock>();
   for (const region of reader.blocks()) {

@@ -1,5 +1,5 @@
 /**
- * The counters and gauges of a worker, one number per cell of its telemetry block. The hot path only does
+ * The counters and gauges of an engine, one number per cell of its telemetry block. The hot path only does
  * `metrics.counters[C.publishesIn] += n`. Names and help texts matter only to readers.
  *
  * Counters are doubles. They are exact up to 2^53, which lasts 28 years at ten million a second.
@@ -12,7 +12,7 @@ import { LETTER_KINDS } from '../../../lib/dead-letter.js';
 import { LANES } from '../../../lib/wire/frame.js';
 
 /**
- * The cell of each counter and gauge. It is a literal, so that the engine treats the numbers as constants.
+ * The cell of each counter and gauge. It is a literal, so that V8 treats the numbers as constants.
  * Lanes and kinds of dead letter have consecutive cells: `C.shedsCritical + lane`, `C.diedNetworkTimeout +
  * kind`.
  */
@@ -213,7 +213,7 @@ function limited(limit: string): MetricEntry {
 
 function reloadFailing(file: string): MetricEntry {
   const help =
-    '1 while a changed file cannot be used, and its old contents stay in force. Only worker 0 reports it.';
+    '1 while a changed file cannot be used, and its old contents stay in force. Only shard 0 reports it.';
   return gauge('reload_failing', help, { file });
 }
 
@@ -221,10 +221,10 @@ const OPEN_TASKS = 'Tasks that have not ended, by state.';
 const EVICTED_TASKS = 'Archived tasks that were deleted before archiveAge, to make room.';
 const ENDED_TASKS = 'Tasks that have ended, by state.';
 const DROPPED = 'Dead letters dropped after deadLetterAge, or those of live messages beyond deadLetterSize.';
-const ROUTED = 'Frames routed, by their number of destinations (local sessions and other workers).';
+const ROUTED = 'Frames routed, by their number of destinations (local sessions, other shards and the mesh).';
 const ROUTES = 'Lookups in the route cache.';
-const LINK_FRAMES = 'Frames sent and received over links to other workers.';
-const LINK_BYTES = 'Bytes sent and received over links to other workers.';
+const LINK_FRAMES = 'Frames sent and received over links to other shards and the mesh.';
+const LINK_BYTES = 'Bytes sent and received over links to other shards and the mesh.';
 const NODE_FRAMES = 'Messages sent and received over links to other nodes.';
 const NODE_BYTES = 'Bytes sent and received over links to other nodes.';
 const UNDER_PRESSURE =
@@ -241,7 +241,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   subscriptions: gauge('subscriptions', 'Patterns subscribed to.'),
   streams: gauge('streams', 'Open event streams over HTTP.'),
   taps: gauge('taps', 'Taps that sample the messages of this shard.'),
-  isActive: gauge('shard_active', '1 for a shard that serves agents, 0 for any other worker.'),
+  isActive: gauge('shard_active', '1 for a shard that serves agents, 0 for any other shard and the mesh.'),
   agentsStuck: gauge(
     'agents_stuck',
     'Agents that show no progress, or lose messages. Overdue jobs of JSON clients do not count.',
@@ -282,10 +282,10 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   longTurns: counter('long_turns', 'Cycles of the event loop that took more than 10 ms.'),
   rss: gauge('resident_memory_bytes', 'Resident memory.'),
   heapUsed: gauge('heap_used_bytes', 'Used part of the JavaScript heap.'),
-  startedAt: gauge('start_time_seconds', 'When the process of this worker started (Unix time).'),
+  startedAt: gauge('start_time_seconds', 'When the process of this shard started (Unix time).'),
   beatAt: gauge(
     'beat_time_seconds',
-    'When the event loop last ran (Unix time). An old value means a stuck or dead worker.',
+    'When the event loop last ran (Unix time). An old value means a stuck or dead shard or mesh.',
   ),
   connects: counter('connects', 'Connections that got a welcome.'),
   disconnects: counter('disconnects', 'Connections that ended after their welcome.'),
@@ -321,7 +321,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   httpFailures: counter('http_requests', HTTP, { status: '5xx' }),
   cpuUser: counter('cpu_seconds', CPU, { mode: 'user' }),
   cpuSystem: counter('cpu_seconds', CPU, { mode: 'system' }),
-  restarts: counter('restarts', 'Times the process of this worker was replaced.'),
+  restarts: counter('restarts', 'Times the process of this shard was replaced.'),
   mailboxes: gauge('mailboxes', 'Mailboxes.'),
   mailboxMessages: gauge('mailbox_messages', 'Messages in mailboxes, including those in flight.'),
   mailboxBytes: gauge('mailbox_bytes', 'Bytes of the messages in mailboxes.'),
@@ -419,7 +419,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
   deadLettersTooOld: counter('dead_letters_dropped', DROPPED, { reason: 'age' }),
   deadLettersReplayed: counter('dead_letters_replayed', 'Dead letters that were replayed.'),
   deadLettersPurged: counter('dead_letters_purged', 'Dead letters that were purged.'),
-  forecasts: gauge('forecasts', 'Open warnings about trends of this node. Only worker 0 reports it.'),
+  forecasts: gauge('forecasts', 'Open warnings about trends of this node. Only shard 0 reports it.'),
   journalUnread: gauge(
     'journal_unread',
     'Fraction of its journal that a starting shard has yet to read, from 0 to 1.',
@@ -434,23 +434,23 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
     'payload_pool_bytes',
     'Bytes of large payloads on their way to readers and mailboxes.',
   ),
-  memoryLimit: gauge('memory_limit_bytes', 'Memory that the node may use. Only worker 0 reports it.'),
-  memoryUsed: gauge('memory_used_bytes', 'Memory that counts towards that limit. Only worker 0 reports it.'),
+  memoryLimit: gauge('memory_limit_bytes', 'Memory that the node may use. Only shard 0 reports it.'),
+  memoryUsed: gauge('memory_used_bytes', 'Memory that counts towards that limit. Only shard 0 reports it.'),
   memoryPressure: gauge(
     'memory_pressure',
-    '1 while the node refuses assured messages for lack of memory, and 2 while it also holds publishers. Only worker 0 reports it.',
+    '1 while the node refuses assured messages for lack of memory, and 2 while it also holds publishers. Only shard 0 reports it.',
   ),
   certificateExpiry: gauge(
     'certificate_expiry_time_seconds',
-    'When the certificate expires (Unix time), or an authority in its chain if that is sooner. 0 without TLS. Only worker 0 reports it.',
+    'When the certificate expires (Unix time), or an authority in its chain if that is sooner. 0 without TLS. Only shard 0 reports it.',
   ),
   certificateLifetime: gauge(
     'certificate_lifetime_seconds',
-    'The whole time for which that certificate is valid. Only worker 0 reports it.',
+    'The whole time for which that certificate is valid. Only shard 0 reports it.',
   ),
   keyFetchFailing: gauge(
     'key_fetch_failing',
-    '1 if the last fetch of the keys for tokens has failed. Only worker 0 reports it.',
+    '1 if the last fetch of the keys for tokens has failed. Only shard 0 reports it.',
   ),
   rightsFailing: reloadFailing('rights'),
   keysFailing: reloadFailing('keys'),
@@ -472,7 +472,7 @@ export const METRICS: Readonly<Record<CounterName, MetricEntry>> = {
 /** The counter names, in the order of their cells. */
 export const COUNTER_NAMES = (Object.keys(C) as CounterName[]).sort((a, b) => C[a] - C[b]);
 
-/** The cells of the gauges, which a restarted worker resets to zero. */
+/** The cells of the gauges, which a restarted engine resets to zero. */
 export const GAUGE_CELLS: readonly number[] = COUNTER_NAMES.filter(
   (name) => METRICS[name].kind === 'gauge',
 ).map((name) => C[name]);

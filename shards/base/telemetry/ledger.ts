@@ -22,7 +22,7 @@ export const Reason = {
   shed: 0,
   /** The message's time to live ran out. */
   expired: 1,
-  /** The link to another worker stayed full. */
+  /** The link to another engine stayed full. */
   linkFull: 2,
   /** The destination shard is down. */
   shardDown: 3,
@@ -96,7 +96,7 @@ function readRoots(rows: Int32Array, roots: Buffer): string[] {
   return names;
 }
 
-/** The ledger of one worker. Only the process that called `open()` may count in it. */
+/** The ledger of one engine. Only the process that called `open()` may count in it. */
 export class Ledger {
   private readonly rows: Int32Array;
   private readonly roots: Buffer;
@@ -176,7 +176,7 @@ export interface LedgerRow {
 }
 
 /**
- * Merges the ledgers of all workers into at most MAX_ROOTS rows, with "(other)" first. If there are more
+ * Merges the ledgers of all engines into at most MAX_ROOTS rows, with "(other)" first. If there are more
  * roots, the oldest keep their rows and the rest count as "(other)". That keeps the selection stable.
  */
 export function mergeLedgers(tables: readonly (readonly LedgerRow[])[]): LedgerRow[] {

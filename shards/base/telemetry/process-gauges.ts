@@ -1,9 +1,9 @@
-/** A worker's measurements of itself: event loop delay, memory and processor time. */
+/** An engine's measurements of itself: event loop delay, memory and processor time. */
 import { performance } from 'node:perf_hooks';
 import type { TelemetryBlock } from './block.js';
 import { C } from './counters.js';
 
-/** Four probes a second catch every stall of half a second. They are most of an idle worker's load. */
+/** Four probes a second catch every stall of half a second. They are most of an idle engine's load. */
 const PROBE_INTERVAL = 250;
 const PROBES_PER_SECOND = 1000 / PROBE_INTERVAL;
 

@@ -1,5 +1,5 @@
 /**
- * Renders the telemetry blocks of all workers in the text format of Prometheus. Any process of the node can
+ * Renders the telemetry blocks of all engines in the text format of Prometheus. Any process of the node can
  * do this without help from the others.
  */
 import { FINDING_CODES, type Finding } from '../../../lib/telemetry/finding.js';
@@ -92,7 +92,7 @@ function lineOf(name: string, { suffix = '', labels, value }: Sample): string {
 }
 
 function bucketSamples(worker: string, cells: Float64Array): Sample[] {
-  // Copy the cells, because the worker keeps counting and the buckets must add up.
+  // Copy the cells, because the engine keeps counting and the buckets must add up.
   const histogram = new Histogram(cells.slice());
   const samples: Sample[] = BUCKET_BOUNDS.map((bound) => ({
     suffix: '_bucket',
@@ -178,7 +178,7 @@ export interface RenderedMetrics {
   readonly body: string;
 }
 
-/** The page has about 5 KB per worker, plus one line for each root and reason of the drop ledger. */
+/** The page has about 5 KB per engine, plus one line for each root and reason of the drop ledger. */
 export class MetricsPage {
   readonly #reader: TelemetryReader;
   readonly #chores: Chores;

@@ -1,11 +1,11 @@
 /**
- * A reading holds what a worker or a node has counted in some span of time. Readings can be added up, unlike the
+ * A reading holds what an engine or a node has counted in some span of time. Readings can be added up, unlike the
  * rates and percentiles that `figuresOf` derives from them. They travel between nodes as JSON.
  */
 import type { Figures, Latency, Reliability, ShardStats, Stored } from '../../../lib/telemetry/figures.js';
 import { CELLS, upperEdge } from './histogram.js';
 
-/** These add up, over time and over workers. */
+/** These add up, over time and over engines. */
 const COUNTS = [
   'published',
   'publishedBytes',
@@ -106,7 +106,7 @@ export function append(sum: Reading, next: Reading): Reading {
   return sum;
 }
 
-/** Adds up the readings of workers or nodes that ran side by side. */
+/** Adds up the readings of engines or nodes that ran side by side. */
 export function sumOf(readings: readonly Reading[]): Reading {
   const sum = emptyReading();
   for (const reading of readings) {
@@ -123,7 +123,7 @@ export function sumOf(readings: readonly Reading[]): Reading {
   return sum;
 }
 
-/** The figures of workers or nodes that ran side by side. Their spans may differ in length. */
+/** The figures of engines or nodes that ran side by side. Their spans may differ in length. */
 export function figuresOf(readings: readonly Reading[]): Figures {
   const sum = sumOf(readings);
   const perSecond = (name: (typeof COUNTS)[number]): number =>

@@ -1,6 +1,6 @@
 /**
  * Tracks which agents are online. Each shard has a directory of all agents in the cluster. A shard reports
- * its own agents to the other workers, and the gateway reports the agents of other nodes.
+ * its own agents to the other engines, and the gateway reports the agents of other nodes.
  *
  * Each subscriber gets a `system.agent.…` event once. For a local agent, its own shard publishes the event to
  * the whole node. For a remote agent, each shard publishes to its own sessions after it has updated its
@@ -46,7 +46,7 @@ export class Presence {
     if (record === null || record.state === 'offline')
       return this.newcomers.nodeOf(agentId) === undefined ? null : gateway;
     if (record.node !== this.#node) return gateway;
-    // While that worker restarts, its agents count as offline until it reports them again.
+    // While that engine restarts, its agents count as offline until it reports them again.
     return peers[record.shard] ?? null;
   }
 
@@ -56,7 +56,7 @@ export class Presence {
     this.#publish(record, FROM_HERE);
   }
 
-  /** Sends the record of an agent of this shard to the other workers. */
+  /** Sends the record of an agent of this shard to the other engines. */
   tell(record: AgentRecord): void {
     this.#exchange.whereabouts.note(record);
     const bytes = encodeControlMessage({ t: 'agent', record });

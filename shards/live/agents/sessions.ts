@@ -33,7 +33,7 @@ import { hangs, verdictOn } from './session-activity.js';
 export interface SessionSettings {
   node: string;
   slot: number;
-  /** Add this to the monotonic clock to get milliseconds since the Unix epoch. All workers use one value. */
+  /** Add this to the monotonic clock to get milliseconds since the Unix epoch. All engines use one value. */
   clockOffset: number;
   heartbeatInterval: number;
   /** How long a session outlives its connection (ms). */
@@ -356,7 +356,7 @@ export class Sessions {
     session.discard(DROPPED_BY[code ?? 'gone']);
     this.#forget(session);
     if (this.directory.get(session.agent.agentId)?.session === session.id) this.#setState(session, 'offline');
-    // A newer session outranks this one. Other workers may not know that session, or may have seen it end,
+    // A newer session outranks this one. Other engines may not know that session, or may have seen it end,
     // and still list this one as online.
     else if (session.agent.epoch !== 0)
       this.presence.tell({ ...session.agent, state: 'offline', since: Date.now() * 1000 });
@@ -401,11 +401,11 @@ export class Sessions {
     if (this.#paused) this.#silence(session);
     const winner = this.directory.get(session.agent.agentId);
     if (winner !== null && winner.session !== session.id) this.#replace(session, winner);
-    // Workers that have started since the cut have not heard of the session.
+    // Engines that have started since the cut have not heard of the session.
     else this.presence.tell(session.agent);
   }
 
-  /** Ends an expected session without an event. Some workers may have made its cut, and list it here. */
+  /** Ends an expected session without an event. Some engines may have made its cut, and list it here. */
   abandon(session: Session): void {
     this.#exchange.leave(session, ADRIFT);
     this.forgetMoved(session);

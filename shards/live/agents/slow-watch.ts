@@ -1,5 +1,5 @@
 /**
- * Finds the slow subscribers of a worker, and the publishers that they hold back. The results feed the log,
+ * Finds the slow subscribers of an engine, and the publishers that they hold back. The results feed the log,
  * the metrics and `flowbus agents`. The log also names agents that hang. The watch samples once a second, so
  * it adds no cost per message.
  */

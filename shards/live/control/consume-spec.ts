@@ -1,4 +1,4 @@
-/** A request to consume from a mailbox, or to keep a copy of one. It travels between workers and nodes. */
+/** A request to consume from a mailbox, or to keep a copy of one. It travels between engines and nodes. */
 
 import { mailboxName } from '../../../lib/mailbox.js';
 import type { Balance, BreakerSettings } from '../../../lib/wire/control.js';

@@ -9,7 +9,7 @@ export interface DiskState {
   readonly room: number;
 }
 
-/** A disk or a worker hangs if it has not answered for this long (ms). One that answers sooner is merely slow. */
+/** A disk or an engine hangs if it has not answered for this long (ms). One that answers sooner is merely slow. */
 export function hungAfter(failoverAfter: number): number {
   return Math.max(7000, failoverAfter);
 }

@@ -1,11 +1,11 @@
-/** How workers identify a mailbox: by its name, by its handle, and by the notice that announces it. */
+/** How engines identify a mailbox: by its name, by its handle, and by the notice that announces it. */
 import type { Consume } from '../../../lib/wire/control.js';
 import type { Placement } from './placement.js';
 
 /** A `copy` mirrors a mailbox that lives on another node. No agent can consume from a copy. */
 export type MailboxKind = Consume['mailbox'] | 'copy';
 
-/** Announces a mailbox to other workers and other nodes. */
+/** Announces a mailbox to other engines and other nodes. */
 export interface MailboxNotice {
   handle: number;
   name: string;
@@ -27,7 +27,7 @@ export interface MailboxNotice {
 
 export const MAX_MAILBOX_NUMBER = 0xff_ffff;
 
-/** A handle has 8 bits for the slot of the home worker, then 24 for the mailbox's number in its journal. */
+/** A handle has 8 bits for the slot of the home engine, then 24 for the mailbox's number in its journal. */
 export function handleOf(slot: number, number: number): number {
   return ((slot << 24) | number) >>> 0;
 }

@@ -1,6 +1,6 @@
 /**
- * The control messages that the workers of a node exchange on their links. They are JSON, because none is
- * sent per published message. Nearly all travel in order on the urgent path, and they are all that a worker
+ * The control messages that the engines of a node exchange on their links. They are JSON, because none is
+ * sent per published message. Nearly all travel in order on the urgent path, and they are all that an engine
  * knows about a peer.
  */
 
@@ -46,7 +46,7 @@ export interface Offer {
 }
 
 export type ControlMessage =
-  /** These patterns gained their first subscriber, or lost their last one, on the sending worker. */
+  /** These patterns gained their first subscriber, or lost their last one, on the sending engine. */
   | { t: 'interest'; add: string[]; remove: string[] }
   /** An agent connected, changed state or left. A shard reports its own agents, the gateway remote ones. */
   | { t: 'agent'; record: AgentRecord }
@@ -86,8 +86,8 @@ export type ControlMessage =
   | { t: 'barrier'; n: number }
   | { t: 'applied'; n: number }
   /**
-   * Each start and each cancellation of a retirement raises the round by one. Every worker keeps the highest
-   * round and passes it to new workers.
+   * Each start and each cancellation of a retirement raises the round by one. Every engine keeps the highest
+   * round and passes it to new engines.
    */
   | { t: 'retire'; round: number }
   /** From the gateway: the number of other nodes that can take mailboxes. */
@@ -131,7 +131,7 @@ export type ControlMessage =
   /** To the gateway, every second. For the answer, see `Health.canGiveUp`. */
   | { t: 'pulse'; disk: DiskState; archiveLosses: readonly ArchiveLoss[] }
   | { t: 'pulse-heard'; canGiveUp: boolean }
-  /** To all workers: the node's list of damage has this entry. */
+  /** To all engines: the node's list of damage has this entry. */
   | { t: 'damage'; entry: DamageEntry }
   /** To the gateway: the mailbox counts of the sending shard have changed. */
   | { t: 'counts'; counts: MailboxCounts }
@@ -147,14 +147,14 @@ export type ControlMessage =
   /** The topic ids of the sending shard. The agents that it hands over may publish with them. */
   | { t: 'topic-ids'; ids: IdList }
   /**
-   * The old shard wants to hand a session over in cut `id`, in which the workers `peers` take part. The
+   * The old shard wants to hand a session over in cut `id`, in which the engines `peers` take part. The
    * answer is `offered`. With `withdraw`, the old shard keeps the session after all, or has ended it.
    */
   | { t: 'offer'; ref: number; id: string; peers: number[]; offer: Offer; origins: number[] }
   /** `known` counts the ids that the new shard has of each origin. It is null if the offer is refused. */
   | { t: 'offered'; ref: number; known: number[] | null }
   | { t: 'withdraw'; sender: number }
-  /** The worker has made cut `id` at this place of the path. Only the old shard's marks have `moves`. */
+  /** The engine has made cut `id` at this place of the path. Only the old shard's marks have `moves`. */
   | { t: 'mark'; id: string; moves?: readonly Move[] }
   /** From the gateway: other nodes have dropped the consumers that began on shard `slot`, wherever they are. */
   | { t: 'consumers-dropped'; slot: number }
@@ -166,7 +166,7 @@ export type ControlMessage =
   | { t: 'again'; topics: string[] };
 
 /**
- * The first record that a restarted worker sends on each path. The peer forgets what the dead process sent on
+ * The first record that a restarted engine sends on each path. The peer forgets what the dead process sent on
  * that path, and answers with its own reset. The new process then knows where the records for the dead one
  * end.
  */
@@ -185,7 +185,7 @@ export function encodeControlMessage(message: ControlMessage | Reset): Uint8Arra
   return 'envelope' in message ? encodeWithPayload(message) : Buffer.from(JSON.stringify(message));
 }
 
-/** Trusts its input, because all workers of a node run the same build. */
+/** Trusts its input, because all engines of a node run the same build. */
 export function decodeControlMessage<T extends ControlMessage | Reset>(
   bytes: Uint8Array,
   start: number,

@@ -1,5 +1,5 @@
 /**
- * The one way to ask another worker and wait for its answer.
+ * The one way to ask another engine and wait for its answer.
  *
  * The caller adds a request, and sends a control message with the returned reference. The answer repeats the
  * reference, and the caller takes the request out again. If the time limit passes or the target is lost
@@ -22,7 +22,7 @@ interface Entry<Request, Target> {
   checksLeft: number;
 }
 
-/** `Target` identifies the party that must answer. Usually it is the slot of a worker. */
+/** `Target` identifies the party that must answer. Usually it is the slot of an engine. */
 export class PendingRequests<Request, Target = number> {
   readonly #onNoAnswer: (request: Request, reason: NoAnswer, target: Target) => void;
   readonly #entries = new Map<number, Entry<Request, Target>>();

@@ -69,7 +69,7 @@ export const NO_REACH: Reach = {
   trouble: null,
 };
 
-/** Every worker keeps the placement of every mailbox, so a member has only this much of its disk's id. */
+/** Every engine keeps the placement of every mailbox, so a member has only this much of its disk's id. */
 const DISK_DIGITS = 8;
 
 export function memberOf(node: string, disk: string): Member {

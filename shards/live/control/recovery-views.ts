@@ -4,7 +4,7 @@ import type { Trouble } from '../../../lib/telemetry/activity.js';
 import type { RecoveryEvent, Subject } from '../../../lib/telemetry/recovery.js';
 
 /** The primary sums the `copies` that have taken over on its shards, and notes one event. */
-export type WorkerEvent =
+export type EngineEvent =
   RecoveryEvent | { readonly kind: 'copies'; readonly lost: string; readonly count: number };
 
 /** The nodes of the cluster, as far as recovery cares. */

@@ -1,4 +1,4 @@
-/** The records that carry calls about tasks between workers and between nodes, in the compact encoding. */
+/** The records that carry calls about tasks between engines and between nodes, in the compact encoding. */
 import {
   packAnswer,
   packBody,

@@ -78,7 +78,7 @@ export class History {
   readers(): HistoryReader[] {
     const pool = this.#pool;
     if (pool === null) return [];
-    return Array.from({ length: pool.layout.workers }, (_, slot) => new HistoryReader(pool, slot));
+    return Array.from({ length: pool.layout.engines }, (_, slot) => new HistoryReader(pool, slot));
   }
 
   /** Bytes that this shard keeps. */

@@ -1,5 +1,5 @@
 /**
- * Tracks last values that other workers have sent to this one, but that have not arrived yet. The `ValueLog`
+ * Tracks last values that other engines have sent to this one, but that have not arrived yet. The `ValueLog`
  * announces them. A later value of the same topic may arrive first, over another link or the other path of
  * the same link. This table then says which earlier values are missing.
  *
@@ -15,7 +15,7 @@ import type { RetainedValue } from './retained-value.js';
 const MAX_BYTES = 16 * 1024 * 1024;
 /** Bytes added per value, to bound the number of values. The heap needs several times as much. */
 const OVERHEAD = 64;
-/** A message that has not arrived after this time (ms) is lost: its worker died, or had no room for it. */
+/** A message that has not arrived after this time (ms) is lost: its engine died, or had no room for it. */
 const LOST_AFTER = 2000;
 /** A lost message may still arrive. After this time (ms) it counts as a new one. */
 const REMEMBERED = 60_000;
@@ -25,7 +25,7 @@ export class InFlightValues {
   #byFrame = new LargeMap<number, RetainedValue[]>();
   /** The values that local sessions have not received from the log either. */
   readonly #missing = new Set<RetainedValue>();
-  /** By topic, one queue per worker, since a worker logs in order. The first value of each queue is missing. */
+  /** By topic, one queue per engine, since an engine logs in order. The first value of each queue is missing. */
   #queues = new LargeMap<string, Fifo<RetainedValue>[]>();
   #bytes = 0;
 

@@ -28,7 +28,7 @@ import { equals, utf8Size, writeUtf8 } from '../../../lib/wire/text.js';
 export const REMEMBERED = 60_000;
 
 export class RetainedValue {
-  /** The worker that stored it. */
+  /** The engine that stored it. */
   readonly slot: number;
   /** When it was published (monotonic ms). */
   readonly time: number;

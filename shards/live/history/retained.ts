@@ -1,5 +1,5 @@
 /**
- * Keeps the last value of each topic that was published with `retain`, for later subscribers. All workers
+ * Keeps the last value of each topic that was published with `retain`, for later subscribers. All engines
  * share one store, so the values outlive any shard.
  */
 
@@ -116,7 +116,7 @@ export class Retained {
   /**
    * Makes the run's frame the value of its topic. A frame without payload clears the value. Call `problem`
    * first, and deliver the message to local sessions next. `offset` is its offset in the history. `peers` are
-   * the workers that get the message, apart from the gateway.
+   * the engines that get the message, apart from the gateway.
    */
   set(
     exchange: Exchange,
@@ -140,7 +140,7 @@ export class Retained {
     this.order.published(exchange, value, older);
   }
 
-  /** A value for this worker to store. It was published `age` ms before `now`. */
+  /** A value for this engine to store. It was published `age` ms before `now`. */
   newValue(now: number, age: number, sender: Uint8Array, topic: string, frame: Uint8Array): RetainedValue {
     this.#lastTime = Math.max(now, this.#lastTime + TIME_STEP);
     return RetainedValue.of(this.#slot, this.#lastTime - age, sender, topic, frame);
@@ -356,7 +356,7 @@ export class Retained {
     let count = 0;
     for (let group = this.#store.nextDue(0, now); group >= 0; group = this.#store.nextDue(group + 1, now)) {
       this.#lock.hold(() => this.#store.sweep(group, now));
-      // Other workers get the lock in between.
+      // Other engines get the lock in between.
       yield ++count % 8 === 0 ? LONG_STEP : undefined;
     }
   }

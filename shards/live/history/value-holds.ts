@@ -31,7 +31,7 @@ export class ValueHolds {
     else this.#waits.set(topic, { since: exchange.clock, holds: new Holds(exchange), isRecent: true });
   }
 
-  /** Call for each value from another worker. `now` is in monotonic ms. */
+  /** Call for each value from another engine. `now` is in monotonic ms. */
   arrives(topic: string, from: SenderId, now: number): void {
     const wait = this.#waits.get(topic);
     if (wait === undefined || now - wait.since < HOLD_AFTER || wait.holds.has(from, topic)) return;

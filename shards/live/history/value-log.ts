@@ -1,5 +1,5 @@
 /**
- * A log of the last values that workers have recently sent to each other. Each worker writes its own ring and
+ * A log of the last values that engines have recently sent to each other. Each engine writes its own ring and
  * reads the others. So it learns which values are on their way to it, even if the store has later ones by
  * now.
  */
@@ -16,7 +16,7 @@ const VERSION = 0;
 const OFFSET = 8;
 const SERIAL = 16;
 const CELL = 24;
-/** One bit for each worker that gets the message. */
+/** One bit for each engine that gets the message. */
 const RECEIVERS = 32;
 const SENDER_SIZE = 40;
 const TOPIC_SIZE = 41;
@@ -31,17 +31,17 @@ export class ValueLog {
   /** By slot, the serial number of the last record that was read. */
   readonly #readTo: Float64Array;
 
-  /** From now on, values sent to this worker are added to `inFlight` when their records are read. */
+  /** From now on, values sent to this engine are added to `inFlight` when their records are read. */
   constructor(pool: HistoryPool, slot: number, inFlight: InFlightValues) {
-    const { workers } = pool.layout;
+    const { engines } = pool.layout;
     this.#slot = slot;
     this.#inFlight = inFlight;
     this.#writer = new HistoryWriter(pool, slot);
-    this.#readers = Array.from({ length: workers }, (_, of) => new HistoryReader(pool, of));
-    this.#readTo = new Float64Array(workers);
+    this.#readers = Array.from({ length: engines }, (_, of) => new HistoryReader(pool, of));
+    this.#readTo = new Float64Array(engines);
   }
 
-  /** `receivers` are the slots of the workers that get the message. */
+  /** `receivers` are the slots of the engines that get the message. */
   write(value: RetainedValue, receivers: readonly number[]): void {
     if (receivers.length === 0) return;
     STAMP.fill(0);

@@ -1,9 +1,9 @@
 /**
  * Gives sessions the last values of a topic in the order of their versions. The messages travel over the links, and
- * several of one topic may be in flight. A shared log says which are on their way to this worker.
+ * several of one topic may be in flight. A shared log says which are on their way to this engine.
  *
  * An older value can still arrive late: another node had not heard of the newest, a shard froze with the lock, or
- * this worker fell behind the log. The worker then delivers the older value, and repeats the newest.
+ * this engine fell behind the log. The engine then delivers the older value, and repeats the newest.
  */
 
 import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
@@ -25,7 +25,7 @@ const LOG_STEP = 4;
 const LOG_PIECE = 16;
 /** One call of `mustWait` delivers older values for this long (ms). */
 const CATCH_UP_TIME = 0.5;
-/** The `Cycle.work` of one value. A worker's first values take a millisecond each. */
+/** The `Cycle.work` of one value. An engine's first values take a millisecond each. */
 const VALUE_WORK = WORK_PER_CLOCK_READ / 4;
 
 export class ValueOrder {
@@ -47,14 +47,14 @@ export class ValueOrder {
     this.#given = new Int32Array(store.cellCount);
   }
 
-  /** Tells the workers in `slots` that the message of a stored value will come. Hold the store's lock. */
+  /** Tells the engines in `slots` that the message of a stored value will come. Hold the store's lock. */
   announce(value: RetainedValue, slots: readonly number[]): void {
     this.#log.write(value, slots);
   }
 
   /**
    * Whether a local agent's value of `topic` must wait for a later cycle, because older ones are in flight. Each
-   * call delivers some of them. It handles other workers' records on the way, and so may end a session.
+   * call delivers some of them. It handles other engines' records on the way, and so may end a session.
    */
   mustWait(exchange: Exchange, topic: string): boolean {
     // The usual case reads no clock.
@@ -81,7 +81,7 @@ export class ValueOrder {
   }
 
   /**
-   * Call when the last value in the publish frame at `src[start…]` arrives from another worker. Call it again
+   * Call when the last value in the publish frame at `src[start…]` arrives from another engine. Call it again
    * as long as the value waits: each call takes a step towards the older values of its topic.
    */
   arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
@@ -90,15 +90,15 @@ export class ValueOrder {
     exchange.cycle.work += VALUE_WORK;
     this.#holds.arrives(topic, from, exchange.clock);
     // Each message reads a little ahead, because a link holds more messages than the log.
-    log.read(from.worker, Number.POSITIVE_INFINITY, LOG_STEP);
+    log.read(from.engine, Number.POSITIVE_INFINITY, LOG_STEP);
     const logged = this.#inFlight.find(topic, from.bytes, src, start);
-    if (logged === null && log.read(from.worker, store.serialOf(topic), LOG_STEP) > 0) return 'waits';
+    if (logged === null && log.read(from.engine, store.serialOf(topic), LOG_STEP) > 0) return 'waits';
     // The log may have dropped the record before it was read here.
     const value = logged ?? store.find(topic);
     if (value === undefined || (logged === null && !value.isOf(from.bytes, src, start))) {
       this.arrived = null;
       // The gateway reports its own overtaken values.
-      const isOfShard = from.worker !== exchange.settings.shards;
+      const isOfShard = from.engine !== exchange.settings.shards;
       if (isOfShard && this.#isGiven(topic)) this.again.add(topic);
       return 'due';
     }
@@ -136,7 +136,7 @@ export class ValueOrder {
     if (!this.#readLogStep(topic, value)) return true;
     const next = this.#inFlight.missing(topic, value);
     if (next === null) return false;
-    // A message that is not in its link is held up by a full link or a stalled worker.
+    // A message that is not in its link is held up by a full link or a stalled engine.
     if (!exchange.readAhead(next.slot, next.isUrgent)) this.#giveEarly(exchange, next);
     return true;
   }
@@ -152,7 +152,7 @@ export class ValueOrder {
 
   /**
    * Call when a local agent's `value` has replaced the one with the serial number `older`. Gives its missing
-   * predecessors from the log. Other workers stored them while this one waited for the lock.
+   * predecessors from the log. Other engines stored them while this one waited for the lock.
    */
   published(exchange: Exchange, value: RetainedValue, older: number): void {
     exchange.cycle.work += VALUE_WORK;
@@ -166,7 +166,7 @@ export class ValueOrder {
 
   /**
    * Records that local sessions get `value` now. They may already have had a later value, if the
-   * worker of `value` stalled and lost the lock.
+   * engine of `value` stalled and lost the lock.
    */
   #gives(value: RetainedValue): void {
     const { topic } = value;
@@ -177,7 +177,7 @@ export class ValueOrder {
   /** Whether local sessions have had the stored value of `topic`. */
   #isGiven(topic: string): boolean {
     const cell = this.#store.cellOf(topic);
-    // Another worker may change the cell, so its serial number is read only once.
+    // Another engine may change the cell, so its serial number is read only once.
     const serial = cell < 0 ? 0 : this.#store.serialAt(cell);
     return serial !== 0 && this.#given[cell] === (serial | 0);
   }
@@ -216,7 +216,7 @@ export class ValueOrder {
     if (this.#store.serial !== 0) exchange.chores.background('lost last values', this.#giveLost(exchange));
   }
 
-  /** Delivers values from the log when their messages were lost between two workers. */
+  /** Delivers values from the log when their messages were lost between two engines. */
   *#giveLost(exchange: Exchange): Steps {
     yield* this.readLog(this.#store.serial);
     for (const value of this.#inFlight.lost(exchange.clock)) {

@@ -1,6 +1,6 @@
 /**
- * The last values of a node, in shared memory. No worker keeps a copy, so the values cost no heap, and a new
- * worker has nothing to load.
+ * The last values of a node, in shared memory. No engine keeps a copy, so the values cost no heap, and a new
+ * engine has nothing to load.
  *
  * A value is an immutable chain of cells. Writers hold the store's lock. One compare-and-swap in the index
  * replaces a value, so a writer that dies or loses the lock leaves the store consistent. Readers take no
@@ -11,7 +11,7 @@ import { decodeTopic } from '../../../lib/topics/topic.js';
 import { crc32 } from '../../../lib/wire/checksum.js';
 import { writeUtf8 } from '../../../lib/wire/text.js';
 import { CELL, Cells, cellsFor, LINKED_CELL } from '../../base/memory/cells.js';
-import { MAX_WORKERS } from '../../base/memory/layout.js';
+import { MAX_ENGINES } from '../../base/memory/layout.js';
 import { fence } from '../../base/queues/history-ring.js';
 import { fingerprintOf } from './fingerprint.js';
 import type { PatternMatcher } from './pattern-matcher.js';
@@ -38,7 +38,7 @@ const LIVE = 0;
 const CLEARED = 1;
 const MAX_PROBE = 2;
 const CELLS_OF = 3;
-const VALUES_OF = CELLS_OF + MAX_WORKERS;
+const VALUES_OF = CELLS_OF + MAX_ENGINES;
 // The marks of the store. The two `DROPPED` ones are the highest serial number and version of a clearing that
 // found no room.
 const SERIAL = 0;
@@ -83,7 +83,7 @@ export class ValueStore {
   /** By cell, the fingerprint of the most recent topic there. */
   readonly #fingerprints: Int32Array;
   readonly #index: Int32Array;
-  /** The chain that this worker holds for its next value. */
+  /** The chain that this engine holds for its next value. */
   #reserved = -1;
   #reservedLength = 0;
   /**
@@ -99,7 +99,7 @@ export class ValueStore {
     const count = groups * GROUP;
     const endOf = (view: ArrayBufferView): number => view.byteOffset + view.byteLength;
     this.#marks = new Float64Array(buffer, offset, 5);
-    this.#counts = new Int32Array(buffer, endOf(this.#marks), VALUES_OF + MAX_WORKERS);
+    this.#counts = new Int32Array(buffer, endOf(this.#marks), VALUES_OF + MAX_ENGINES);
     this.#cells = new Cells(buffer, offset + CONTROL_BYTES, count);
     this.#serials = new Float64Array(buffer, offset + CONTROL_BYTES + count * LINKED_CELL + 8, count);
     this.#newest = new Float64Array(buffer, endOf(this.#serials), groups);
@@ -133,7 +133,7 @@ export class ValueStore {
     return this.cellOf(topic) < 0 ? this.#marks[DROPPED_VERSION] : DOUBLES[VERSION];
   }
 
-  /** The number of stored values that a worker wrote. */
+  /** The number of stored values that an engine wrote. */
   countOf(slot: number): number {
     return this.#counts[VALUES_OF + slot];
   }
@@ -236,7 +236,7 @@ export class ValueStore {
   }
 
   /**
-   * Reserves room for this worker's next value, whose sender and frame have `size` bytes. Returns false if
+   * Reserves room for this engine's next value, whose sender and frame have `size` bytes. Returns false if
    * the store is full.
    */
   reserve(topic: string, size: number): boolean {
@@ -295,7 +295,7 @@ export class ValueStore {
       seen = Atomics.compareExchange(this.#counts, MAX_PROBE, seen, probe);
     const content = (this.#hash & ~CELL_BITS) | (cell + 1);
     if (Atomics.compareExchange(this.#index, this.#entry, this.#content, content) !== this.#content) {
-      // This worker stalled and lost the lock.
+      // This engine stalled and lost the lock.
       this.#free(cell);
       if (this.find(value.topic)?.isAfter(value) !== true) this.put(value);
       return;

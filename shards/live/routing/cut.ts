@@ -2,7 +2,7 @@
  * A cut divides all messages for some sessions between their old shard and their new ones.
  * shards/serving/handover/departures.ts has the steps around it.
  *
- * Each worker cuts once: it routes to the new shards from then on, and writes a *mark* on its paths to the
+ * Each engine cuts once: it routes to the new shards from then on, and writes a *mark* on its paths to the
  * shards concerned. The old shard delivers the messages that come before a path's mark. The new shard
  * delivers those behind it. So each message is delivered once, and each sender's messages keep their order.
  */
@@ -12,7 +12,7 @@ import { FROM_EVERY_SHARD, FROM_HERE, pathOf, type Run } from './run.js';
 
 /** One shard's view of a cut, as the old shard or as a new one. */
 export class Cut {
-  /** Resolves when this shard has cut, and has the marks of all other workers. */
+  /** Resolves when this shard has cut, and has the marks of all other engines. */
   readonly complete: Promise<void>;
   /** Called when this shard has cut. */
   onCut: () => void = () => {};
@@ -23,7 +23,7 @@ export class Cut {
   readonly #valueTopics = new Set<string>();
   readonly #complete = Promise.withResolvers<void>();
 
-  /** `peers` are the slots of the other workers that run. */
+  /** `peers` are the slots of the other engines that run. */
   constructor(peers: readonly number[], isOldShard: boolean) {
     this.#isOldShard = isOldShard;
     this.#unmarked = new Set([
@@ -56,7 +56,7 @@ export class Cut {
     if (this.#unmarked.size === 0) this.#complete.resolve();
   }
 
-  /** A dead worker sends no more messages, and its successor starts behind the cut. */
+  /** A dead engine sends no more messages, and its successor starts behind the cut. */
   lost(slot: number): void {
     this.pass(pathOf(slot, true));
     this.pass(pathOf(slot, false));

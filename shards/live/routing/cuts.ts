@@ -1,11 +1,11 @@
-/** Every worker's part in cuts, see cut.ts. */
+/** Every engine's part in cuts, see cut.ts. */
 import { type ControlMessage, encodeControlMessage, type Move } from '../control/messages.js';
 import type { AgentRecord, Directory } from '../directory.js';
 import { type Cut, recordOn } from './cut.js';
 import type { Exchange } from './exchange.js';
 import { FROM_HERE, pathOf } from './run.js';
 
-/** A worker's view of the agents of its node. */
+/** An engine's view of the agents of its node. */
 export interface AgentsOfNode {
   readonly directory: Directory;
   heard(record: AgentRecord): void;
@@ -27,7 +27,7 @@ export class Cuts {
     this.#agents = agents;
   }
 
-  /** The old shard cuts first. Its marks go to all workers, and name the sessions that move. */
+  /** The old shard cuts first. Its marks go to all engines, and name the sessions that move. */
   begin(id: string, moves: readonly Move[]): void {
     const { peers, settings } = this.#exchange;
     this.#cut(id, settings.slot, moves);
@@ -37,7 +37,7 @@ export class Cuts {
   }
 
   /**
-   * Any other worker cuts when it has both marks of the old shard. By then it has routed the messages that
+   * Any other engine cuts when it has both marks of the old shard. By then it has routed the messages that
    * the sessions published there, so their messages from the new shard cannot overtake those.
    */
   heard(slot: number, isUrgent: boolean, { id, moves }: Mark): void {

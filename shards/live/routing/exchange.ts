@@ -1,5 +1,5 @@
 /**
- * The centre of a worker's live path. For each run of messages the exchange finds the route and queues the
+ * The centre of an engine's live path. For each run of messages the exchange finds the route and queues the
  * run for the route's sessions and peers. The end of the cycle flushes those queues to sockets and rings.
  *
  * Nothing here waits, and nothing is allocated per message.
@@ -52,11 +52,11 @@ export interface EarlyValue {
   readonly offset: number;
 }
 
-/** The worker that owns an exchange: a shard, or the gateway to other nodes. */
+/** The engine that owns an exchange: a shard, or the gateway to other nodes. */
 export interface ExchangeHost extends RouterHost {
   readonly links: Links;
   readonly inbound: { begin(): void; deliverEarly(topic: string, value: EarlyValue): void };
-  /** Stores live messages in the route's mailboxes on this worker. */
+  /** Stores live messages in the route's mailboxes on this engine. */
   storeLive(route: Route, run: Run): void;
   /** Called at the end of a cycle, after `Cycle.unsettle`. Writes the journal and hands out assured messages. */
   settle(): void;
@@ -64,7 +64,7 @@ export interface ExchangeHost extends RouterHost {
   giveBack(session: number, src: Uint8Array, start: number): void;
   /** The session has lost its connection. Ends its consumers, and the holds that mailboxes have on it. */
   leave(session: Session, leaving: Leaving): void;
-  /** The publisher behind a sender of this worker. Null if it has left. */
+  /** The publisher behind a sender of this engine. Null if it has left. */
   publisherOf(from: SenderId): Publisher | null;
   cutOff(session: Session): void;
   /** Makes all sessions and peers forget which senders were announced to them. */
@@ -87,7 +87,7 @@ export class Exchange {
   readonly senders: SenderIds;
   readonly searches: TopicSearches;
   readonly trie: PatternTrie<Subscriber>;
-  /** Indexed by worker slot. Null at this worker's own slot. */
+  /** Indexed by engine slot. Null at this engine's own slot. */
   readonly peers: (Peer | null)[] = [];
   readonly sleepers: Sleepers;
   readonly whereabouts: Whereabouts;
@@ -181,7 +181,7 @@ export class Exchange {
 
   // Step 2, queue the run for each subscriber.
 
-  /** Gives a run to the route's sessions and mailboxes on this worker. */
+  /** Gives a run to the route's sessions and mailboxes on this engine. */
   deliver(route: Route, run: Run): void {
     if (this.memory.isShort) this.memory.see(route, run);
     this.offer(route, run);
@@ -209,7 +209,7 @@ export class Exchange {
     if (subscribers >= BROADCAST && run.lane !== LANE_CRITICAL) this.cycle.flushes.postponeFrom(mark);
   }
 
-  /** Sends a run to other workers. Only the worker where the run entered the node does this. */
+  /** Sends a run to other engines. Only the engine where the run entered the node does this. */
   forward(peers: readonly Peer[], run: Run): void {
     for (let i = 0; i < peers.length; i++) peers[i].forward(run);
   }
@@ -237,7 +237,7 @@ export class Exchange {
     for (const peer of this.peers) if (peer !== null && peer.backlog !== 0) peer.touch();
   }
 
-  /** The worker that links to other nodes. Null if there is none, or if this worker is the gateway. */
+  /** The engine that links to other nodes. Null if there is none, or if this engine is the gateway. */
   get gateway(): Peer | null {
     return this.peers[this.settings.shards] ?? null;
   }
@@ -305,7 +305,7 @@ export class Exchange {
   // Slow and lost subscribers.
 
   hold(from: SenderId, topic: string): void {
-    if (from.worker !== this.settings.slot) {
+    if (from.engine !== this.settings.slot) {
       this.#tellHold('hold', from, topic);
       return;
     }
@@ -314,13 +314,13 @@ export class Exchange {
   }
 
   unhold(from: SenderId, topic: string): void {
-    if (from.worker !== this.settings.slot) this.#tellHold('release', from, topic);
+    if (from.engine !== this.settings.slot) this.#tellHold('release', from, topic);
     else this.#host.publisherOf(from)?.unhold(topic);
   }
 
-  /** Asks the publisher's own worker to hold or release it. */
-  #tellHold(t: 'hold' | 'release', { worker, origin }: SenderId, topic: string): void {
-    this.peers[worker]?.tell(encodeControlMessage({ t, sender: origin, topic }));
+  /** Asks the publisher's own engine to hold or release it. */
+  #tellHold(t: 'hold' | 'release', { engine, origin }: SenderId, topic: string): void {
+    this.peers[engine]?.tell(encodeControlMessage({ t, sender: origin, topic }));
   }
 
   /** Called periodically. A subscriber that makes no progress loses its right to hold publishers. */
@@ -338,7 +338,7 @@ export class Exchange {
 
   // Latency, see timing.ts.
 
-  /** Times a run that an agent of this worker has just published, if the sampler picks it. */
+  /** Times a run that an agent of this engine has just published, if the sampler picks it. */
   sample(run: Run): void {
     run.weight = this.sampler.take(run.frames);
     if (run.weight !== 0)

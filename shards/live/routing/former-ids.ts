@@ -6,7 +6,7 @@
  * it after the last session that needs it.
  */
 
-import { MAX_WORKERS } from '../../base/memory/layout.js';
+import { MAX_ENGINES } from '../../base/memory/layout.js';
 import type { Steps } from '../../base/queues/chores.js';
 import type { IdList } from '../control/messages.js';
 
@@ -15,13 +15,13 @@ const INCARNATION_BITS = 5;
 
 /** Names one process of a slot. */
 export function originOf(slot: number, incarnation: number): number {
-  return (incarnation - 1) * MAX_WORKERS + slot;
+  return (incarnation - 1) * MAX_ENGINES + slot;
 }
 
 /** The bits above the index in the ids of an origin. They repeat after 32 restarts of a shard. */
 export function rangeOf(origin: number): number {
-  const restarts = Math.floor(origin / MAX_WORKERS);
-  return ((origin % MAX_WORKERS) << INCARNATION_BITS) | (restarts % (1 << INCARNATION_BITS));
+  const restarts = Math.floor(origin / MAX_ENGINES);
+  return ((origin % MAX_ENGINES) << INCARNATION_BITS) | (restarts % (1 << INCARNATION_BITS));
 }
 
 /** The part of a session that this table needs. */

@@ -11,7 +11,7 @@ import type { Topic } from './topic-table.js';
 
 export class HeardIds {
   readonly #exchange: Exchange;
-  readonly #worker: number;
+  readonly #engine: number;
   /** By the index of the peer's id. */
   readonly #topics: (HeardTopic | undefined)[] = [];
   readonly #senders = new Map<number, SenderId>();
@@ -19,10 +19,10 @@ export class HeardIds {
   #lastNumber = 0;
   #lastSender: SenderId;
 
-  /** `worker`: the peer's slot. */
-  constructor(exchange: Exchange, worker: number) {
+  /** `engine`: the peer's slot. */
+  constructor(exchange: Exchange, engine: number) {
     this.#exchange = exchange;
-    this.#worker = worker;
+    this.#engine = engine;
     this.#lastSender = exchange.senders.bus;
   }
 
@@ -32,7 +32,7 @@ export class HeardIds {
 
   sender(number: number): SenderId | undefined {
     if (number === this.#lastNumber) return this.#lastSender;
-    // The bus has number 0 on every worker.
+    // The bus has number 0 on every engine.
     const sender = number === 0 ? this.#exchange.senders.bus : this.#senders.get(number);
     if (sender === undefined) return undefined;
     this.#lastNumber = number;
@@ -50,7 +50,7 @@ export class HeardIds {
     if (before?.text === text) return;
     const { senders, now } = this.#exchange;
     const known = other.#senders.get(number);
-    const sender = known?.text === text ? known : senders.learn(this.#worker, number, text, now);
+    const sender = known?.text === text ? known : senders.learn(this.#engine, number, text, now);
     if (before !== undefined) this.#release(before);
     this.#lastNumber = 0;
     this.#lastSender = senders.bus;
@@ -76,12 +76,12 @@ export class HeardIds {
   }
 }
 
-/** A topic whose id another worker or node has announced. */
+/** A topic whose id another engine or node has announced. */
 export class HeardTopic {
   readonly text: string;
   /** The text as UTF-8. */
   readonly bytes: Uint8Array;
-  /** This worker's id for the topic. Null if none was left, so that frames must spell it out. */
+  /** This engine's id for the topic. Null if none was left, so that frames must spell it out. */
   readonly id: TopicId | null;
   #topic: Topic | null;
 

@@ -5,14 +5,14 @@ import type { SenderId } from './sender-ids.js';
 /** Stands for every topic of a sender. */
 export const ALL_TOPICS = '';
 
-/** A publisher whose messages enter the node at this worker. */
+/** A publisher whose messages enter the node at this engine. */
 export interface Publisher {
   /** Asks the publisher to pause on `topic`, or on every topic for ALL_TOPICS. */
   hold(topic: string): void;
   unhold(topic: string): void;
 }
 
-/** Passes holds on to their publishers, on whichever worker those are. */
+/** Passes holds on to their publishers, on whichever engine those are. */
 export interface HoldListener {
   /** Holds that end together are released through this queue. */
   readonly bursts: WorkQueue;
@@ -56,7 +56,7 @@ export class TopicCounts {
   }
 }
 
-/** The holds of one subscriber, worker, node or mailbox. */
+/** The holds of one subscriber, engine, node or mailbox. */
 export class Holds {
   readonly #listener: HoldListener;
   #held = new Map<SenderId, TopicCounts>();

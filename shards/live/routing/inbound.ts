@@ -1,4 +1,4 @@
-/** Reads the links from other workers: messages for this worker's subscribers, and control messages. */
+/** Reads the links from other engines: messages for this engine's subscribers, and control messages. */
 
 import { decodeTopic, isAddress, REPLY_PREFIX } from '../../../lib/topics/topic.js';
 import { BatchReader, Step } from '../../../lib/wire/batch.js';
@@ -50,7 +50,7 @@ export interface ControlHandler {
   record(peer: Peer, kind: RecordKind, src: Uint8Array, start: number, end: number): void;
   /** See `ValueOrder.arrives`. */
   arrives(topic: string, from: SenderId, src: Uint8Array, start: number): ValueState;
-  /** A last value has arrived. Returns true if the worker has passed it on itself. */
+  /** A last value has arrived. Returns true if the engine has passed it on itself. */
   retained(run: Run): boolean;
   /** Sends a newly started peer all it must know, other than subscriptions. */
   sync(peer: Peer): Steps;
@@ -64,7 +64,7 @@ export interface ControlHandler {
 class InboundPath {
   /** The topic ids and sender numbers that the peer has announced on this path. */
   readonly ids: HeardIds;
-  /** Each path owns a run, because delivering a last value can make this worker read another path ahead. */
+  /** Each path owns a run, because delivering a last value can make this engine read another path ahead. */
   readonly run: Run;
   /** The peer has noticed this process. Earlier records were meant for its predecessor. */
   isLive = false;
@@ -90,9 +90,9 @@ export class Inbound implements LinkReader {
   readonly #bulkResets: number[] = [];
   /** For each peer, the last incarnation that has ended. */
   readonly #ended: number[] = [];
-  /** For each peer, the chore that sends it this worker's state. */
+  /** For each peer, the chore that sends it this engine's state. */
   readonly #syncs: (Steps | undefined)[] = [];
-  /** The peers that have this worker's whole state, and still wait for its `synced`. */
+  /** The peers that have this engine's whole state, and still wait for its `synced`. */
   readonly #owedSynced = new Set<Peer>();
   /** Room to rewrite a frame whose topic has no id here. */
   readonly #spelled: Uint8Array;
@@ -124,7 +124,7 @@ export class Inbound implements LinkReader {
     if (peer == null) return true;
     if (this.#begins) {
       this.#begins = false;
-      this.#exchange.tick('reading from other workers');
+      this.#exchange.tick('reading from other shards');
     }
     const path = this.#path(from, urgent);
     if (kind === RecordKind.frames) {
@@ -263,7 +263,7 @@ export class Inbound implements LinkReader {
       if (this.#handler.retained(run)) return;
       exchange.valueComes(route, run.topic, run.lane);
     }
-    // The addressed agent has left, or has moved to another worker.
+    // The addressed agent has left, or has moved to another engine.
     if (route.sessions.length === 0 && route.mailboxes.length === 0 && isAddress(run.topic))
       exchange.traffic.dropped(run.bytes, run.start, Reason.noAgent, run.frames);
     exchange.deliver(route, run);
@@ -283,7 +283,7 @@ export class Inbound implements LinkReader {
     this.#deliver(exchange.routeFor(run), run);
   }
 
-  /** This worker has no id left for the frame's topic. Spells the topic out in a copy, and delivers that. */
+  /** This engine has no id left for the frame's topic. Spells the topic out in a copy, and delivers that. */
   #spellOut(topic: HeardTopic, run: Run): void {
     const { from, bytes, start, end, offset } = run;
     const size = spellOut(this.#spelled, bytes, start, end, topic.bytes, checksumSeed(from.text, topic.text));
@@ -301,12 +301,12 @@ export class Inbound implements LinkReader {
     return topic === null ? 'due' : this.#handler.arrives(topic, from, bytes, start);
   }
 
-  /** Delivers a last value that another worker has sent, before its link brings it. */
+  /** Delivers a last value that another engine has sent, before its link brings it. */
   deliverEarly(topic: string, value: EarlyValue): void {
     const { slot, bytes } = value;
     const frame = copyOf(bytes, value.topicEnd, bytes.length);
     const number = readU24(frame, OFFSET_SENDER);
-    // The worker may have restarted since, and its path may use these numbers for others.
+    // The engine may have restarted since, and its path may use these numbers for others.
     const ids = new HeardIds(this.#exchange, slot);
     ids.learnTopic(readU32(frame, OFFSET_TOPIC_ID), topic);
     ids.learnSender(number, readUtf8(bytes, 0, value.senderEnd), this.#path(slot, value.isUrgent).ids);
@@ -413,7 +413,7 @@ export class Inbound implements LinkReader {
     const isCurrent = (): boolean => incarnation >= peer.incarnation;
     peer.isDead = isCurrent();
     links.drain(peer.slot, () => {
-      this.#exchange.tick('the loss of a worker');
+      this.#exchange.tick('the loss of a shard');
       peer.isDead = false;
       if (isCurrent()) {
         this.#ended[peer.slot] = incarnation;
@@ -475,7 +475,7 @@ export class Inbound implements LinkReader {
     this.#owedSynced.delete(peer);
     const steps = this.#tellEverything(peer);
     this.#syncs[peer.slot] = steps;
-    this.#exchange.chores.start('informing a new worker', steps);
+    this.#exchange.chores.start('informing a new shard', steps);
   }
 
   *#tellEverything(peer: Peer): Steps {

@@ -1,5 +1,5 @@
 /**
- * Tracks subscriptions: those of this worker's sessions, and those that peers have reported. Patterns are
+ * Tracks subscriptions: those of this engine's sessions, and those that peers have reported. Patterns are
  * reference-counted, so peers hear only of a pattern's first and last subscriber.
  */
 
@@ -151,7 +151,7 @@ export class Interest {
         if (!peer.interest.has(pattern) && trie.remove(pattern, peer)) topics.invalidate(pattern);
       this.#onHeard(patterns);
     };
-    chores.start('removing the subscriptions of a lost worker', inPieces(stale, remove, PATTERNS_PER_STEP));
+    chores.start('removing the subscriptions of a lost shard', inPieces(stale, remove, PATTERNS_PER_STEP));
     this.#barriers.lost(peer.slot);
   }
 

@@ -17,7 +17,7 @@ export type JobsState = { lastJobAt: number; lease: number; first: number; areMi
 export class Jobs {
   /** The mailboxes that the connection consumes from, by the client's handle. At most MAX_CONSUMED. */
   consumes: Map<number, Consumed> | null = null;
-  /** For each mailbox on another worker, the last round of deliveries that found no room here. */
+  /** For each mailbox on another engine, the last round of deliveries that found no room here. */
   refused: Map<number, number> | null = null;
   /** When the agent last got a job or renewed a lease (monotonic ms). */
   lastJobAt = 0;

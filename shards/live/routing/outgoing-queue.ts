@@ -26,7 +26,7 @@ const MAX_EXPEDITED = 1024 * 1024;
 /** How many messages of a discarded backlog are counted in one step. */
 const LOST_PER_STEP = 500;
 
-/** The parts of a worker that all its queues share. */
+/** The parts of an engine that all its queues share. */
 export interface QueueParts {
   readonly cycle: Cycle;
   readonly pool: ChunkPool;

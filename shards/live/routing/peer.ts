@@ -1,4 +1,4 @@
-/** Another worker of this node: the link to it, its subscriptions, and the ids that it knows from us. */
+/** Another engine of this node: the link to it, its subscriptions, and the ids that it knows from us. */
 
 import { LargeSet } from '../../../lib/large-map.js';
 import { topicRuns } from '../../../lib/wire/batch.js';
@@ -211,7 +211,7 @@ export class Peer {
     this.listening = false;
     for (const path of this.#paths) {
       const records = path.waiting.slice(path.waitingHead);
-      this.#cycle.chores.start('discarding the backlog of a lost worker', this.#discard(records));
+      this.#cycle.chores.start('discarding the backlog of a lost shard', this.#discard(records));
       path.waiting.length = 0;
       path.waitingHead = 0;
       this.forgetKnown(path.urgent);

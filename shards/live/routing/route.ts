@@ -8,12 +8,12 @@ import { RouteCopies } from './route-copies.js';
 import type { Run } from './run.js';
 import type { Session, SkippingSubscription } from './session.js';
 
-/** Anything that can subscribe to a pattern. A peer stands for all subscribers on another worker. */
+/** Anything that can subscribe to a pattern. A peer stands for all subscribers on another engine. */
 export type Subscriber = Session | Peer | MailboxSubscriber | JoiningSession | SkippingSubscription;
 
 /**
  * A session that is replaying a pattern before it subscribes. Until it has caught up, it reads kept topics
- * from the history, and gets other topics live. Other workers already send this worker all matching messages.
+ * from the history, and gets other topics live. Other engines already send this engine all matching messages.
  */
 export class JoiningSession {
   readonly session: Session;
@@ -28,10 +28,10 @@ export class JoiningSession {
 
 /** A mailbox as routing sees it. `MailboxRef` in mailboxes/ is the only subclass. */
 export abstract class MailboxSubscriber {
-  /** The worker that holds the mailbox. For a mailbox of another node, that is the gateway. */
+  /** The engine that holds the mailbox. For a mailbox of another node, that is the gateway. */
   abstract readonly slot: number;
   abstract readonly node: string;
-  /** Whether this worker holds the mailbox. */
+  /** Whether this engine holds the mailbox. */
   abstract readonly isLocal: boolean;
   /** A group's mailbox also stores live messages. The mailbox of an agent or a capability does not. */
   abstract readonly isGroup: boolean;
@@ -47,17 +47,17 @@ const SHARED = new WeakMap<Session | Peer, Route[]>();
 const MAX_SHARED = 4;
 /** The subscribers that make a route large. Their own copies of the largest run would take 1 MiB. */
 const LARGE = 16;
-/** A worker stores a run in one step. Storing this many messages takes it about a millisecond. */
+/** An engine stores a run in one step. Storing this many messages takes it about a millisecond. */
 const STORES_PER_RUN = 256;
 /** More than any batch holds, and still a small integer for V8. */
 const UNLIMITED = 2 ** 20;
 
 export class Route {
   readonly sessions: Session[];
-  /** The workers that get a live message. */
+  /** The engines that get a live message. */
   readonly peers: Peer[];
   readonly mailboxes: MailboxSubscriber[];
-  /** The numbers of the groups that this worker holds. Null before the first live message. */
+  /** The numbers of the groups that this engine holds. Null before the first live message. */
   localGroups: readonly number[] | null = null;
   /** The peers that have subscribed sessions. The other peers only hold matching mailboxes. */
   readonly watchers: Peer[];
@@ -132,7 +132,7 @@ export class Route {
   }
 }
 
-/** The route of all topics without a subscriber. A worker may have cached a hundred thousand of them. */
+/** The route of all topics without a subscriber. An engine may have cached a hundred thousand of them. */
 const TO_NOBODY = new Route([], []);
 
 function same<T>(these: readonly T[], those: readonly T[]): boolean {

@@ -8,7 +8,7 @@ import { Session, SkippingSubscription } from './session.js';
 import type { ExchangeSettings } from './settings.js';
 import type { Whereabouts } from './whereabouts.js';
 
-/** What the router asks its worker. */
+/** What the router asks its engine. */
 export interface RouterHost {
   /** The session or peer that leads to an agent. Null if the agent is unknown or offline. */
   locate(agentId: string): Session | Peer | null;
@@ -18,7 +18,7 @@ export interface RouterHost {
   keeps(topic: string): boolean;
   /** The mailbox of an agent or a capability, if it has one. */
   mailboxOf(kind: 'agent' | 'capability', name: string): MailboxSubscriber | null;
-  /** The session of this worker that has the sender number. */
+  /** The session of this engine that has the sender number. */
   sessionByNumber(number: number): Session | null;
 }
 
@@ -110,7 +110,7 @@ export class Router {
     return sessions;
   }
 
-  /** Returns `peers` plus the workers that hold one of the mailboxes. */
+  /** Returns `peers` plus the engines that hold one of the mailboxes. */
   #withHomes(peers: Peer[], mailboxes: MailboxSubscriber[], mark: number): Peer[] {
     const all = [...peers];
     for (const { slot } of mailboxes) {
@@ -127,7 +127,7 @@ export class Router {
     const route = routeTo(subscriber, this.#host.mailboxOf('agent', agentId));
     // During a handover two shards have the session, and its cut decides which one delivers.
     if (subscriber instanceof Session && subscriber.cut !== null)
-      this.#addWorkerOf(subscriber.sender.number, route);
+      this.#addEngineOf(subscriber.sender.number, route);
     return route;
   }
 
@@ -141,7 +141,7 @@ export class Router {
     if (topic.startsWith(own)) {
       const number = senderOfReply(topic, own.length);
       subscriber = this.#host.sessionByNumber(number);
-      this.#addWorkerOf(number, route);
+      this.#addEngineOf(number, route);
     } else {
       const node = topic.slice(REPLY_PREFIX.length, topic.indexOf('.', REPLY_PREFIX.length));
       subscriber = this.#host.nextHopTo(node);
@@ -151,9 +151,9 @@ export class Router {
     return route;
   }
 
-  /** Adds the worker that serves the session with this sender number, unless that is this worker. */
-  #addWorkerOf(number: number, { peers }: Route): void {
-    const peer = this.#peers[this.#whereabouts.workerOf(number)];
+  /** Adds the engine that serves the session with this sender number, unless that is this engine. */
+  #addEngineOf(number: number, { peers }: Route): void {
+    const peer = this.#peers[this.#whereabouts.engineOf(number)];
     if (peer?.up) peers.push(peer);
   }
 }

@@ -19,18 +19,18 @@ const LANE_BITS = 7;
 const NO_BYTES = new Uint8Array(0);
 const NO_SENDER = new SenderId(0, '', 0, 0, 0);
 
-/** The source of a run that entered the node at this worker. */
+/** The source of a run that entered the node at this engine. */
 export const FROM_HERE = -1;
 /** The source of an event that each shard makes by itself, such as the end of a dead shard's agents. */
 export const FROM_EVERY_SHARD = -2;
 
-/** Numbers the urgent and the bulk path of the link from each worker. */
+/** Numbers the urgent and the bulk path of the link from each engine. */
 export function pathOf(slot: number, isUrgent: boolean): number {
   return slot * 2 + (isUrgent ? 0 : 1);
 }
 
 export class Run {
-  /** How the frames came to this worker: a `pathOf`, FROM_HERE or FROM_EVERY_SHARD. A cut decides by this. */
+  /** How the frames came to this engine: a `pathOf`, FROM_HERE or FROM_EVERY_SHARD. A cut decides by this. */
   readonly source: number;
   from: SenderId = NO_SENDER;
   /** The frames are `bytes[start, end)`. */

@@ -1,11 +1,11 @@
 /**
- * The numbers that a worker gives to senders. It announces them to its connections and links, like topic ids.
+ * The numbers that an engine gives to senders. It announces them to its connections and links, like topic ids.
  *
  *   slot (6 bits) | incarnation (2 bits) | index (16 bits)   an agent, as in its reply address
- *   a slot that no worker has                                a sender that another worker has announced
+ *   a slot that no engine has                                a sender that another engine has announced
  *
  * An agent's number is unique in the node, and stays when the agent is handed over (whereabouts.ts). A number
- * of the second kind means nothing to other workers until it is announced.
+ * of the second kind means nothing to other engines until it is announced.
  *
  * Number 0 is the bus itself. A number is reused only when no queue holds a frame with it.
  */
@@ -21,31 +21,31 @@ import { senderAnnouncement } from '../../../lib/wire/writer.js';
  */
 const REST = 10_000;
 const SPARE_INDEXES = 1024;
-export const SENDERS_PER_WORKER = 0xffff;
+export const SENDERS_PER_ENGINE = 0xffff;
 export const BUS_NAME = 'flowbus';
 
 export class SenderId {
   readonly number: number;
   readonly text: string;
   /**
-   * The worker that announced the sender, and its number there. A local agent has this worker's slot and
+   * The engine that announced the sender, and its number there. A local agent has this engine's slot and
    * number.
    */
-  readonly worker: number;
+  readonly engine: number;
   readonly origin: number;
-  /** A small number that is unique in this worker: the sender's bit in each `knownSenders`. */
+  /** A small number that is unique in this engine: the sender's bit in each `knownSenders`. */
   index: number;
-  /** For a sender of another worker: how many paths know it by this number. */
+  /** For a sender of another engine: how many paths know it by this number. */
   uses = 0;
   /** For an agent that took part in a handover: when its session here ended or left (monotonic ms). */
   leftAt: number | null = null;
   #announcement: Uint8Array | null = null;
   #bytes: Uint8Array | null = null;
 
-  constructor(number: number, text: string, worker: number, origin: number, index: number) {
+  constructor(number: number, text: string, engine: number, origin: number, index: number) {
     this.number = number;
     this.text = text;
-    this.worker = worker;
+    this.engine = engine;
     this.origin = origin;
     this.index = index;
   }
@@ -100,11 +100,11 @@ class Numbers {
   }
 }
 
-interface WorkerIdentity {
+interface EngineIdentity {
   readonly slot: number;
   readonly incarnation: number;
-  /** The node's worker slots. The slots behind them number the senders of other workers. */
-  readonly workers: number;
+  /** The node's engine slots. The slots behind them number the senders of other engines. */
+  readonly engines: number;
 }
 
 interface SenderHooks {
@@ -122,7 +122,7 @@ export class SenderIds {
   readonly #heard: Numbers;
   /** Indexed by the upper 8 bits of the number, then by the lower 16. */
   readonly #entries: (SenderId | undefined)[][] = [];
-  /** No queue of this worker holds a frame older than this (monotonic ms, low 32 bits). */
+  /** No queue of this engine holds a frame older than this (monotonic ms, low 32 bits). */
   #settled = 0;
   /** How many indexes were handed out, and how many are in use. */
   #indexes = 1;
@@ -130,12 +130,12 @@ export class SenderIds {
   readonly #hooks: SenderHooks;
 
   /** Tests pass a shorter `rest`. */
-  constructor({ slot, incarnation, workers }: WorkerIdentity, hooks: SenderHooks, rest = REST) {
+  constructor({ slot, incarnation, engines }: EngineIdentity, hooks: SenderHooks, rest = REST) {
     const family = ((slot << 2) | (incarnation & 3)) << 16;
     this.#slot = slot;
     this.#rest = rest;
-    this.#own = new Numbers(family + 1, SENDERS_PER_WORKER);
-    this.#heard = new Numbers(workers << 18, MAX_SENDER + 1 - (workers << 18));
+    this.#own = new Numbers(family + 1, SENDERS_PER_ENGINE);
+    this.#heard = new Numbers(engines << 18, MAX_SENDER + 1 - (engines << 18));
     this.#hooks = hooks;
     this.bus = new SenderId(0, BUS_NAME, slot, 0, 0);
   }
@@ -146,7 +146,7 @@ export class SenderIds {
   }
 
   /**
-   * Numbers an agent of this worker. Returns null if all numbers are taken. `now`: monotonic ms, low 32 bits.
+   * Numbers an agent of this engine. Returns null if all numbers are taken. `now`: monotonic ms, low 32 bits.
    */
   allot(text: string, now: number): SenderId | null {
     let number = this.#take(this.#own, now);
@@ -171,14 +171,14 @@ export class SenderIds {
     if (this.#own.hasGiven(number)) this.#own.giveBack(number, now);
   }
 
-  /** Numbers the sender that `worker` calls `origin`. Returns null if all numbers are taken. */
-  learn(worker: number, origin: number, text: string, now: number): SenderId | null {
+  /** Numbers the sender that `engine` calls `origin`. Returns null if all numbers are taken. */
+  learn(engine: number, origin: number, text: string, now: number): SenderId | null {
     const number = this.#take(this.#heard, now);
-    return number < 0 ? null : this.#put(new SenderId(number, text, worker, origin, this.#index()));
+    return number < 0 ? null : this.#put(new SenderId(number, text, engine, origin, this.#index()));
   }
 
   giveBack(entry: SenderId, now: number): void {
-    (entry.worker === this.#slot ? this.#own : this.#heard).giveBack(entry.number, now);
+    (entry.engine === this.#slot ? this.#own : this.#heard).giveBack(entry.number, now);
   }
 
   /** Called periodically. No frame that is queued for an agent here is older than `time`. */
@@ -223,7 +223,7 @@ export class SenderIds {
   }
 }
 
-/** The slot of the worker that gave an agent its number. */
-export function firstWorkerOf(number: number): number {
+/** The slot of the engine that gave an agent its number. */
+export function firstEngineOf(number: number): number {
   return number >>> 18;
 }

@@ -1,21 +1,21 @@
-/** What a worker's live path must know of the node and of its configuration. */
+/** What an engine's live path must know of the node and of its configuration. */
 import type { LimitTables } from '../../base/runtime/budget.js';
 
 export interface ExchangeSettings {
   node: string;
   slot: number;
   incarnation: number;
-  /** The node's worker slots: one per shard, then one for the gateway if the node has one. */
-  workers: number;
+  /** The node's engine slots: one per shard, then one for the gateway if the node has one. */
+  engines: number;
   shards: number;
-  /** The shards that had never been started when this worker was. Default: none. */
+  /** The shards that had never been started when this engine was. Default: none. */
   asleep?: readonly number[];
   /** The backlog limit of one connection (bytes). */
   backlog: number;
-  /** The memory for all backlogs of all workers that share `limitTables` (bytes). */
+  /** The memory for all backlogs of all engines that share `limitTables` (bytes). */
   totalBacklog: number;
   limitTables?: LimitTables;
-  /** The memory for the message ids that this worker's mailboxes remember (bytes). */
+  /** The memory for the message ids that this engine's mailboxes remember (bytes). */
   knownIds?: number;
   /** The messages of open tasks that one mailbox may have, for the memory of their index. */
   taskMessages?: number;

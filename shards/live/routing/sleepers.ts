@@ -19,12 +19,12 @@ export class Sleepers {
   /** Asks the primary to start a shard. */
   wake: (slot: number) => void = () => {};
   readonly #peers: readonly (Peer | null)[];
-  /** The shards that have never greeted this worker. */
+  /** The shards that have never greeted this engine. */
   readonly #asleep: Set<number>;
-  /** The shards that the primary has not reported as ready. Other workers may not know them yet. */
+  /** The shards that the primary has not reported as ready. Other engines may not know them yet. */
   readonly #unready: Set<number>;
   /**
-   * The shards that once found no room. They stay listed if they start later. Otherwise two workers could
+   * The shards that once found no room. They stay listed if they start later. Otherwise two engines could
    * create one copy of a mailbox at the same moment, one on each shard.
    */
   readonly #refused = new Set<number>();
@@ -77,7 +77,7 @@ export class Sleepers {
     else this.#due.add(() => callback(slot));
   }
 
-  /** The shard has greeted this worker. Returns true if it slept until now. */
+  /** The shard has greeted this engine. Returns true if it slept until now. */
   greeted(slot: number): boolean {
     return this.#asleep.delete(slot);
   }

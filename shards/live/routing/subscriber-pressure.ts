@@ -44,7 +44,7 @@ const ROUND = 1024;
  */
 const FULL = 2;
 
-/** The parts of a worker that the pressures of all its subscribers share. */
+/** The parts of an engine that the pressures of all its subscribers share. */
 export interface PressureParts extends HoldListener {
   readonly settings: ExchangeSettings;
   readonly cycle: Cycle;

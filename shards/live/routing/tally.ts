@@ -1,6 +1,6 @@
 /**
  * The figures of one session for `GET /v1/activity`. Counting allocates nothing. Times are the exchange's `now`,
- * which all workers of a node share.
+ * which all engines of a node share.
  */
 import type { Handlers } from '../../../lib/telemetry/activity.js';
 import { AGENT_PREFIX, REPLY_PREFIX } from '../../../lib/topics/topic.js';

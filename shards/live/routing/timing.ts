@@ -50,7 +50,7 @@ const STAMP_BYTES = 8;
  * answers one, and proxies pass it on. The ping carries its own time, which the pong repeats.
  *
  * A pong also waits for the agent's process, and that wait is no time in the network. So the shortest round trip of
- * the connection counts. A worker that computes all the time may delay every pong, but it has not delayed its hello.
+ * the connection counts. An engine that computes all the time may delay every pong, but it has not delayed its hello.
  */
 export class RoundTrip {
   #oneWay = 0;

@@ -1,10 +1,10 @@
 /**
- * The ids that a worker gives to topics. It announces each id to a connection or link before the first use.
- * So workers never have to agree on ids.
+ * The ids that an engine gives to topics. It announces each id to a connection or link before the first use.
+ * So engines never have to agree on ids.
  *
  *   slot (6 bits) | incarnation (5 bits) | index (20 bits)
  *
- * No two workers give out the same id. So an agent that was handed over may go on publishing with the ids of
+ * No two engines give out the same id. So an agent that was handed over may go on publishing with the ids of
  * its former shard, which the new shard calls *former ids* (former-ids.ts).
  */
 
@@ -77,7 +77,7 @@ export class TopicIds {
     return this.find(id)?.topic.text ?? this.former.textOf(id >>> INDEX_BITS, indexOfId(id));
   }
 
-  /** The topic of a frame, whether spelled out or named by id. Null if this worker does not know it. */
+  /** The topic of a frame, whether spelled out or named by id. Null if this engine does not know it. */
   textAt(bytes: Uint8Array, start: number): string | null {
     const length = bytes[start + OFFSET_TOPIC_LENGTH];
     if (length !== 0) return decodeTopic(bytes, start + HEADER_SIZE, start + HEADER_SIZE + length);

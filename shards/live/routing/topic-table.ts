@@ -1,5 +1,5 @@
 /**
- * A bounded table of the topics that a worker knows, each with its cached route. The owner calls `invalidate`
+ * A bounded table of the topics that an engine knows, each with its cached route. The owner calls `invalidate`
  * when a pattern is added or removed.
  *
  * A hash map finds a topic by its text, and a trie by level serves `invalidate`. Unpinned topics also form a

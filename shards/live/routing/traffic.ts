@@ -1,4 +1,4 @@
-/** Counts what becomes of a worker's messages: how many leave, how long they took, and which are lost. */
+/** Counts what becomes of an engine's messages: how many leave, how long they took, and which are lost. */
 import { topicRoot } from '../../../lib/topics/topic.js';
 import { topicRuns } from '../../../lib/wire/batch.js';
 import {

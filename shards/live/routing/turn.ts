@@ -1,5 +1,5 @@
 /**
- * A cycle begins with the first work of a worker, and ends when it has flushed the queues that the work has filled.
+ * A cycle begins with the first work of an engine, and ends when it has flushed the queues that the work has filled.
  * All work between two ticks sees the same time.
  */
 import { soon } from '../../../lib/queues/pass.js';
@@ -97,7 +97,7 @@ export class Cycle {
       this.#settle();
     }
     this.meter.note(monotonic(), 'sending');
-    // Messages for other workers have the longest way to go, so wake those workers before writing to sockets.
+    // Messages for other engines have the longest way to go, so wake those engines before writing to sockets.
     this.flushPeers();
     const { began } = this;
     const count = this.flushes.run(this.now, began, this.pass);
@@ -109,7 +109,7 @@ export class Cycle {
     this.meter.end(ended);
   }
 
-  /** Lets other workers read the messages that were queued for them. */
+  /** Lets other engines read the messages that were queued for them. */
   flushPeers(): void {
     const peers = this.dirtyPeers;
     for (let i = 0; i < peers.length; i++) peers[i].flush(this.now);

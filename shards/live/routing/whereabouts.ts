@@ -1,9 +1,9 @@
 /**
- * Finds the worker that serves a session of this node. A session keeps its sender number for life, and the
+ * Finds the engine that serves a session of this node. A session keeps its sender number for life, and the
  * number names the shard on which it began. This table lists the sessions that were handed over since.
  */
 import type { AgentRecord } from '../directory.js';
-import { firstWorkerOf } from './sender-ids.js';
+import { firstEngineOf } from './sender-ids.js';
 
 export class Whereabouts {
   /** Slots by sender number. An entry ends with its session. */
@@ -15,8 +15,8 @@ export class Whereabouts {
     this.#onEnded = onEnded;
   }
 
-  workerOf(number: number): number {
-    return this.#moved.get(number) ?? firstWorkerOf(number);
+  engineOf(number: number): number {
+    return this.#moved.get(number) ?? firstEngineOf(number);
   }
 
   hasMoved(number: number): boolean {
@@ -27,10 +27,10 @@ export class Whereabouts {
     this.#moved.set(number, slot);
   }
 
-  /** Follows the record of an agent of this node. A new worker learns of earlier moves this way. */
+  /** Follows the record of an agent of this node. A new engine learns of earlier moves this way. */
   note({ sender, shard, state }: AgentRecord): void {
     if (state === 'offline') this.#end(sender);
-    else if (shard !== firstWorkerOf(sender)) this.move(sender, shard);
+    else if (shard !== firstEngineOf(sender)) this.move(sender, shard);
   }
 
   /**
@@ -40,14 +40,14 @@ export class Whereabouts {
   servedBy(slot: number): (number: number) => boolean {
     // The sessions that have come to the slot, or have left it.
     const exceptions = new Set<number>();
-    for (const [number, worker] of this.#moved)
-      if ((worker === slot) !== (firstWorkerOf(number) === slot)) exceptions.add(number);
-    return (number) => (firstWorkerOf(number) === slot) !== exceptions.has(number);
+    for (const [number, engine] of this.#moved)
+      if ((engine === slot) !== (firstEngineOf(number) === slot)) exceptions.add(number);
+    return (number) => (firstEngineOf(number) === slot) !== exceptions.has(number);
   }
 
-  /** A worker has ended, and its sessions with it. */
+  /** An engine has ended, and its sessions with it. */
   lost(slot: number): void {
-    for (const [number, worker] of this.#moved) if (worker === slot) this.#end(number);
+    for (const [number, engine] of this.#moved) if (engine === slot) this.#end(number);
   }
 
   #end(number: number): void {

@@ -1,4 +1,4 @@
-/** Turns the ever-growing counters of a worker into what it has counted since the last look. */
+/** Turns the ever-growing counters of an engine into what it has counted since the last look. */
 import { readSync } from 'node:fs';
 import { LETTER_KINDS } from '../../../lib/dead-letter.js';
 import {
@@ -19,7 +19,7 @@ import {
 } from '../../base/telemetry/reading.js';
 import type { Usage } from '../../base/telemetry/usage.js';
 
-/** A worker is unresponsive if its event loop has not run for this long (ms). */
+/** An engine is unresponsive if its event loop has not run for this long (ms). */
 const SILENCE = 3000;
 
 /** A node's telemetry blocks lie end to end in the open file `segment`, from this offset on. */
@@ -51,7 +51,7 @@ type Totals = ReturnType<typeof totalsOf>;
 /** Follows one histogram of latencies. */
 class TimingMeter {
   #samples = 0;
-  /** The cells at the last reading. Null until the worker has a sample. */
+  /** The cells at the last reading. Null until the engine has a sample. */
   #cells: Float64Array | null = null;
 
   /** Returns the timings since the last call, or null if there are none. Both arguments only grow. */
@@ -78,7 +78,7 @@ class Meter {
   readonly #latency = new TimingMeter();
   readonly #liveLatency = new TimingMeter();
 
-  /** Returns what the block in `buffer` has counted in the last `ms`. Null if the worker has never run. */
+  /** Returns what the block in `buffer` has counted in the last `ms`. Null if the engine has never run. */
   read(buffer: ArrayBuffer, ms: number): Reading | null {
     const block = readBlock({ worker: '', buffer, offset: 0 });
     if (block === null) return null;
@@ -110,23 +110,23 @@ class Meter {
   }
 }
 
-/** Reads all workers of a node. It reads the segment as a file, which is safe where a block has no pages yet. */
+/** Reads all engines of a node. It reads the segment as a file, which is safe where a block has no pages yet. */
 export class Meters {
   readonly #place: BlockPlace;
   readonly #meters: readonly Meter[];
   readonly #bytes = new Uint8Array(TELEMETRY_BYTES);
 
-  constructor(place: BlockPlace, workers: number) {
+  constructor(place: BlockPlace, engines: number) {
     this.#place = place;
-    this.#meters = Array.from({ length: workers }, () => new Meter());
+    this.#meters = Array.from({ length: engines }, () => new Meter());
   }
 
-  /** Returns a reading for each slot, or null for a worker that has never run. File system errors propagate. */
+  /** Returns a reading for each slot, or null for an engine that has never run. File system errors propagate. */
   read(ms: number): (Reading | null)[] {
     return this.#each((buffer, slot) => this.#meters[slot].read(buffer, ms));
   }
 
-  /** The usage of the workers that have run. Null if one has none at the moment. Only shards ever have one. */
+  /** The usage of the engines that have run. Null if one has none at the moment. Only shards ever have one. */
   usages(): Usage[] | null {
     const all = this.#each((buffer) => {
       const block = readBlock({ worker: '', buffer, offset: 0 });

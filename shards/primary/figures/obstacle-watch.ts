@@ -1,5 +1,5 @@
 /**
- * Runs in a shard, and keeps the obstacles in its telemetry block up to date. The mesh worker reads those of all shards
+ * Runs in a shard, and keeps the obstacles in its telemetry block up to date. The mesh engine reads those of all shards
  * for the node's status. A node without one gets its status from `factsOfNode`.
  */
 import { contradictionsOf } from '../../../lib/config/contradictions.js';
@@ -59,7 +59,7 @@ export class ObstacleWatch {
       obstacles: obstaclesOf(reader),
       sick: blocks
         .entries()
-        .map(([worker, block]) => this.#sicknessOf(worker, block))
+        .map(([engine, block]) => this.#sicknessOf(engine, block))
         .find(Boolean),
       trouble: shard.notReady()[0],
       damage: shard.mailboxes.damage?.report,
@@ -68,9 +68,9 @@ export class ObstacleWatch {
     };
   }
 
-  #sicknessOf(worker: string, { counters, obstacles }: TelemetryBlock): string | undefined {
+  #sicknessOf(engine: string, { counters, obstacles }: TelemetryBlock): string | undefined {
     const { shard, config } = this.#parts;
-    const slot = Number(worker);
+    const slot = Number(engine);
     if (config.dataDir === undefined || Number.isNaN(slot) || shard.exchange.sleepers.has(slot))
       return undefined;
     const isSilent = Date.now() - 1000 * counters[C.beatAt] >= hungAfter(config.failoverAfter);

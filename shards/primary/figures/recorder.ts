@@ -1,6 +1,6 @@
 /**
- * Keeps the figures of a node. The primary runs it, because the primary outlives every worker and needs no
- * help from a stuck one. It reads all telemetry blocks once a second, so the workers' seconds line up.
+ * Keeps the figures of a node. The primary runs it, because the primary outlives every engine and needs no
+ * help from a stuck one. It reads all telemetry blocks once a second, so the engines' seconds line up.
  */
 import { MAX_WINDOW, MINUTE, type ShardState } from '../../../lib/telemetry/figures.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
@@ -109,18 +109,18 @@ export class Recorder {
   #read(): void {
     const { meters, shards, log } = this.#parts;
     const now = performance.now();
-    let workers: (Reading | null)[];
+    let engines: (Reading | null)[];
     try {
-      workers = meters.read(now - this.#readAt);
+      engines = meters.read(now - this.#readAt);
     } catch (error) {
       // The process may be out of file descriptors. The next reading then covers this second too.
-      log.debug({ err: error }, 'the figures of the workers cannot be read');
+      log.debug({ err: error }, 'the figures of the shards cannot be read');
       return;
     }
     const primary = this.#readPrimary(now - this.#readAt);
     this.#readAt = now;
-    const node = sumOf([primary, ...workers.filter((reading) => reading !== null)]);
-    this.#add({ node, shards: workers.slice(0, shards) });
+    const node = sumOf([primary, ...engines.filter((reading) => reading !== null)]);
+    this.#add({ node, shards: engines.slice(0, shards) });
   }
 
   #readPrimary(ms: number): Reading {

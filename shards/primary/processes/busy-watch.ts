@@ -28,7 +28,7 @@ const PAIR_SATURATION = 1500;
 export interface BusyReport {
   /** The loop has worked for at least this fraction of the last `period` ms. */
   busy: number;
-  /** The mesh worker has worked for this fraction of that period. 0 in any shard but the first. */
+  /** The mesh engine has worked for this fraction of that period. 0 in any shard but the first. */
   mesh: number;
   period: number;
   /** How long the loop has been BUSY (ms). A calm sample halves this, so a load in pulses adds up too. */
@@ -47,7 +47,7 @@ export class BusyWatch {
   /**
    * Takes the fraction of a period in which the loop did not sleep, and the processor time of the process in it
    * (ms). Reports the lower fraction of the last two samples. Returns null if the loop needs no help, or if it has
-   * too few `connections` to share. `mesh` is the mesh worker's part of `busy`.
+   * too few `connections` to share. `mesh` is the mesh engine's part of `busy`.
    */
   sample(busy: number, period: number, work: number, connections: number, mesh = 0): BusyReport | null {
     const samples = this.#samples;
@@ -64,7 +64,7 @@ export class BusyWatch {
     const fraction = Math.min(...samples.slice(-SATURATED_SAMPLES));
     const needed = fraction < SATURATED ? BUSY_SAMPLES : SATURATED_SAMPLES;
     if (samples.length < needed || this.#work < LEAST_WORK) return null;
-    // A second shard cannot share the work of one agent, but it can part that agent from the mesh worker.
+    // A second shard cannot share the work of one agent, but it can part that agent from the mesh engine.
     const fewest = gainsFromOwnCore(mesh, fraction - mesh, 2) ? 1 : 2;
     if (connections < (this.#saturation < PAIR_SATURATION ? 3 : fewest)) return null;
     return { busy: fraction, mesh, period, duration: this.#duration };

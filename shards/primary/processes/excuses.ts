@@ -1,5 +1,5 @@
 /**
- * Speaks for the mesh worker while its process is held up. A long cycle or a slow disk of shard 0 silences the mesh too,
+ * Speaks for the mesh engine while its process is held up. A long cycle or a slow disk of shard 0 silences the mesh too,
  * and the other nodes would take that for the death of this node. discovery/network/excuses.ts is the other end.
  */
 import { connect } from 'node:net';
@@ -16,9 +16,9 @@ interface Pinged {
 }
 
 /** Call this after each ping. */
-export function excuseIfSilent(worker: Pinged): void {
-  if (worker.excuses.length === 0) return;
-  setTimeout(() => worker.unanswered > 0 && worker.excuses.forEach(send), LATE_PONG).unref();
+export function excuseIfSilent(engine: Pinged): void {
+  if (engine.excuses.length === 0) return;
+  setTimeout(() => engine.unanswered > 0 && engine.excuses.forEach(send), LATE_PONG).unref();
 }
 
 function send({ host, port, text }: Excuse): void {

@@ -1,5 +1,5 @@
 /**
- * Compares the memory that the node really uses with its limit, and tells the workers when it runs short.
+ * Compares the memory that the node really uses with its limit, and tells the engines when it runs short.
  * The memory plan bounds the large parts (lib/config/budgets.ts). The guard catches their sum, and all that the plan leaves out.
  */
 import { memoryNeeded } from '../../../lib/config/budgets.js';
@@ -62,9 +62,9 @@ export class MemoryLevels {
 export interface MemoryGuardOptions {
   node: string;
   record: Pick<RecoveryRecord, 'report'>;
-  /** The running workers, each with the resident bytes that it last reported. */
-  workers(): readonly { readonly pid: number | undefined; readonly resident: number }[];
-  /** The memory that the workers share. */
+  /** The running engines, each with the resident bytes that it last reported. */
+  engines(): readonly { readonly pid: number | undefined; readonly resident: number }[];
+  /** The memory that the engines share. */
   sharedBytes(): number;
   /** Called at each change of the level, and about once a second. */
   tell(message: MemoryMessage): void;
@@ -136,7 +136,7 @@ export class MemoryGuard {
   #measure(): { used: number; limit: number } {
     let own = this.#options.sharedBytes();
     own += privateMemoryOf(process.pid) ?? process.memoryUsage.rss();
-    for (const { pid, resident } of this.#options.workers()) own += privateMemoryOf(pid) ?? resident;
+    for (const { pid, resident } of this.#options.engines()) own += privateMemoryOf(pid) ?? resident;
     const room = usableMemory(this.#options.read, Number.POSITIVE_INFINITY);
     const limit = Math.min(this.#limit.bytes, Math.max(own + room, LEAST_LIMIT));
     return { used: Math.max(own, limit - room), limit };

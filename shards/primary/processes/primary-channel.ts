@@ -16,14 +16,14 @@ import type { ClusterCall, ClusterReply } from '../../live/control/cluster-call.
 import type { Orders } from '../../live/control/orders.js';
 import { PendingRequests } from '../../live/control/pending-requests.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
-import type { WorkerEvent } from '../../live/control/recovery-views.js';
+import type { EngineEvent } from '../../live/control/recovery-views.js';
 import { MemoryLevel } from '../../live/routing/memory-pressure.js';
 import type { Offered } from '../../serving/admin/emergency.js';
 import type { MoveMessage } from '../../serving/connections/moved-socket.js';
 import type { TurnTerms } from '../../serving/handover/departures.js';
 import { BusyWatch } from './busy-watch.js';
 import { receiveSockets, SOCKET_PIPE_FD } from './socket-pipe.js';
-import { type NewsListener, send, WorkerChannel } from './worker-channel.js';
+import { EngineChannel, type NewsListener, send } from './worker-channel.js';
 import {
   BOOT_VARIABLE,
   type BootData,
@@ -33,7 +33,7 @@ import {
   isPrimaryMessage,
 } from './worker-protocol.js';
 
-/** How often a worker reports its load (ms). */
+/** How often an engine reports its load (ms). */
 const LOAD_INTERVAL = 1000;
 /** How often a shard looks whether it needs help (ms). */
 const BUSY_INTERVAL = 100;
@@ -72,20 +72,20 @@ export interface PrimaryListener extends NewsListener {
   connections(): number;
   /** Counts the messages since the start. */
   offered?(): Offered;
-  /** The time that the mesh worker has worked so far (ms). Only shard 0 of a cluster has this. */
+  /** The time that the mesh engine has worked so far (ms). Only shard 0 of a cluster has this. */
   meshWork?: (() => number) | undefined;
 }
 
-export interface PrimaryChannel extends WorkerChannel {
+export interface PrimaryChannel extends EngineChannel {
   /** Resolves after the first `onRevocations`, which follows `ready`. */
   readonly firstRevocations: Promise<void>;
-  /** Reports that the worker is ready. With `accept: 'primary'`, a shard gets connections from now on. */
+  /** Reports that the engine is ready. With `accept: 'primary'`, a shard gets connections from now on. */
   ready(recovered: number): void;
   /** Reports that a client has requested `/readyz`. */
   watched(): void;
   /** Asks for fresh public keys. `onKeys` follows. */
   unknownKey(): void;
-  /** Reports that the worker is still reading its journal. */
+  /** Reports that the engine is still reading its journal. */
   recovering(): void;
   /** From now on, reports at once when the event loop gets busy, unless that load is one mailbox. */
   watchLoop(isOneMailbox: (work: number) => boolean): void;
@@ -94,10 +94,10 @@ export interface PrimaryChannel extends WorkerChannel {
   /** Resolves with null if the primary does not answer. */
   ask(query: QueryTo<'primary'>): Promise<Answer | null>;
   /** Writes an event to the record of recovery. */
-  note(event: WorkerEvent): void;
+  note(event: EngineEvent): void;
   /** Sends a paused connection to another shard. Returns false if it is closed or too many are in transit. */
   move(socket: Socket, message: MoveMessage): boolean;
-  /** Reports the end of the drain. The process then exits with code 0, unless it has the mesh worker. */
+  /** Reports the end of the drain. The process then exits with code 0, unless it has the mesh engine. */
   drained(): void;
 }
 
@@ -107,7 +107,7 @@ export interface PrimaryChannel extends WorkerChannel {
  */
 export function readBootData(environment: NodeJS.ProcessEnv = process.env): BootData {
   const text = environment[BOOT_VARIABLE];
-  if (text === undefined) throw new Error(`${BOOT_VARIABLE} is not set: only the primary starts workers`);
+  if (text === undefined) throw new Error(`${BOOT_VARIABLE} is not set: only the primary starts shards`);
   return JSON.parse(text) as BootData;
 }
 
@@ -133,14 +133,14 @@ export function adoptConnections(
 
 /**
  * Asks the kernel to kill this process when the primary dies (Linux, prctl(2)), even if it is too busy to
- * notice the closed channel. On other systems a worker exits at the next cycle of its event loop.
+ * notice the closed channel. On other systems an engine exits at the next cycle of its event loop.
  */
 function dieWithParent(): void {
   const prctl = linuxCall('int prctl(int option, ulong arg2, ulong arg3, ulong arg4, ulong arg5)');
   prctl?.(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
 }
 
-/** The true length of an interval (ms), the fraction of it that the loop was awake, and the mesh worker's part of that. */
+/** The true length of an interval (ms), the fraction of it that the loop was awake, and the mesh engine's part of that. */
 type OnSample = (period: number, awake: number, mesh: number) => void;
 
 /** Calls `onSample` after each interval (ms). */
@@ -165,7 +165,7 @@ function processorTime(): number {
   return (user + system) / 1000 - polledTime();
 }
 
-/** Reports why this worker cannot continue, then exits with code 1. */
+/** Reports why this engine cannot continue, then exits with code 1. */
 export function reportFailure(code: string, message: string): void {
   send({ type: 'failed', code, message }, () => process.exit(1));
 }
@@ -187,7 +187,7 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
   let meshBusy = 0;
   let resident = 0;
   const { meshWork = () => 0 } = listener;
-  const channel = new WorkerChannel(listener);
+  const channel = new EngineChannel(listener);
   const asking = new PendingRequests<(answer: Answer | null) => void, 'primary'>((resolve) => resolve(null));
   const { promise: firstRevocations, resolve: onFirstRevocations } = Promise.withResolvers<void>();
   const reportLoad = (): void => {
@@ -323,5 +323,5 @@ export function joinPrimary(listener: PrimaryListener): PrimaryChannel {
     drained() {
       send({ type: 'drained' }, () => listener.meshWork === undefined && process.exit(0));
     },
-  } satisfies Omit<PrimaryChannel, keyof WorkerChannel>);
+  } satisfies Omit<PrimaryChannel, keyof EngineChannel>);
 }

@@ -1,4 +1,4 @@
-/** The primary process of a node starts, supervises and stops the workers. No message passes through it. */
+/** The primary process of a node starts, supervises and stops the engines. No message passes through it. */
 import { randomBytes } from 'node:crypto';
 import { mkdirSync } from 'node:fs';
 import { isIPv6 } from 'node:net';
@@ -34,7 +34,7 @@ import { SCALER_TIMING, Scaler, type ScalerTiming } from './scaler.js';
 import { SecuritySources } from './security-sources.js';
 import { SharedFiles } from './shared-files.js';
 import { SUPERVISOR_TIMING, Supervisor, type SupervisorTiming } from './supervisor.js';
-import type { WorkerProcess } from './worker-process.js';
+import type { EngineProcess } from './worker-process.js';
 import type { BootData } from './worker-protocol.js';
 
 export interface StartOptions {
@@ -57,7 +57,7 @@ export interface StartOptions {
   given?: readonly string[];
   /** The program that each shard runs. Default: the bundle of ops/shard.ts in dist/programs/. */
   exec?: string;
-  /** The program that shard 0 runs instead, with the mesh worker. It makes this node part of a cluster. Default: none. */
+  /** The program that shard 0 runs instead, with the mesh engine. It makes this node part of a cluster. Default: none. */
   mesh?: string;
   /** Further HTTP routes, such as the dashboard. Default: none. */
   routes?: readonly AddedRoute[];
@@ -72,7 +72,7 @@ export interface StartOptions {
   limits?: Partial<AcceptorLimits>;
 }
 
-export interface WorkerProcessInfo {
+export interface EngineProcessInfo {
   slot: number;
   incarnation: number;
   pid: number | undefined;
@@ -96,7 +96,7 @@ export interface RunningNode {
   /** Shards that accept connections right now. */
   readonly liveShards: number;
   /**
-   * Resolves with the exit code after all workers have ended. It is 1 if a shard crashed or had to be killed
+   * Resolves with the exit code after all engines have ended. It is 1 if a shard crashed or had to be killed
    * during the stop, and 0 otherwise.
    */
   readonly closed: Promise<number>;
@@ -112,8 +112,8 @@ export interface RunningNode {
   /** Shows in the metrics whether the files of the secrets could be read again. */
   reportSecretFiles(hasFailed: boolean): void;
   /** The current processes of the shards. */
-  processes(): WorkerProcessInfo[];
-  /** The addresses at which other nodes can join this one. Empty until the mesh worker listens. */
+  processes(): EngineProcessInfo[];
+  /** The addresses at which other nodes can join this one. Empty until the mesh engine listens. */
   readonly meshAddresses: readonly string[];
 }
 
@@ -128,16 +128,16 @@ const SIGNALS = ['SIGTERM', 'SIGINT', 'SIGHUP'] as const;
 
 const DEFAULT_EXEC = fileURLToPath(new URL('../../../programs/shard/main.js', import.meta.url));
 
-/** File descriptors that a shard keeps for Node and its journals, and for the doorbell of each worker. */
+/** File descriptors that a shard keeps for Node and its journals, and for the doorbell of each engine. */
 const OWN_FILES = 64;
 const FILES_PER_DOORBELL = 2;
-/** File descriptors for the mesh worker and its connections to a hundred nodes. */
+/** File descriptors for the mesh engine and its connections to a hundred nodes. */
 const MESH_FILES = 256;
 
 /** A shard without a free file descriptor could not write its journal. */
-function connectionsPerShard(workers: number, hasMesh: boolean): number {
+function connectionsPerShard(engines: number, hasMesh: boolean): number {
   const files = maxOpenFiles();
-  const kept = OWN_FILES + FILES_PER_DOORBELL * workers + (hasMesh ? MESH_FILES : 0);
+  const kept = OWN_FILES + FILES_PER_DOORBELL * engines + (hasMesh ? MESH_FILES : 0);
   return Math.max(files - kept, Math.floor(files / 4));
 }
 
@@ -161,7 +161,7 @@ function maySleep(dataDir: string, slot: number): boolean {
   }
 }
 
-function infoOf({ slot, incarnation, pid, live, connections }: WorkerProcess): WorkerProcessInfo {
+function infoOf({ slot, incarnation, pid, live, connections }: EngineProcess): EngineProcessInfo {
   return { slot, incarnation, pid, live, connections };
 }
 
@@ -185,7 +185,7 @@ class Primary implements RunningNode {
   /** Null until the node knows how it accepts connections. */
   #scaler: Scaler | null;
   #placement: Placement;
-  /** Resolves when the mesh worker has joined the cluster, cannot listen, or has ended. Without one it resolves at once. */
+  /** Resolves when the mesh engine has joined the cluster, cannot listen, or has ended. Without one it resolves at once. */
   readonly #joined = Promise.withResolvers<void>();
   readonly #onExit: () => void;
   readonly #onSignal: (signal: NodeJS.Signals) => void;
@@ -194,8 +194,8 @@ class Primary implements RunningNode {
   #files: SharedFiles | null = null;
   #lock: DataDirLock | null = null;
   #recorder: Recorder | null = null;
-  /** Settles when the latest start of all workers has ended. */
-  #workersStarted: Promise<void> = Promise.resolve();
+  /** Settles when the latest start of all engines has ended. */
+  #enginesStarted: Promise<void> = Promise.resolve();
   #isStarting = true;
   #stopping = false;
   #killing = false;
@@ -247,12 +247,12 @@ class Primary implements RunningNode {
             ? this.#recovery.answer(query.call)
             : (this.#recorder?.answer(query) ?? null),
         onNote: (event) => this.#recovery.events.heard(event),
-        onReplaced: (worker, reason) => this.#recovery.events.replaced(worker, reason),
+        onReplaced: (engine, reason) => this.#recovery.events.replaced(engine, reason),
         onMesh: () => this.#joined.resolve(),
         onAdoptReplicas: () => {
-          this.#workersStarted = this.#workersStarted.then(() => this.#adoptReplicas());
+          this.#enginesStarted = this.#enginesStarted.then(() => this.#adoptReplicas());
           // A starting node then fails in `start`. In a running node, the supervisor goes on restarting the shards.
-          this.#workersStarted.catch(() => this.#joined.resolve());
+          this.#enginesStarted.catch(() => this.#joined.resolve());
         },
         onReturned: (connections: PendingConnection[]) => this.#acceptor.onReturned(connections),
         onMove: (pending: PendingConnection, slot: number) => this.#acceptor.onMove(pending, slot),
@@ -273,7 +273,7 @@ class Primary implements RunningNode {
     this.#memory = new MemoryGuard(config.memory, {
       node: config.node,
       record: this.#recovery.record,
-      workers: () => this.#supervisor.processes(),
+      engines: () => this.#supervisor.processes(),
       sharedBytes: () => this.#files!.bytes,
       tell: (message) => this.#supervisor.keep(message),
       log,
@@ -282,7 +282,7 @@ class Primary implements RunningNode {
       if (message.type === 'certificate') this.#tls?.use(message.certificate);
       this.#supervisor.keep(message);
     });
-    this.#maxPerShard = connectionsPerShard(this.#workers, options.mesh !== undefined);
+    this.#maxPerShard = connectionsPerShard(this.#engines, options.mesh !== undefined);
     this.#scaler = null;
     this.#placement = this.#placementOver(config.shards);
     this.#acceptor = new Acceptor({
@@ -342,7 +342,7 @@ class Primary implements RunningNode {
   }
 
   replaceSecrets(secrets: Secrets): void {
-    // A worker that starts later finds the new secrets in its boot data.
+    // An engine that starts later finds the new secrets in its boot data.
     this.#config = { ...this.#config, ...secrets };
     this.#supervisor.keep({ type: 'secrets', secrets });
     // The store has logged a failure.
@@ -353,11 +353,11 @@ class Primary implements RunningNode {
     this.#security.report('secrets', hasFailed);
   }
 
-  processes(): WorkerProcessInfo[] {
+  processes(): EngineProcessInfo[] {
     return this.#supervisor.processes().map(infoOf);
   }
 
-  get #workers(): number {
+  get #engines(): number {
     return this.#options.mesh === undefined ? this.shards : this.shards + 1;
   }
 
@@ -377,7 +377,7 @@ class Primary implements RunningNode {
         await this.#recovery.load();
       }
       this.#memory.describe(this.#config, this.shards + 1);
-      this.#files = new SharedFiles(this.#config, this.#workers);
+      this.#files = new SharedFiles(this.#config, this.#engines);
       this.#throwIfStopping();
       this.#lock?.check();
       if (dataDir !== undefined) await this.#prepareJournals(dataDir);
@@ -385,15 +385,15 @@ class Primary implements RunningNode {
       this.#throwIfStopping();
       this.#scaler = this.#newScaler();
       this.#placement = this.#placementOver(this.#scaler.active);
-      this.#workersStarted = this.#supervisor.start(this.#firstShards(this.#scaler.active));
-      await this.#workersStarted;
-      // If the mesh worker cannot start, the node serves its own agents while that worker tries again.
+      this.#enginesStarted = this.#supervisor.start(this.#firstShards(this.#scaler.active));
+      await this.#enginesStarted;
+      // If the mesh engine cannot start, the node serves its own agents while that engine tries again.
       await this.#joined.promise;
-      // The workers may have started again, with the cluster's `replicas`.
-      await this.#workersStarted;
+      // The engines may have started again, with the cluster's `replicas`.
+      await this.#enginesStarted;
       this.#throwIfStopping();
     } catch (error) {
-      // Let a drain finish: the mesh worker says farewell, so other nodes do not wait for this one.
+      // Let a drain finish: the mesh engine says farewell, so other nodes do not wait for this one.
       if (this.#stopping) await this.closed;
       await this.kill();
       throw error;
@@ -446,11 +446,11 @@ class Primary implements RunningNode {
     }
   }
 
-  /** Workers read `replicas` only when they start. */
+  /** Engines read `replicas` only when they start. */
   async #adoptReplicas(): Promise<void> {
     this.#log.info(
       { setting: 'replicas' },
-      'this node takes replicas 2 from its cluster, and restarts its workers',
+      'this node takes replicas 2 from its cluster, and restarts its shards',
     );
     await keepReplicas(this.#config.dataDir!, 2, this.#log);
     this.#config = { ...this.#config, replicas: 2 };
@@ -464,7 +464,7 @@ class Primary implements RunningNode {
       node: this.#config.node,
       shards: this.shards,
       activeShards: () => this.activeShards,
-      meters: new Meters(files, this.#workers),
+      meters: new Meters(files, this.#engines),
       pastMinutes,
       log: this.#log,
     });
@@ -579,7 +579,7 @@ class Primary implements RunningNode {
   #boot(slot: number, incarnation: number, epochs: number[], asleep: number[], isWoken: boolean): BootData {
     return {
       slot,
-      workers: this.#workers,
+      workers: this.#engines,
       incarnation,
       node: this.#config.node,
       instance: this.#instance,
@@ -616,11 +616,11 @@ class Primary implements RunningNode {
  * Starts a node with this process as its primary. Resolves when the node listens, at least one shard is
  * ready, and every other shard is ready or has failed. The supervisor keeps restarting failed shards.
  *
- * With a mesh worker, it also waits until that worker has joined the cluster, given up after a few seconds,
+ * With a mesh engine, it also waits until that engine has joined the cluster, given up after a few seconds,
  * or failed.
  *
  * @throws FlowbusError PORT_IN_USE, BAD_CONFIG (an unusable host, port or certificate),
- * SHARED_MEMORY_FULL, UNSUPPORTED_SYSTEM, or the code that a worker reported
+ * SHARED_MEMORY_FULL, UNSUPPORTED_SYSTEM, or the code that an engine reported
  * @throws Error if the shards die during the start without reporting a code
  */
 export async function startNode(

@@ -30,7 +30,7 @@ export function parseActivity(line: string): Activity {
   return { cpuTime: seconds * 1000 || 0, isRunnable: state.startsWith('R') };
 }
 
-/** An unknown process has 0 and false. Outside Linux this waits for `ps`, so ask only about a starting worker. */
+/** An unknown process has 0 and false. Outside Linux this waits for `ps`, so ask only about a starting engine. */
 export function activityOf(pid: number | undefined): Activity {
   if (process.platform !== 'linux') {
     const args = ['-o', 'state=', '-o', 'time=', '-p', String(pid)];

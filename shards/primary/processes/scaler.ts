@@ -5,14 +5,14 @@
  * When the number changes, one shard after the other hands its misplaced agents over (shards/serving/handover/). A shard
  * may also ask for such a turn, for agents that belong with their mailbox.
  *
- * In a cluster, shard 0 stays active but takes no agents while the mesh worker needs its core (mesh-core.ts).
+ * In a cluster, shard 0 stays active but takes no agents while the mesh engine needs its core (mesh-core.ts).
  */
 import { backoff, sleep } from '../../../lib/repeating.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
 import { BUSY, type BusyReport, SATURATED } from './busy-watch.js';
 import { gainsFromOwnCore, MeshCore } from './mesh-core.js';
 import type { Supervisor } from './supervisor.js';
-import type { WorkerProcess } from './worker-process.js';
+import type { EngineProcess } from './worker-process.js';
 
 /** The node shrinks if fewer shards would have been at most this busy for `calmTime`. */
 const CALM = BUSY / 2;
@@ -102,7 +102,7 @@ export class Scaler {
     return this.#active;
   }
 
-  /** Shard 0 leaves its core to the mesh worker. */
+  /** Shard 0 leaves its core to the mesh engine. */
   get sparesFirst(): boolean {
     return this.#meshCore.isOwn;
   }
@@ -152,7 +152,7 @@ export class Scaler {
       this.#activate(this.#active, `shard ${restarted.slot} has restarted`);
       return;
     }
-    // The mesh worker cannot move, and shard 0 has given its agents away, unless another shard is down.
+    // The mesh engine cannot move, and shard 0 has given its agents away, unless another shard is down.
     const isOneDown = this.#activeShards().filter(({ live }) => live).length < this.#active;
     if (slot === 0 && this.sparesFirst && !isOneDown) return;
     // A shard that waits for a core looks busy too. Shards beyond the cores would only add wake-ups.
@@ -224,17 +224,17 @@ export class Scaler {
     this.#meetOrder();
     this.#shrink();
     if (this.#meshCore.isNeedless(...this.#loads(), this.#active))
-      this.#activate(this.#active, 'the mesh worker needs no core of its own');
+      this.#activate(this.#active, 'the mesh needs no core of its own');
     const isDown = !this.#activeShards().some(({ live }) => live);
     if (isDown && this.#wasDown) this.#need(this.#active + 1, 'no shard takes agents');
     this.#wasDown = isDown;
   }
 
-  #activeShards(): WorkerProcess[] {
+  #activeShards(): EngineProcess[] {
     return this.#options.supervisor.processes().filter(({ slot }) => slot < this.#active);
   }
 
-  /** The work of the mesh worker, and that of the active shards, in cores. */
+  /** The work of the mesh engine, and that of the active shards, in cores. */
   #loads(): [mesh: number, agents: number] {
     const mesh = this.#options.supervisor.live(0)?.meshBusy ?? 0;
     return [mesh, this.#activeShards().reduce((sum, { busy }) => sum + busy, -mesh)];
@@ -264,7 +264,7 @@ export class Scaler {
     this.#needs.length = 0;
     this.#activations++;
     this.#settledAt = Number.POSITIVE_INFINITY;
-    const rest = sparesFirst ? ', and leave shard 0 to the mesh worker' : '';
+    const rest = sparesFirst ? ', and leave shard 0 to the mesh' : '';
     log.info(
       { active },
       `${reason}: agents now use ${active - Number(sparesFirst)} of ${most} shards${rest}`,

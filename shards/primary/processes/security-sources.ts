@@ -1,4 +1,4 @@
-/** The primary follows the rights file, the public keys and the certificate, and sends them to the workers. */
+/** The primary follows the rights file, the public keys and the certificate, and sends them to the engines. */
 
 import { FileWatcher } from '../../../lib/config/file-watcher.js';
 import type { BrokerConfig } from '../../../lib/config/keys.js';
@@ -57,7 +57,7 @@ export class SecuritySources {
   /** One for each issuer. */
   #keySets: readonly KeySet[];
 
-  /** `keep` gives a message to all present and future workers. */
+  /** `keep` gives a message to all present and future engines. */
   constructor(config: BrokerConfig, log: NodeLog, keep: (message: PrimaryMessage) => void) {
     const { rightsFile, jwksFile, tlsCertFile, tlsKeyFile } = config;
     const sources = keySourcesOf(config);

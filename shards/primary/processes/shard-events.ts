@@ -1,6 +1,6 @@
 /** Tells the primary of breakers and takeovers, for the record of recovery. A flood of them becomes a few messages. */
 import type { BreakerChange } from '../../../lib/wire/control.js';
-import type { WorkerEvent } from '../../live/control/recovery-views.js';
+import type { EngineEvent } from '../../live/control/recovery-views.js';
 
 /** A shard notes at most this many breakers in each interval (ms). The log and the metrics have all. */
 const MAX_BREAKERS = 16;
@@ -13,13 +13,13 @@ const FAILURES: Partial<Record<BreakerChange['reason'], string>> = {
 };
 
 export class ShardEvents {
-  readonly #note: (event: WorkerEvent) => void;
+  readonly #note: (event: EngineEvent) => void;
   #breakers = 0;
   #breakersSince = Number.NEGATIVE_INFINITY;
   /** The copies that have taken over since the last `flush`, by the lost node. */
   readonly #takeovers = new Map<string, number>();
 
-  constructor(note: (event: WorkerEvent) => void) {
+  constructor(note: (event: EngineEvent) => void) {
     this.#note = note;
   }
 

@@ -1,8 +1,8 @@
 /**
- * The files through which the workers of a node talk. The primary opens them without names, and each worker
- * inherits them. So they outlive any worker, and a node leaves nothing behind, however it ends.
+ * The files through which the engines of a node talk. The primary opens them without names, and each engine
+ * inherits them. So they outlive any engine, and a node leaves nothing behind, however it ends.
  *
- * Node.js marks the descriptors that it inherits as close-on-exec, so a worker passes none on.
+ * Node.js marks the descriptors that it inherits as close-on-exec, so an engine passes none on.
  */
 import { closeSync, fstatSync } from 'node:fs';
 import { memoryPlanFor } from '../../../lib/config/budgets.js';
@@ -16,7 +16,7 @@ import { SOCKET_PIPE_FD } from './socket-pipe.js';
 
 /**
  * The files besides the segment, which start empty: the numbers of shared-numbers.ts, the two tables of budget.ts,
- * and the mesh worker's last refusal.
+ * and the mesh engine's last refusal.
  */
 const SMALL_FILES = ['limits', 'journal', 'backlogs', 'refusal'] as const;
 /** The unit of `Stats.blocks`. */
@@ -30,27 +30,27 @@ export interface InheritedFiles extends Readonly<Record<SmallFile, number>> {
   readonly doorbells: readonly Pipe[];
 }
 
-/** The descriptors in a worker. They follow the socket pipe, in the order of `SharedFiles.descriptors`. */
-export function inheritedFiles(workers: number): InheritedFiles {
+/** The descriptors in an engine. They follow the socket pipe, in the order of `SharedFiles.descriptors`. */
+export function inheritedFiles(engines: number): InheritedFiles {
   let last = SOCKET_PIPE_FD;
   const next = (): number => ++last;
   const segment = next();
   const small = Object.fromEntries(SMALL_FILES.map((name) => [name, next()])) as Record<SmallFile, number>;
-  return { segment, ...small, doorbells: Array.from({ length: workers }, () => [next(), next()]) };
+  return { segment, ...small, doorbells: Array.from({ length: engines }, () => [next(), next()]) };
 }
 
 /** The primary's side. */
 export class SharedFiles {
   readonly segment: number;
-  /** Where the workers' telemetry blocks begin in the segment. */
+  /** Where the engines' telemetry blocks begin in the segment. */
   readonly telemetryOffset: number;
   readonly #pages: SegmentPages;
   readonly #smallFiles: number[] = [];
   readonly #pipeEnds: number[] = [];
 
-  constructor({ history, historySize, retainedSize, memory }: BrokerConfig, workers: number) {
+  constructor({ history, historySize, retainedSize, memory }: BrokerConfig, engines: number) {
     const sizes = sizeSegment({
-      workers,
+      engines,
       metricsBytes: TELEMETRY_BYTES,
       historyBytes: history.length === 0 ? 0 : historySize,
       retainedBytes: retainedSize,
@@ -62,14 +62,14 @@ export class SharedFiles {
     this.#pages = new SegmentPages(this.segment, sizes);
     try {
       for (const name of SMALL_FILES) this.#smallFiles.push(openUnnamedFile(name));
-      for (let slot = 0; slot < workers; slot++) this.#pipeEnds.push(...openPipe());
+      for (let slot = 0; slot < engines; slot++) this.#pipeEnds.push(...openPipe());
     } catch (error) {
       this.close();
       throw error;
     }
   }
 
-  /** The descriptors for a new worker. */
+  /** The descriptors for a new engine. */
   get descriptors(): number[] {
     return [this.segment, ...this.#smallFiles, ...this.#pipeEnds];
   }
@@ -79,7 +79,7 @@ export class SharedFiles {
     return [this.segment, ...this.#smallFiles].reduce((sum, fd) => sum + fstatSync(fd).blocks * BLOCK, 0);
   }
 
-  /** Takes the memory that a worker needs. Call it before its first start. Rejects with SHARED_MEMORY_FULL. */
+  /** Takes the memory that an engine needs. Call it before its first start. Rejects with SHARED_MEMORY_FULL. */
   reserve(slot: number): Promise<void> {
     return this.#pages.reserve(slot);
   }

@@ -1,5 +1,5 @@
 /**
- * Passes many sockets from the primary to a worker in one system call (Linux, SCM_RIGHTS in unix(7)).
+ * Passes many sockets from the primary to an engine in one system call (Linux, SCM_RIGHTS in unix(7)).
  *
  * Node's own channel takes one socket at a time, and waits for its acknowledgement. During a burst of
  * connections, every process would then wake up once for each of them. Batches save a third of the processor
@@ -7,7 +7,7 @@
  */
 import { linuxCall } from '../../../lib/libc.js';
 
-/** The worker's end of the pipe. It follows the three standard streams and Node's channel. */
+/** The engine's end of the pipe. It follows the three standard streams and Node's channel. */
 export const SOCKET_PIPE_FD = 4;
 /** Sockets in one call. A shard upgrades this many within one short cycle. */
 export const MAX_SOCKETS = 16;

@@ -2,7 +2,7 @@
  * Keeps one process alive in each slot that the node has needed. It starts, watches, restarts and drains the
  * processes, and notifies each about the others.
  *
- * In a cluster, the process of shard 0 has the mesh worker too. To the other workers that is one more slot, behind the
+ * In a cluster, the process of shard 0 has the mesh engine too. To the other engines that is one more slot, behind the
  * shards, which lives and dies with shard 0.
  */
 
@@ -14,12 +14,12 @@ import type { NodeLog } from '../../../lib/telemetry/log.js';
 import type { PendingConnection } from '../../base/runtime/socket-handle.js';
 import type { ClusterCall, ClusterReply } from '../../live/control/cluster-call.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
-import type { WorkerEvent } from '../../live/control/recovery-views.js';
+import type { EngineEvent } from '../../live/control/recovery-views.js';
 import type { RevocationStore } from '../../serving/security/revocation-store.js';
 import type { BusyReport } from './busy-watch.js';
 import { excuseIfSilent } from './excuses.js';
 import { activityOf } from './procfs.js';
-import { WorkerProcess } from './worker-process.js';
+import { EngineProcess } from './worker-process.js';
 import type { BootData, PrimaryMessage } from './worker-protocol.js';
 
 /** All values are milliseconds. */
@@ -50,7 +50,7 @@ export const SUPERVISOR_TIMING: SupervisorTiming = {
 export interface SupervisorListener {
   /** Another shard has become ready for connections. */
   onLive(): void;
-  /** The mesh worker has joined the reachable part of the cluster, cannot listen, or has ended. */
+  /** The mesh engine has joined the reachable part of the cluster, cannot listen, or has ended. */
   onMesh(): void;
   /** The node is to take its cluster's `replicas: 2`. */
   onAdoptReplicas(): void;
@@ -58,12 +58,12 @@ export interface SupervisorListener {
   onWatched(): void;
   /** A shard has seen a token with an unknown key. */
   onUnknownKey(): void;
-  /** A worker asks the primary. Must not reject. */
+  /** An engine asks the primary. Must not reject. */
   onAsk(query: QueryTo<'primary'>): Promise<Answer | null>;
   /** Something has happened that belongs in the record of recovery. */
-  onNote(event: WorkerEvent): void;
-  /** The process of a worker has ended, and another will start. */
-  onReplaced(worker: string, reason: string): void;
+  onNote(event: EngineEvent): void;
+  /** The process of an engine has ended, and another will start. */
+  onReplaced(engine: string, reason: string): void;
   /** A shard needs help. */
   onBusy(slot: number, report: BusyReport): void;
   /** A shard asks for a turn to hand agents over. */
@@ -78,7 +78,7 @@ export interface SupervisorOptions {
   shards: number;
   /** The program of a shard. */
   exec: string;
-  /** The program of shard 0 with the mesh worker, or null for a node without one. */
+  /** The program of shard 0 with the mesh engine, or null for a node without one. */
   mesh: string | null;
   timing: SupervisorTiming;
   log: NodeLog;
@@ -92,7 +92,7 @@ export interface SupervisorOptions {
   listener: SupervisorListener;
 }
 
-/** The shards' portion of the drain time. The mesh worker needs the rest to forward their last messages. */
+/** The shards' portion of the drain time. The mesh engine needs the rest to forward their last messages. */
 const SHARDS_PART = 0.8;
 
 /** A shard's start counts as failed after this many crashes without a reported reason. */
@@ -119,7 +119,7 @@ interface Slot {
   readonly name: string;
   readonly fields: object;
   readonly exec: string;
-  process: WorkerProcess | null;
+  process: EngineProcess | null;
   incarnation: number;
   /** Consecutive processes that ended before they had been ready for `backoffReset`. */
   failures: number;
@@ -149,7 +149,7 @@ export class Supervisor {
   #startError: Error | null = null;
   #settleStart: ((error: Error | null) => void) | null = null;
   /** Callers that wait until every process has ended or is `isDone`. */
-  readonly #awaited = new Set<{ isDone: (process: WorkerProcess) => boolean; resolve: () => void }>();
+  readonly #awaited = new Set<{ isDone: (process: EngineProcess) => boolean; resolve: () => void }>();
   /** A ready process ended during the drain without finishing it. */
   #lost = false;
 
@@ -237,17 +237,17 @@ export class Supervisor {
   }
 
   /** Returns the process of a shard, or null unless it accepts connections. */
-  live(slot: number): WorkerProcess | null {
+  live(slot: number): EngineProcess | null {
     const process = this.#slots[slot].process;
     return process?.live ? process : null;
   }
 
-  processes(): WorkerProcess[] {
+  processes(): EngineProcess[] {
     return this.#slots.flatMap(({ process }) => process ?? []);
   }
 
-  /** The process that has the mesh worker. */
-  get mesh(): WorkerProcess | null {
+  /** The process that has the mesh engine. */
+  get mesh(): EngineProcess | null {
     return this.#options.mesh === null ? null : this.#slots[0].process;
   }
 
@@ -257,21 +257,21 @@ export class Supervisor {
     return (live.find(({ unanswered }) => unanswered <= 1) ?? live.at(0))?.call(call) ?? null;
   }
 
-  /** Sends a message to every worker. */
+  /** Sends a message to every engine. */
   tell(message: PrimaryMessage): void {
     for (const process of this.processes()) process.send(message);
   }
 
-  /** Like `tell`. Later workers get the last message of its type when they are ready, before any connection. */
+  /** Like `tell`. Later engines get the last message of its type when they are ready, before any connection. */
   keep(message: PrimaryMessage): void {
     this.#kept.set(message.type, message);
     this.tell(message);
   }
 
-  /** Resolves when the ready workers have applied the changes. Later workers get the whole table. */
+  /** Resolves when the ready engines have applied the changes. Later engines get the whole table. */
   async tellRevocations(changes: readonly Revocation[]): Promise<void> {
     const ready = this.processes().filter(({ readyAt }) => readyAt > 0);
-    await Promise.all(ready.map((worker) => worker.tellRevocations(changes)));
+    await Promise.all(ready.map((engine) => engine.tellRevocations(changes)));
   }
 
   /** Counts the connections of all shards, including connections in transit. */
@@ -282,8 +282,8 @@ export class Supervisor {
   }
 
   /**
-   * Drains the shards and then the mesh worker, and kills any that exceed the timeout. Returns true if no
-   * worker crashed or had to be killed.
+   * Drains the shards and then the mesh engine, and kills any that exceed the timeout. Returns true if no
+   * engine crashed or had to be killed.
    */
   async drain(timeoutMs: number): Promise<boolean> {
     this.#stop();
@@ -307,7 +307,7 @@ export class Supervisor {
   }
 
   /** Like `#until`, but kills the processes that take longer than `timeoutMs`. */
-  async #within(timeoutMs: number, isDone: (process: WorkerProcess) => boolean): Promise<void> {
+  async #within(timeoutMs: number, isDone: (process: EngineProcess) => boolean): Promise<void> {
     const timer = setTimeout(() => {
       for (const process of this.processes()) if (!isDone(process)) process.kill('did not drain in time');
     }, timeoutMs);
@@ -324,7 +324,7 @@ export class Supervisor {
   }
 
   /** Resolves when every process has ended or `isDone`. */
-  #until(isDone: (process: WorkerProcess) => boolean): Promise<void> {
+  #until(isDone: (process: EngineProcess) => boolean): Promise<void> {
     return new Promise((resolve) => {
       this.#awaited.add({ isDone, resolve });
       this.#checkEnded();
@@ -362,24 +362,24 @@ export class Supervisor {
     const asleep = this.#slots
       .filter(({ hasNeverRun, index }) => hasNeverRun && index !== slot.index)
       .map(({ index }) => index);
-    let process: WorkerProcess;
+    let process: EngineProcess;
     try {
       const boot = this.#options.boot(slot.index, slot.incarnation, epochs, asleep, isWoken);
-      process = new WorkerProcess(slot.exec, boot, this.#options.shared(), {
-        onReady: (worker) => this.#onReady(slot, worker),
-        onDrained: (worker) => this.#onDrained(worker),
+      process = new EngineProcess(slot.exec, boot, this.#options.shared(), {
+        onReady: (engine) => this.#onReady(slot, engine),
+        onDrained: (engine) => this.#onDrained(engine),
         onWatched: () => this.#options.listener.onWatched(),
         onUnknownKey: () => this.#options.listener.onUnknownKey(),
-        onBusy: (worker, report) => this.#options.listener.onBusy(worker.slot, report),
-        onUnsettled: (worker) => this.#options.listener.onUnsettled(worker.slot),
+        onBusy: (engine, report) => this.#options.listener.onBusy(engine.slot, report),
+        onUnsettled: (engine) => this.#options.listener.onUnsettled(engine.slot),
         onWake: (index) => this.wake(index),
         onAsk: (query) => this.#options.listener.onAsk(query),
         onNote: (event) => this.#options.listener.onNote(event),
         onRevoke: (revocations) => this.#options.revocations.add(revocations),
         onJoined: () => this.#options.listener.onMesh(),
         onAdoptReplicas: () => this.#options.listener.onAdoptReplicas(),
-        onRestoring: (worker) => this.#onRestoring(slot, worker),
-        onEnd: (worker, reason, returned) => this.#onEnd(slot, worker, reason, returned),
+        onRestoring: (engine) => this.#onRestoring(slot, engine),
+        onEnd: (engine, reason, returned) => this.#onEnd(slot, engine, reason, returned),
         onReturned: (connections) => this.#options.listener.onReturned(connections),
         onMove: (pending, to) => this.#options.listener.onMove(pending, to),
       });
@@ -395,8 +395,8 @@ export class Supervisor {
     this.#loading.add(slot);
   }
 
-  #onRestoring(slot: Slot, worker: WorkerProcess): void {
-    const { cpuTime } = activityOf(worker.pid);
+  #onRestoring(slot: Slot, engine: EngineProcess): void {
+    const { cpuTime } = activityOf(engine.pid);
     slot.progress = { idlePings: 0, cpuTime, reportedAt: cpuTime };
     this.#loaded(slot);
   }
@@ -405,40 +405,40 @@ export class Supervisor {
    * Kills a starting process that hangs or spins. A process that only lacks processor time may take as long
    * as it needs.
    */
-  #watchStart(slot: Slot, worker: WorkerProcess): void {
+  #watchStart(slot: Slot, engine: EngineProcess): void {
     const { pingInterval, readyTimeout } = this.#options.timing;
     const { progress } = slot;
-    const { cpuTime, isRunnable } = activityOf(worker.pid);
+    const { cpuTime, isRunnable } = activityOf(engine.pid);
     if (cpuTime - progress.cpuTime >= LEAST_PROGRESS) {
       progress.cpuTime = cpuTime;
       progress.idlePings = 0;
     } else if (!isRunnable) progress.idlePings++;
     if (Math.max(progress.idlePings * pingInterval, cpuTime - progress.reportedAt) < readyTimeout) return;
     slot.late = true;
-    worker.kill(`was not ready within ${readyTimeout} ms of its last progress`);
+    engine.kill(`was not ready within ${readyTimeout} ms of its last progress`);
   }
 
-  #onReady(slot: Slot, worker: WorkerProcess): void {
+  #onReady(slot: Slot, engine: EngineProcess): void {
     this.#loaded(slot);
     this.#options.log.debug(
-      { ...slot.fields, incarnation: worker.incarnation, pid: worker.pid },
-      `${slot.name} is ready after ${Math.round(worker.readyAt - worker.forkedAt)} ms`,
+      { ...slot.fields, incarnation: engine.incarnation, pid: engine.pid },
+      `${slot.name} is ready after ${Math.round(engine.readyAt - engine.forkedAt)} ms`,
     );
-    // A worker misses the messages that arrive while its program loads.
-    for (const message of this.#kept.values()) worker.send(message);
-    void worker.tellRevocations([...this.#options.revocations.table]);
+    // An engine misses the messages that arrive while its program loads.
+    for (const message of this.#kept.values()) engine.send(message);
+    void engine.tellRevocations([...this.#options.revocations.table]);
     for (const other of this.processes()) {
-      if (other === worker || other.readyAt === 0) continue;
-      other.send({ type: 'peer-up', slot: worker.slot, incarnation: worker.incarnation });
-      worker.send({ type: 'peer-up', slot: other.slot, incarnation: other.incarnation });
+      if (other === engine || other.readyAt === 0) continue;
+      other.send({ type: 'peer-up', slot: engine.slot, incarnation: engine.incarnation });
+      engine.send({ type: 'peer-up', slot: other.slot, incarnation: other.incarnation });
     }
     slot.start = 'ready';
     this.#options.listener.onLive();
     this.#checkStart();
   }
 
-  /** The mesh worker hands the last messages of shard 0 over once it hears of that shard's end. */
-  #onDrained({ slot, incarnation }: WorkerProcess): void {
+  /** The mesh engine hands the last messages of shard 0 over once it hears of that shard's end. */
+  #onDrained({ slot, incarnation }: EngineProcess): void {
     this.tell({ type: 'peer-down', slot, incarnation });
     this.#checkEnded();
   }
@@ -451,7 +451,7 @@ export class Supervisor {
     if (!this.#restarting.has(slot)) this.#options.listener.onMesh();
   }
 
-  #onEnd(slot: Slot, worker: WorkerProcess, reason: string, returned: PendingConnection[]): void {
+  #onEnd(slot: Slot, engine: EngineProcess, reason: string, returned: PendingConnection[]): void {
     slot.process = null;
     this.#loaded(slot);
     this.#tellDown(slot);
@@ -461,36 +461,36 @@ export class Supervisor {
       return;
     }
     if (this.#stopping) {
-      if (worker.readyAt > 0 && !(worker.hasMesh ? worker.hasLeft : worker.drained)) {
+      if (engine.readyAt > 0 && !(engine.hasMesh ? engine.hasLeft : engine.drained)) {
         this.#lost = true;
         this.#options.log.warn(slot.fields, `${slot.name} ended before it drained: ${reason}`);
       }
       this.#checkEnded();
       return;
     }
-    const lived = worker.readyAt === 0 ? 0 : performance.now() - worker.readyAt;
+    const lived = engine.readyAt === 0 ? 0 : performance.now() - engine.readyAt;
     if (lived >= this.#options.timing.backoffReset) slot.failures = 0;
-    this.#retry(slot, reason, worker);
+    this.#retry(slot, reason, engine);
   }
 
-  #retry(slot: Slot, reason: string, worker: WorkerProcess | null): void {
+  #retry(slot: Slot, reason: string, engine: EngineProcess | null): void {
     const { backoffMin, backoffMax } = this.#options.timing;
     const pause = backoff(slot.failures, backoffMin, backoffMax);
     slot.failures++;
     const { incarnation, failures } = slot;
-    const why = worker?.error?.message ?? reason;
+    const why = engine?.error?.message ?? reason;
     this.#options.log.error(
-      { ...slot.fields, incarnation, pid: worker?.pid, failures, reason: why },
+      { ...slot.fields, incarnation, pid: engine?.pid, failures, reason: why },
       `${slot.name} ended (${why}); it starts again in ${pause} ms`,
     );
     this.#options.listener.onReplaced(slot.name, why);
     slot.restart = setTimeout(() => this.#enqueue(slot), pause);
-    if (this.#settleStart !== null && slot.start !== 'failed') this.#judgeStart(slot, reason, worker);
+    if (this.#settleStart !== null && slot.start !== 'failed') this.#judgeStart(slot, reason, engine);
   }
 
   /** A reported error or a timeout would only repeat, so it fails the start. A crash gets more attempts. */
-  #judgeStart(slot: Slot, reason: string, worker: WorkerProcess | null): void {
-    const given = worker?.error ?? null;
+  #judgeStart(slot: Slot, reason: string, engine: EngineProcess | null): void {
+    const given = engine?.error ?? null;
     slot.start = given !== null || slot.late || slot.failures >= START_ATTEMPTS ? 'failed' : 'pending';
     if (slot.start === 'failed') {
       this.#startError ??=
@@ -509,7 +509,7 @@ export class Supervisor {
 
   /**
    * Counts pings instead of time. If the primary itself was suspended, the whole pause counts as one ping,
-   * and no worker is killed for it.
+   * and no engine is killed for it.
    */
   #ping(): void {
     const { pingInterval, stuckTimeout } = this.#options.timing;

@@ -1,4 +1,4 @@
-/** What a shard and the mesh worker both hear from the primary, and ask of it. In the process of shard 0, each has one. */
+/** What a shard and the mesh engine both hear from the primary, and ask of it. In the process of shard 0, each has one. */
 import type { Secrets } from '../../../lib/config/secrets.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import type { KeySet } from '../../../lib/security/public-keys.js';
@@ -6,11 +6,11 @@ import type { Revocation } from '../../../lib/security/revocations.js';
 import type { RightsFile } from '../../../lib/security/rights-file.js';
 import type { Certificate } from '../../serving/security/certificate-files.js';
 import {
+  type EngineMessage,
   isPrimaryMessage,
   type MemoryMessage,
   type PrimaryMessage,
   type RevokeOutcome,
-  type WorkerMessage,
 } from './worker-protocol.js';
 
 export interface NewsListener {
@@ -30,7 +30,7 @@ export interface NewsListener {
   onRevocations?(revocations: readonly Revocation[]): void;
   /** Like `onRights`, for the certificate of a port with TLS. */
   onCertificate?(certificate: Certificate): void;
-  /** Only the mesh worker hears the messages `spares-first` and `leave`. */
+  /** Only the mesh engine hears the messages `spares-first` and `leave`. */
   onSparesFirst?(sparesFirst: boolean): void;
   onLeave?(): void;
 }
@@ -38,18 +38,18 @@ export interface NewsListener {
 /** Counts for the whole process, because each of its channels sees every answer. */
 let lastRef = 0;
 
-export function send(message: WorkerMessage, sent?: () => void): void {
+export function send(message: EngineMessage, sent?: () => void): void {
   // Errors are ignored: a closed or broken channel ends this process through 'disconnect'.
   process.send?.(message, undefined, undefined, () => sent?.());
 }
 
-export class WorkerChannel {
+export class EngineChannel {
   /** The node is draining, or is about to. */
   isStopping = false;
   readonly #listener: NewsListener;
   readonly #revoking = new Map<number, (outcome: RevokeOutcome) => void>();
 
-  /** The primary sends the state of the node once, when the shard is ready. So the mesh worker must listen before that. */
+  /** The primary sends the state of the node once, when the shard is ready. So the mesh engine must listen before that. */
   constructor(listener: NewsListener) {
     this.#listener = listener;
     process.on('message', (message: unknown) => isPrimaryMessage(message) && this.#hear(message));

@@ -1,4 +1,4 @@
-/** The primary's view of one worker process, from fork to exit. */
+/** The primary's view of one engine process, from fork to exit. */
 
 import type { SendHandle } from 'node:child_process';
 import cluster, { type Worker } from 'node:cluster';
@@ -15,7 +15,7 @@ import { handleOf, type PendingConnection, stopReading } from '../../base/runtim
 import type { ClusterCall, ClusterReply } from '../../live/control/cluster-call.js';
 import { PendingRequests } from '../../live/control/pending-requests.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
-import type { WorkerEvent } from '../../live/control/recovery-views.js';
+import type { EngineEvent } from '../../live/control/recovery-views.js';
 import type { Offered } from '../../serving/admin/emergency.js';
 import type { MoveMessage } from '../../serving/connections/moved-socket.js';
 import type { TurnTerms } from '../../serving/handover/departures.js';
@@ -25,42 +25,42 @@ import {
   BOOT_VARIABLE,
   type BootData,
   type ConnectionsMessage,
+  type EngineMessage,
   type HandedConnection,
-  hasMeshWorker,
-  isWorkerMessage,
+  hasMeshEngine,
+  isEngineMessage,
   type PrimaryMessage,
-  type WorkerMessage,
 } from './worker-protocol.js';
 
-export interface WorkerListener {
-  onReady(worker: WorkerProcess): void;
-  /** The mesh worker reports that the node may accept agents. */
+export interface EngineListener {
+  onReady(engine: EngineProcess): void;
+  /** The mesh engine reports that the node may accept agents. */
   onJoined(): void;
-  /** The shard has drained, and its process lives on for the mesh worker. */
-  onDrained(worker: WorkerProcess): void;
+  /** The shard has drained, and its process lives on for the mesh engine. */
+  onDrained(engine: EngineProcess): void;
   onWatched(): void;
   onAdoptReplicas(): void;
   onUnknownKey(): void;
-  /** The worker is still reading its journal, and is making progress. */
-  onRestoring(worker: WorkerProcess): void;
+  /** The engine is still reading its journal, and is making progress. */
+  onRestoring(engine: EngineProcess): void;
   /** Called once per process, however it ended. `returned` has the connections that did not reach it. */
-  onEnd(worker: WorkerProcess, reason: string, returned: PendingConnection[]): void;
-  /** These connections could not be sent to the worker. */
+  onEnd(engine: EngineProcess, reason: string, returned: PendingConnection[]): void;
+  /** These connections could not be sent to the engine. */
   onReturned(connections: PendingConnection[]): void;
   /** See the messages `busy`, `unsettled` and `wake`. */
-  onBusy(worker: WorkerProcess, report: BusyReport): void;
-  onUnsettled(worker: WorkerProcess): void;
+  onBusy(engine: EngineProcess, report: BusyReport): void;
+  onUnsettled(engine: EngineProcess): void;
   onWake(slot: number): void;
   /** See `RevocationStore.add`. */
   onRevoke(revocations: readonly Revocation[]): Promise<boolean>;
   /** Must not reject. */
   onAsk(query: QueryTo<'primary'>): Promise<Answer | null>;
-  onNote(event: WorkerEvent): void;
-  /** The worker gives up a connection whose session is on shard `slot`. */
+  onNote(event: EngineEvent): void;
+  /** The engine gives up a connection whose session is on shard `slot`. */
   onMove(pending: PendingConnection, slot: number): void;
 }
 
-export interface WorkerError {
+export interface EngineError {
   code: string;
   message: string;
 }
@@ -72,7 +72,7 @@ const MIB = 1024 * 1024;
  * Node allocates 64 KiB for each read from a socket, and frees most of it at once. By default glibc returns
  * the end of its heap to the kernel whenever 128 KiB are free there. Touching these pages again causes 18,000
  * page faults a second in a busy shard. Huge pages cut the faults for a journal's messages by a factor of
- * 512. A second arena, for V8's helper thread, would keep 3 MiB that the worker cannot use.
+ * 512. A second arena, for V8's helper thread, would keep 3 MiB that the engine cannot use.
  */
 const MALLOC = [
   'glibc.malloc.hugetlb=1',
@@ -80,7 +80,7 @@ const MALLOC = [
   `glibc.malloc.trim_threshold=${64 * 1024 * 1024}`,
   `glibc.malloc.mmap_threshold=${4 * 1024 * 1024}`,
 ];
-/** Connections that may wait for one worker. Their data stays in the kernel, so each costs one descriptor. */
+/** Connections that may wait for one engine. Their data stays in the kernel, so each costs one descriptor. */
 const MAX_QUEUE = 1024;
 /**
  * New connections in one batch on a node with tokens or TLS. A shard gets one batch in each cycle, and an
@@ -92,14 +92,14 @@ export const SECURED_BATCH = 2;
  * sleeps loses its core to other processes for several milliseconds at a time.
  */
 export const SECURED_PAUSE = 3;
-/** Time that a worker has to exit after it has closed its channel (ms). */
+/** Time that an engine has to exit after it has closed its channel (ms). */
 const EXIT_GRACE = 2000;
 
 /** Options for Node, in addition to the primary's own. `memory` is that of the node. */
 export function nodeOptions(memory: number): string[] {
   const { heap, young } = memoryPlanFor(memory);
   return [
-    // A worker has one core. V8's four helper threads would take the cores of the other workers.
+    // An engine has one core. V8's four helper threads would take the cores of the other engines.
     '--v8-pool-size=1',
     `--max-semi-space-size=${young / MIB}`,
     ...heapOptions(heap),
@@ -119,43 +119,43 @@ function descriptorOf(socket: object): number {
   return handleOf(socket)?.fd ?? -1;
 }
 
-export class WorkerProcess {
+export class EngineProcess {
   readonly slot: number;
   readonly incarnation: number;
   readonly forkedAt: number;
-  /** The mesh worker runs in this process too. */
+  /** The mesh engine runs in this process too. */
   readonly hasMesh: boolean;
-  /** When the worker became ready, or 0 before that. Like `forkedAt`, in monotonic milliseconds. */
+  /** When the engine became ready, or 0 before that. Like `forkedAt`, in monotonic milliseconds. */
   readyAt = 0;
-  /** The worker accepts connections. */
+  /** The engine accepts connections. */
   live = false;
   /** Messages that its journal held when it was ready. */
   recovered = 0;
-  /** The addresses at which other nodes can join. Only a process whose mesh worker listens has any. */
+  /** The addresses at which other nodes can join. Only a process whose mesh engine listens has any. */
   addresses: readonly string[] = [];
   excuses: readonly Excuse[] = [];
   /** The shard has reported that its drain is complete. */
   drained = false;
-  /** The mesh worker has reported that it has left the cluster. */
+  /** The mesh engine has reported that it has left the cluster. */
   hasLeft = false;
-  /** The error that the worker reported before it ended, if any. */
-  error: WorkerError | null = null;
+  /** The error that the engine reported before it ended, if any. */
+  error: EngineError | null = null;
   /** Pings since its last pong. */
   unanswered = 0;
-  /** The fraction of a recent second that its event loop worked, and the mesh worker's part of that. */
+  /** The fraction of a recent second that its event loop worked, and the mesh engine's part of that. */
   busy = 0;
   meshBusy = 0;
   offered: Offered = { all: 0, low: 0 };
   /** Its resident memory, as last reported (bytes). */
   resident = 0;
-  readonly #worker: Worker;
+  readonly #engine: Worker;
   readonly #pipe: object | null;
-  readonly #listener: WorkerListener;
+  readonly #listener: EngineListener;
   /** The most new connections in one batch. */
   readonly #mostNew: number;
   /** The connection that waits in Node's channel. Pings queue behind it, so the others wait in `#queue`. */
   #inChannel: PendingConnection | null = null;
-  /** The worker has not confirmed the last sockets in the pipe. Further ones gather in `#queue`. */
+  /** The engine has not confirmed the last sockets in the pipe. Further ones gather in `#queue`. */
   #isPipeBusy = false;
   #isPausing = false;
   #queue: PendingConnection[] = [];
@@ -166,16 +166,16 @@ export class WorkerProcess {
   #killReason = '';
   #exitTimer: NodeJS.Timeout | undefined;
   #onRebalanced: (left: number) => void = () => {};
-  /** One callback for each `revocations` message that the worker has not answered yet. */
+  /** One callback for each `revocations` message that the engine has not answered yet. */
   readonly #onHasRevocations: (() => void)[] = [];
   readonly #calls = new PendingRequests<(reply: ClusterReply | null) => void>((resolve) => resolve(null));
 
   /** Forks the program `exec`, which inherits the descriptors `shared`. Throws if the system refuses at once. */
-  constructor(exec: string, boot: BootData, shared: readonly number[], listener: WorkerListener) {
+  constructor(exec: string, boot: BootData, shared: readonly number[], listener: EngineListener) {
     this.slot = boot.slot;
     this.incarnation = boot.incarnation;
     this.forkedAt = performance.now();
-    this.hasMesh = hasMeshWorker(boot);
+    this.hasMesh = hasMeshEngine(boot);
     this.#listener = listener;
     this.#mostNew =
       needsTokens(boot.config) || boot.config.tlsCertFile !== undefined ? SECURED_BATCH : MAX_SOCKETS;
@@ -188,33 +188,33 @@ export class WorkerProcess {
     const { GLIBC_TUNABLES: own } = process.env;
     // The user's own tunables come last, so they win.
     const tunables = own ? [...MALLOC, own] : MALLOC;
-    this.#worker = cluster.fork({
+    this.#engine = cluster.fork({
       [BOOT_VARIABLE]: JSON.stringify(boot),
       GLIBC_TUNABLES: tunables.join(':'),
     });
     // Another fork in this process must not get the descriptors.
     cluster.setupPrimary({ stdio: undefined });
-    // The pipe is reset if the worker dies with unread sockets. A failed fork has no `stdio`.
-    this.#pipe = this.#worker.process.stdio?.[SOCKET_PIPE_FD]?.on('error', () => {}) ?? null;
-    this.#worker.on('message', (message: unknown, handle: unknown) => {
-      if (!isWorkerMessage(message)) return;
+    // The pipe is reset if the engine dies with unread sockets. A failed fork has no `stdio`.
+    this.#pipe = this.#engine.process.stdio?.[SOCKET_PIPE_FD]?.on('error', () => {}) ?? null;
+    this.#engine.on('message', (message: unknown, handle: unknown) => {
+      if (!isEngineMessage(message)) return;
       // Handle a move even after the process has ended, because the connection is still alive.
       if (message.type === 'move') this.#onMove(message, handle);
       else this.#onMessage(message);
     });
-    this.#worker.on('error', (error) => {
+    this.#engine.on('error', (error) => {
       // A failed fork emits no 'exit'. Any other error concerns the channel, which emits 'disconnect'.
       if (this.pid === undefined) this.#end(error.message);
     });
-    this.#worker.on('disconnect', () => {
+    this.#engine.on('disconnect', () => {
       this.live = false;
       this.#exitTimer = setTimeout(() => this.kill('closed its channel'), EXIT_GRACE);
     });
-    this.#worker.on('exit', (code, signal) => this.#end(signal ?? `code ${code}`));
+    this.#engine.on('exit', (code, signal) => this.#end(signal ?? `code ${code}`));
   }
 
   get pid(): number | undefined {
-    return this.#worker.process.pid;
+    return this.#engine.process.pid;
   }
 
   /** Open connections, including connections in transit. */
@@ -227,7 +227,7 @@ export class WorkerProcess {
     return this.#queue.length;
   }
 
-  /** Queues a connection for the worker. Returns false if the worker is not live or its queue is full. */
+  /** Queues a connection for the engine. Returns false if the engine is not live or its queue is full. */
   deliver(pending: PendingConnection): boolean {
     if (!this.live || this.#queue.length >= MAX_QUEUE) return false;
     this.#queue.push(pending);
@@ -250,7 +250,7 @@ export class WorkerProcess {
     });
   }
 
-  /** Resolves when the worker has applied the revocations, or has ended. */
+  /** Resolves when the engine has applied the revocations, or has ended. */
   tellRevocations(revocations: readonly Revocation[]): Promise<void> {
     return new Promise((resolve) => {
       this.#onHasRevocations.push(resolve);
@@ -267,14 +267,14 @@ export class WorkerProcess {
 
   send(message: PrimaryMessage): void {
     // Errors are ignored: a broken channel makes the process exit, which has its own event.
-    if (!this.#ended) this.#worker.send(message, () => {});
+    if (!this.#ended) this.#engine.send(message, () => {});
   }
 
   kill(reason: string): void {
     if (this.#ended) return;
     this.#killReason ||= reason;
     this.live = false;
-    this.#worker.process.kill('SIGKILL');
+    this.#engine.process.kill('SIGKILL');
   }
 
   #pump(): void {
@@ -310,7 +310,7 @@ export class WorkerProcess {
     if (this.#pipe === null || !sendSockets(descriptorOf(this.#pipe), descriptors)) return false;
     this.#isPipeBusy = true;
     this.send(this.#messageFor(this.#queue.splice(0, batch.length)));
-    // The worker gets its own copies of the descriptors, so these can be closed.
+    // The engine gets its own copies of the descriptors, so these can be closed.
     for (const { socket } of batch) socket.destroy();
     return true;
   }
@@ -319,7 +319,7 @@ export class WorkerProcess {
     const pending = this.#queue.shift()!;
     this.#inChannel = pending;
     const handle = handleOf(pending.socket) as SendHandle;
-    this.#worker.send(this.#messageFor([pending]), handle, undefined, (error) => this.#onSent(error));
+    this.#engine.send(this.#messageFor([pending]), handle, undefined, (error) => this.#onSent(error));
   }
 
   #messageFor(batch: readonly PendingConnection[]): ConnectionsMessage {
@@ -353,7 +353,7 @@ export class WorkerProcess {
     this.#listener.onMove({ socket, head, agentId, carried, tls }, slot);
   }
 
-  #onMessage(message: Exclude<WorkerMessage, MoveMessage>): void {
+  #onMessage(message: Exclude<EngineMessage, MoveMessage>): void {
     if (this.#ended) return;
     switch (message.type) {
       case 'ready':

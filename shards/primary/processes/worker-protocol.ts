@@ -1,5 +1,5 @@
 /**
- * The protocol between the primary and its workers: the boot data and the messages of their IPC channel
+ * The protocol between the primary and its engines: the boot data and the messages of their IPC channel
  * (`process.send`, structured clone). Messages of agents never travel here.
  */
 
@@ -12,7 +12,7 @@ import type { RightsFile } from '../../../lib/security/rights-file.js';
 import type { ClusterCall, ClusterReply } from '../../live/control/cluster-call.js';
 import type { Orders } from '../../live/control/orders.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
-import type { WorkerEvent } from '../../live/control/recovery-views.js';
+import type { EngineEvent } from '../../live/control/recovery-views.js';
 import type { MemoryLevel } from '../../live/routing/memory-pressure.js';
 import type { Offered } from '../../serving/admin/emergency.js';
 import type { AddedRoute } from '../../serving/connections/http/added-routes.js';
@@ -24,9 +24,9 @@ import type { BusyReport } from './busy-watch.js';
 /** The environment variable that holds the boot data, as JSON. */
 export const BOOT_VARIABLE = 'FLOWBUS_BOOT';
 
-/** The data that a worker receives when it is forked. Only the secrets in `config` can change later. */
+/** The data that an engine receives when it is forked. Only the secrets in `config` can change later. */
 export interface BootData {
-  /** The worker's index, 0 … workers − 1. The shards come first. Then comes the mesh worker, which runs in the process of shard 0. */
+  /** The engine's index, 0 … engines − 1. The shards come first. Then comes the mesh engine, which runs in the process of shard 0. */
   slot: number;
   /** The number of slots in the node. */
   workers: number;
@@ -36,7 +36,7 @@ export interface BootData {
   node: string;
   /** Unique for each run of the primary. */
   instance: string;
-  /** The last incarnation that the primary forked in each slot, or 0. Includes this worker. */
+  /** The last incarnation that the primary forked in each slot, or 0. Includes this engine. */
   epochs: number[];
   /** The shards that the node has not needed so far. */
   asleep: number[];
@@ -58,8 +58,8 @@ export interface BootData {
   clockOffset: number;
   /**
    * The process that accepts connections.
-   * - `primary`: connections arrive as `connections` messages, and the worker does not listen.
-   * - `self`: the worker listens at `listen` before it reports `ready`. The round robin of `node:cluster`
+   * - `primary`: connections arrive as `connections` messages, and the engine does not listen.
+   * - `self`: the engine listens at `listen` before it reports `ready`. The round robin of `node:cluster`
    *   spreads the connections.
    */
   accept: 'primary' | 'self';
@@ -86,7 +86,7 @@ export interface HandedConnection {
  */
 export interface ConnectionsMessage {
   type: 'connections';
-  /** Counts the connections that the primary has sent to this worker, including these. */
+  /** Counts the connections that the primary has sent to this engine, including these. */
   serial: number;
   connections: HandedConnection[];
 }
@@ -109,13 +109,13 @@ export type Failing = Readonly<Partial<Record<Source, boolean>>>;
 export type PrimaryMessage =
   | ConnectionsMessage
   | MemoryMessage
-  /** The worker must answer with `pong` at once. */
+  /** The engine must answer with `pong` at once. */
   | { type: 'ping' }
   /**
-   * Another worker is ready. Sent once per incarnation. After its `ready`, a worker gets one for each peer.
+   * Another engine is ready. Sent once per incarnation. After its `ready`, an engine gets one for each peer.
    */
   | { type: 'peer-up'; slot: number; incarnation: number }
-  /** Another worker's process has ended, whether or not it had been ready. */
+  /** Another engine's process has ended, whether or not it had been ready. */
   | { type: 'peer-down'; slot: number; incarnation: number }
   /** All shards that have found no room in shared memory so far, when they were to be woken. */
   | { type: 'no-room'; slots: number[] }
@@ -147,39 +147,39 @@ export type PrimaryMessage =
   | { type: 'failing'; failing: Failing }
   /** The first `active` shards serve agents. Hand the misplaced ones over, and answer `rebalanced`. */
   | { type: 'rebalance'; active: number; terms: TurnTerms }
-  /** Whether shard 0 leaves its core to the mesh worker, which then puts new mailboxes on other shards. */
+  /** Whether shard 0 leaves its core to the mesh engine, which then puts new mailboxes on other shards. */
   | { type: 'spares-first'; sparesFirst: boolean }
   /** A drain follows in a few seconds. Keep working, but fail `/readyz`. */
   | { type: 'stopping' }
   /** No more connections follow. Send goaways, flush, and report `drained` within `timeoutMs`. */
   | { type: 'drain'; timeoutMs: number }
-  /** All shards have drained. The mesh worker must leave the cluster, and report `left`. */
+  /** All shards have drained. The mesh engine must leave the cluster, and report `left`. */
   | { type: 'leave' };
 
-export type WorkerMessage =
+export type EngineMessage =
   /** The shard accepts connections from now on. `recovered` counts the messages in its journal. */
   | { type: 'ready'; recovered: number }
-  /** The mesh worker listens at these addresses, at which other nodes can join. */
+  /** The mesh engine listens at these addresses, at which other nodes can join. */
   | { type: 'listening'; addresses: readonly string[] }
-  /** The shards know the cluster, the wait for it has timed out, or the mesh worker cannot listen. */
+  /** The shards know the cluster, the wait for it has timed out, or the mesh engine cannot listen. */
   | { type: 'joined' }
   /** The excuses that the primary sends while this process is held up. They replace the last list. */
   | { type: 'excuses'; excuses: readonly Excuse[] }
-  /** The mesh worker has left the cluster, so that all workers can start again with `replicas: 2`. */
+  /** The mesh engine has left the cluster, so that all engines can start again with `replicas: 2`. */
   | { type: 'adopt-replicas' }
-  /** The worker is still reading its journal. */
+  /** The engine is still reading its journal. */
   | { type: 'recovering' }
-  /** The worker cannot start or continue, and exits next. `code` is an error code from lib/errors. */
+  /** The engine cannot start or continue, and exits next. `code` is an error code from lib/errors. */
   | { type: 'failed'; code: string; message: string }
   | { type: 'pong' }
-  /** The worker has answered `/readyz` for the first time, so a load balancer may be watching. */
+  /** The engine has answered `/readyz` for the first time, so a load balancer may be watching. */
   | { type: 'watched' }
   /** A token names an unknown key. The primary answers with `keys`. */
   | { type: 'unknown-key' }
   /**
    * Sent about once a second, and when connections have come or closed. `connections` counts the open ones.
    * `adopted` is the serial of the last `connections` message. The primary counts later ones as open too.
-   * `busy` is the fraction of the last second that the event loop worked, and `meshBusy` the mesh worker's part of
+   * `busy` is the fraction of the last second that the event loop worked, and `meshBusy` the mesh engine's part of
    * that. `resident` is its memory in bytes.
    */
   | {
@@ -206,14 +206,14 @@ export type WorkerMessage =
   | { type: 'ask'; ref: number; query: QueryTo<'primary'> }
   | { type: 'reply'; ref: number; reply: ClusterReply | null }
   /** An event for the record of recovery. */
-  | { type: 'note'; event: WorkerEvent }
+  | { type: 'note'; event: EngineEvent }
   | MoveMessage
-  /** The shard has notified all agents and flushed everything. Its process exits next, unless it has the mesh worker. */
+  /** The shard has notified all agents and flushed everything. Its process exits next, unless it has the mesh engine. */
   | { type: 'drained' }
-  /** The mesh worker has said farewell, and its process exits next. */
+  /** The mesh engine has said farewell, and its process exits next. */
   | { type: 'left' };
 
-const WORKER_MESSAGES = new Set([
+const ENGINE_MESSAGES = new Set([
   'ready',
   'listening',
   'joined',
@@ -265,13 +265,13 @@ const PRIMARY_MESSAGES = new Set([
   'leave',
 ]);
 
-/** The boot data of the mesh worker, from that of shard 0. */
+/** The boot data of the mesh engine, from that of shard 0. */
 export function meshBootOf(boot: BootData): BootData {
   return { ...boot, slot: boot.config.shards };
 }
 
-/** Whether the mesh worker runs in this worker's process. */
-export function hasMeshWorker({ slot, workers, config }: BootData): boolean {
+/** Whether the mesh engine runs in this engine's process. */
+export function hasMeshEngine({ slot, workers, config }: BootData): boolean {
   return workers > config.shards && (slot === 0 || slot === config.shards);
 }
 
@@ -281,8 +281,8 @@ function typeOf(value: unknown): string {
   return typeof type === 'string' ? type : '';
 }
 
-export function isWorkerMessage(value: unknown): value is WorkerMessage {
-  return WORKER_MESSAGES.has(typeOf(value));
+export function isEngineMessage(value: unknown): value is EngineMessage {
+  return ENGINE_MESSAGES.has(typeOf(value));
 }
 
 export function isPrimaryMessage(value: unknown): value is PrimaryMessage {

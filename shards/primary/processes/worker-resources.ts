@@ -1,4 +1,4 @@
-/** Opens what a worker shares with the others: the segment, its links, and its block of telemetry. */
+/** Opens what an engine shares with the others: the segment, its links, and its block of telemetry. */
 import { type Links, type OnPoison, RecordKind } from '../../base/links/links.js';
 import { RingLinks } from '../../base/links/ring-links.js';
 import { type AttachedSegment, attachSegment } from '../../base/memory/segment.js';
@@ -10,37 +10,37 @@ import {
 } from '../../base/telemetry/block.js';
 import { Reason } from '../../base/telemetry/ledger.js';
 import { type InheritedFiles, inheritedFiles } from './shared-files.js';
-import { type BootData, hasMeshWorker } from './worker-protocol.js';
+import { type BootData, hasMeshEngine } from './worker-protocol.js';
 
-export interface WorkerResources {
+export interface EngineResources {
   readonly files: InheritedFiles;
   readonly segment: AttachedSegment;
   readonly links: Links;
   readonly block: TelemetryBlock;
-  /** Reads the telemetry of all workers. */
+  /** Reads the telemetry of all engines. */
   readonly reader: TelemetryReader;
   /** Called when the links start, with an assured record that crashed this slot's previous process. */
   onPoison: OnPoison | null;
 }
 
-/** Shard 0 and the mesh worker share one mapping. */
+/** Shard 0 and the mesh engine share one mapping. */
 let segment: AttachedSegment | undefined;
 
-export function openWorkerResources(boot: BootData): WorkerResources {
-  const { slot, workers, config } = boot;
-  const names = Array.from({ length: workers }, (_, worker) =>
-    worker < config.shards ? String(worker) : 'mesh',
+export function openEngineResources(boot: BootData): EngineResources {
+  const { slot, workers: engines, config } = boot;
+  const names = Array.from({ length: engines }, (_, engine) =>
+    engine < config.shards ? String(engine) : 'mesh',
   );
-  const files = inheritedFiles(workers);
+  const files = inheritedFiles(engines);
   segment ??= attachSegment(files.segment);
   const block = attachBlock(segment.buffer, segment.metrics(slot).offset);
   const onPoison: OnPoison = (from, urgent, kind, ...record) => {
     if (kind === RecordKind.frames) block.ledger.count('', Reason.poison, 1);
     else if (kind === RecordKind.assured) resources.onPoison?.(from, urgent, kind, ...record);
   };
-  // Slot 0 and the mesh worker's slot, `config.shards`, are each other's mate.
-  const mate = hasMeshWorker(boot) ? config.shards - slot : undefined;
-  const resources: WorkerResources = {
+  // Slot 0 and the mesh engine's slot, `config.shards`, are each other's mate.
+  const mate = hasMeshEngine(boot) ? config.shards - slot : undefined;
+  const resources: EngineResources = {
     files,
     segment,
     links: new RingLinks({ slot, segment, doorbells: files.doorbells, mate, onPoison }),

@@ -1,6 +1,6 @@
 /** Writes to the record what a node does by itself: it scales shards, replaces processes, and takes over mailboxes. */
 import { counted, sentence } from '../../../lib/telemetry/format.js';
-import type { WorkerEvent } from '../../live/control/recovery-views.js';
+import type { EngineEvent } from '../../live/control/recovery-views.js';
 import type { RecoveryRecord } from './record.js';
 
 /** A takeover counts as complete when no shard has reported more of it for this long (ms). */
@@ -17,7 +17,7 @@ export class NodeEvents {
     this.#node = node;
   }
 
-  heard(event: WorkerEvent): void {
+  heard(event: EngineEvent): void {
     if (event.kind === 'copies') this.#addTakeovers(event.lost, event.count);
     else this.#record.note(event);
   }
@@ -33,13 +33,13 @@ export class NodeEvents {
     });
   }
 
-  /** `worker` is a name such as `shard 2`. */
-  replaced(worker: string, reason: string): void {
+  /** `engine` is a name such as `shard 2`. */
+  replaced(engine: string, reason: string): void {
     this.#record.note({
       kind: 'process',
       subject: { kind: 'node', name: this.#node },
-      why: sentence(`${worker} has ended (${reason})`),
-      what: `Node ${this.#node} replaces ${worker} with a new process.`,
+      why: sentence(`${engine} has ended (${reason})`),
+      what: `Node ${this.#node} replaces ${engine} with a new process.`,
     });
   }
 

@@ -93,10 +93,10 @@ export class ClusterQuery {
   /** The name of this node as it appears in answers. Empty outside a cluster. */
   readonly node: string;
   /**
-   * Reads the slow agents of all workers of this node. The worker program sets it, as it has the telemetry.
+   * Reads the slow agents of all engines of this node. The engine program sets it, as it has the telemetry.
    */
   slowAgents: () => readonly SlowAgent[];
-  /** Asks the primary of this node. The worker program sets it. Null means no answer. */
+  /** Asks the primary of this node. The engine program sets it. Null means no answer. */
   primary: (query: QueryTo<'primary'>) => Promise<Answer | null>;
   readonly #exchange: Exchange;
   readonly #sessions: Sessions;
@@ -125,8 +125,8 @@ export class ClusterQuery {
 
   constructor(parts: QueryParts) {
     const { exchange, sessions, table, mailboxes, cluster, barrier, tasks, payloads } = parts;
-    const { node, workers, shards } = exchange.settings;
-    this.node = workers > shards ? node : '';
+    const { node, engines, shards } = exchange.settings;
+    this.node = engines > shards ? node : '';
     this.slowAgents = () => [];
     this.primary = async () => null;
     this.#exchange = exchange;

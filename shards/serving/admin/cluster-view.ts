@@ -1,4 +1,4 @@
-/** Gives a shard the list of the cluster's nodes. Only the mesh worker knows them, so the shard asks it. */
+/** Gives a shard the list of the cluster's nodes. Only the mesh engine knows them, so the shard asks it. */
 
 import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode, NodeLoss } from '../../../lib/mesh.js';
@@ -11,7 +11,7 @@ import type { Exchange } from '../../live/routing/exchange.js';
 import type { Session } from '../../live/routing/session.js';
 import type { Pulse } from './pulse.js';
 
-/** How long the mesh worker may take to answer. */
+/** How long the mesh engine may take to answer. */
 const TIME_LIMIT = { ms: 3000 };
 /** For this long (ms) after a node fell silent, a task that no other node knows may be there. */
 const DOUBT = 60_000;
@@ -38,7 +38,7 @@ export class ClusterView {
   replicas: number;
   /** Why agents should use another node, or null. */
   trouble: string | null;
-  /** A node that lacks the features of this release. Undefined until the mesh worker has told. */
+  /** A node that lacks the features of this release. Undefined until the mesh engine has told. */
   oldNode: string | null | undefined;
   /** The event streams that end when trouble begins. */
   readonly onTrouble = new Set<(trouble: string) => void>();
@@ -51,7 +51,7 @@ export class ClusterView {
   readonly #slot: number | null;
   readonly #pending: PendingRequests<Asked>;
 
-  /** `slot` is the slot of the mesh worker, or null if the node has none. */
+  /** `slot` is the slot of the mesh engine, or null if the node has none. */
   constructor(exchange: Exchange, slot: number | null, replicas = 1) {
     this.trouble = slot !== null && replicas > 1 ? 'the mesh worker has not reached another node yet' : null;
     this.#reported = this.trouble;

@@ -33,7 +33,7 @@ export class Verdict {
   readonly #ownFacts: () => Partial<ClusterNode>;
   #reading: Promise<FindingsPage> | null = null;
 
-  /** `ownFacts` describes this node without the help of a mesh worker. */
+  /** `ownFacts` describes this node without the help of a mesh engine. */
   constructor(parts: Parts, ownFacts: () => Partial<ClusterNode>) {
     this.#parts = parts;
     this.#ownFacts = ownFacts;

@@ -192,9 +192,9 @@ export class ConsumerRelay {
       return;
     }
     const lane = src[start + SESSION_PREFIX + OFFSET_LANE] & 7;
-    const worker = this.#exchange.whereabouts.workerOf(readU32(src, start));
-    if (worker >= this.#exchange.settings.shards) return;
-    if (this.#exchange.peers[worker]?.send(RecordKind.deliver, lane < FIRST_BULK_LANE, src, start, end))
+    const engine = this.#exchange.whereabouts.engineOf(readU32(src, start));
+    if (engine >= this.#exchange.settings.shards) return;
+    if (this.#exchange.peers[engine]?.send(RecordKind.deliver, lane < FIRST_BULK_LANE, src, start, end))
       return;
     // The link to the shard is full. Return the whole record: only the other gateway can resolve its tags.
     const to = HEADER_SIZE + end - start;
@@ -336,7 +336,7 @@ export class ConsumerRelay {
   /** Passes a message from a mailbox on another node to a local agent. */
   told(message: ControlMessage & { t: 'breaker' | 'recall' }): void {
     const { peers, whereabouts } = this.#exchange;
-    peers[whereabouts.workerOf(message.session)]?.tell(encodeControlMessage(message));
+    peers[whereabouts.engineOf(message.session)]?.tell(encodeControlMessage(message));
     this.#exchange.tick();
   }
 
@@ -366,8 +366,8 @@ export class ConsumerRelay {
   }
 
   /** A shard of `node` has died, and its agents are gone. */
-  workerLost(node: RemoteNode, slot: number): void {
-    this.#remote.workerLost(node, slot);
+  engineLost(node: RemoteNode, slot: number): void {
+    this.#remote.engineLost(node, slot);
   }
 
   /** Whether `src[start, end)` holds only valid deliver frames. They go on to an agent unchanged. */

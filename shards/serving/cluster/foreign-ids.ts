@@ -9,7 +9,7 @@ import type { Exchange } from '../../live/routing/exchange.js';
 import { HeardTopic } from '../../live/routing/heard-ids.js';
 import type { Publisher } from '../../live/routing/holds.js';
 import { TopicCounts } from '../../live/routing/holds.js';
-import { SENDERS_PER_WORKER, type SenderId } from '../../live/routing/sender-ids.js';
+import { SENDERS_PER_ENGINE, type SenderId } from '../../live/routing/sender-ids.js';
 
 /** The limit on remembered topic ids, and on sender ids, per node. Beyond it the node must announce again. */
 export const MAX_FOREIGN_IDS = 131_072;
@@ -61,7 +61,7 @@ export class ForeignSenders {
   }
 
   find(number: number): ForeignSender | null {
-    const sender = this.#byIndex[number & SENDERS_PER_WORKER];
+    const sender = this.#byIndex[number & SENDERS_PER_ENGINE];
     return sender?.id?.number === number ? sender : null;
   }
 
@@ -72,7 +72,7 @@ export class ForeignSenders {
     const id = this.allot(sender.text);
     if (id === null) return null;
     sender.id = id;
-    this.#byIndex[id.number & SENDERS_PER_WORKER] = sender;
+    this.#byIndex[id.number & SENDERS_PER_ENGINE] = sender;
     return id;
   }
 
@@ -87,7 +87,7 @@ export class ForeignSenders {
     const { id } = sender;
     if (id === null) return;
     sender.id = null;
-    this.#byIndex[id.number & SENDERS_PER_WORKER] = undefined;
+    this.#byIndex[id.number & SENDERS_PER_ENGINE] = undefined;
     this.#exchange.senders.giveBack(id, since);
   }
 

@@ -1,5 +1,5 @@
 /**
- * The gateway connects this node with the other nodes. It is one more worker, linked to the shards as they
+ * The gateway connects this node with the other nodes. It is one more engine, linked to the shards as they
  * are to each other. Its subscribers are nodes instead of agents. It forwards messages from the shards to the
  * nodes that subscribe, and messages from nodes to the shards that subscribe.
  */
@@ -127,7 +127,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     history: History,
     retained: Retained,
   ) {
-    const { slot, workers, incarnation, node, config, version = '', announce } = boot;
+    const { slot, workers: engines, incarnation, node, config, version = '', announce } = boot;
     this.links = links;
     this.#node = node;
     this.#log = log;
@@ -139,7 +139,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
         node,
         slot,
         incarnation,
-        workers,
+        engines,
         shards: config.shards,
         asleep: boot.asleep,
         backlog: NODE_BACKLOG,
@@ -207,7 +207,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
       control.handle(from, frame),
     );
     this.inbound = new Inbound(this.exchange, this.interest, this, incarnation);
-    for (let peer = 0; peer < workers; peer++)
+    for (let peer = 0; peer < engines; peer++)
       this.exchange.peers.push(peer === slot ? null : new Peer(this.exchange, peer, links.to(peer)));
   }
 
@@ -224,7 +224,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     this.exchange.tick();
   }
 
-  /** The primary reports that a worker process has ended. */
+  /** The primary reports that an engine process has ended. */
   peerDown(slot: number, incarnation: number): void {
     const peer = this.exchange.peers[slot];
     if (peer != null) this.inbound.peerDown(this.links, peer, incarnation);

@@ -10,7 +10,7 @@ import type { Steps } from '../../base/queues/chores.js';
 import { ADRIFT } from '../../live/control/leaving.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
 import type { Exchange } from '../../live/routing/exchange.js';
-import { firstWorkerOf } from '../../live/routing/sender-ids.js';
+import { firstEngineOf } from '../../live/routing/sender-ids.js';
 import type { MailboxTable } from '../../stored/mailboxes/mailbox-table.js';
 
 type Leave = (message: ControlMessage & { t: 'leave' }) => void;
@@ -49,8 +49,8 @@ export class LocalConsumers {
     const wasThere = whereabouts.servedBy(slot);
     const gone = [...this.#asked].filter(([session]) => wasThere(session));
     for (const [session] of gone) this.ended(session);
-    const arrived = gone.filter(([session]) => firstWorkerOf(session) !== slot);
-    chores.start('consumers of a lost worker', this.#leaveAll(arrived));
+    const arrived = gone.filter(([session]) => firstEngineOf(session) !== slot);
+    chores.start('consumers of a lost shard', this.#leaveAll(arrived));
   }
 
   *#leaveAll(consumers: readonly [session: number, mailboxes: Set<string>][]): Steps {

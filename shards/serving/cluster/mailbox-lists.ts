@@ -359,7 +359,7 @@ export class MailboxLists {
     );
   }
 
-  /** Takes forgotten mailboxes out of the tables of all workers. */
+  /** Takes forgotten mailboxes out of the tables of all engines. */
   remove(handles: readonly (number | null)[]): void {
     // Some handles may belong to other mailboxes by now.
     const gone = handles.filter(

@@ -4,7 +4,7 @@
  *
  * - Only the gateway asks for copies, and a shard keeps any copy that it is asked for.
  * - A shard creates a mailbox that the gateway asks for if only shard 0 outranks it. Shard 0 cannot create the same one
- *   for another worker: they ask it only while the gateway is down, and it creates nothing before its gateway has joined.
+ *   for another engine: they ask it only while the gateway is down, and it creates nothing before its gateway has joined.
  * - A shard may have just removed what it has listed, and a request then creates that again. So a listed shard counts as
  *   a choice too.
  * - A restarted gateway has forgotten its choices. It chooses again once all shards have listed what they have.
@@ -19,7 +19,7 @@ import type { MailboxTable } from '../../stored/mailboxes/mailbox-table.js';
 const KEPT_CHOICES = 16_384;
 
 export class NewHomes {
-  /** Shard 0 leaves its core to the mesh worker. */
+  /** Shard 0 leaves its core to the mesh engine. */
   sparesFirst = false;
   readonly #shards: number;
   readonly #table: Pick<MailboxTable, 'countIn' | 'hasHeard'>;

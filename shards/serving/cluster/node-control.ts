@@ -180,7 +180,7 @@ export class NodeControl {
     const topic = decodeTopic(frame.bytes, frame.topicStart, frame.extensionsStart);
     const from = frame.sender === 0 ? undefined : this.#exchange.senders.find(frame.sender);
     // A node may hold only senders that were announced to it.
-    if (topic === null || from === undefined || from.worker === this.#exchange.settings.slot)
+    if (topic === null || from === undefined || from.engine === this.#exchange.settings.slot)
       throw new FlowbusError('BAD_CONTROL');
     if (held === node.holding.has(from, topic)) return;
     if (held) node.holding.add(from, topic);

@@ -47,8 +47,8 @@ export class NodeHistory {
   }
 
   /**
-   * A node asks for the newest matching message. It gets one header per worker, because it may have the
-   * messages of only some workers.
+   * A node asks for the newest matching message. It gets one header per engine, because it may have the
+   * messages of only some engines.
    */
   asked(node: RemoteNode, pattern: string): Promise<void> {
     return this.#exchange.chores.run(CHORE, this.#answer(node, pattern));

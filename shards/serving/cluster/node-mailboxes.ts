@@ -480,7 +480,7 @@ export class NodeMailboxes {
         node.clockAhead = message.time - Date.now();
         break;
       case 'shard-lost':
-        this.#consumers.workerLost(node, message.slot);
+        this.#consumers.engineLost(node, message.slot);
         break;
       case 'pressure': {
         const handle = this.#foreign.known(node.name, message.notice.handle);

@@ -1,5 +1,5 @@
 /**
- * The messages that nodes exchange about mailboxes. Nodes use the same records as the workers of one node,
+ * The messages that nodes exchange about mailboxes. Nodes use the same records as the engines of one node,
  * and wrap each record in a relay frame. Control records are JSON. They may come from another version, and
  * shards trust their gateway, so every field is validated here.
  */

@@ -9,7 +9,7 @@ import { ADRIFT, type Leaving } from '../../live/control/leaving.js';
 import { slotOfHandle } from '../../live/control/mailbox-notice.js';
 import { encodeControlMessage } from '../../live/control/messages.js';
 import type { Exchange } from '../../live/routing/exchange.js';
-import { firstWorkerOf, type SenderId } from '../../live/routing/sender-ids.js';
+import { firstEngineOf, type SenderId } from '../../live/routing/sender-ids.js';
 import type { ForeignSenders } from './foreign-ids.js';
 import type { RemoteNode } from './remote-node.js';
 
@@ -152,8 +152,8 @@ export class RemoteConsumers {
   }
 
   /** A shard of `node` has died. That node corrects this for agents that have moved, see local-consumers.ts. */
-  workerLost(node: RemoteNode, slot: number): void {
-    this.#forgetAll(this.#allOf(node).filter(({ session }) => firstWorkerOf(session) === slot));
+  engineLost(node: RemoteNode, slot: number): void {
+    this.#forgetAll(this.#allOf(node).filter(({ session }) => firstEngineOf(session) === slot));
   }
 
   #allOf(node: RemoteNode): RemoteConsumer[] {

@@ -16,7 +16,7 @@ function othersIn(connected: Connected): (NodeStatus & { node: string })[] {
 }
 
 /**
- * Whether this node changes to `replicas: 2` now, which restarts its workers. All nodes do so once they can form a
+ * Whether this node changes to `replicas: 2` now, which restarts its engines. All nodes do so once they can form a
  * majority, unless one of them is told to keep 1. Otherwise a node follows the others only while a restart costs little.
  */
 export function shouldAdoptReplicas(own: NodeStatus, connected: Connected, isStarting: boolean): boolean {

@@ -181,7 +181,7 @@ export class Publishing {
     counters[subscribers <= 1 ? C.routedUnicast : C.routedMulticast] += frames;
     exchange.sample(run);
     if (isRetained) {
-      // Other workers can see the value in shared memory already, and may look for it in their links.
+      // Other engines can see the value in shared memory already, and may look for it in their links.
       exchange.forward(route.peers, run);
       exchange.cycle.flushPeers();
     }
@@ -397,7 +397,7 @@ function isAwaited({ flags }: Run): boolean {
   return (flags & (Flag.wantsReply | Flag.retain)) !== 0;
 }
 
-/** Mailboxes on other workers need no such check: their peers are in the route. */
+/** Mailboxes on other engines need no such check: their peers are in the route. */
 function storesLiveHere(mailbox: MailboxSubscriber): boolean {
   return mailbox.isLocal && mailbox.isGroup;
 }

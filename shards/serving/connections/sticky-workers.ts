@@ -11,6 +11,6 @@ export function admitSticky({ cluster }: ConnectionContext, session: Session, { 
   // No other worker could take over a large task of its host.
   if (!session.readsStandIns)
     throw new FlowbusError('BAD_CONTROL', 'A sticky worker must read large payloads. Say so in its hello.');
-  // An agent that has reconnected must get its running tasks back, also while the mesh worker restarts.
+  // An agent that has reconnected must get its running tasks back, also while the mesh engine restarts.
   if (!session.isBack || cluster.oldNode !== undefined) cluster.checkFeature('sticky workers');
 }

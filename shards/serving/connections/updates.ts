@@ -10,7 +10,7 @@ import { recordProblem, stopDroppedWork } from './commands.js';
 import type { ConnectionContext } from './context.js';
 
 /**
- * Every worker of the cluster applies an update. So after a burst, an agent gets one in each interval (ms). The
+ * Every engine of the cluster applies an update. So after a burst, an agent gets one in each interval (ms). The
  * updates that arrive meanwhile are merged.
  */
 const INTERVAL = 20;

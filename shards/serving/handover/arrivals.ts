@@ -20,7 +20,7 @@ import type { MovedAgent } from './movable.js';
 
 /**
  * A session ends if its socket has not moved this long after the cut (ms). By then the primary has replaced
- * any stalled worker.
+ * any stalled engine.
  */
 export const HANDOVER_LIMIT = 15_000;
 
@@ -67,7 +67,7 @@ export class Arrivals {
     return this.#batches.size === 0;
   }
 
-  /** Opens the twin of a session. The answer waits until all workers send its messages here too. */
+  /** Opens the twin of a session. The answer waits until all engines send its messages here too. */
   offered(peer: Peer, { ref, id, peers, offer, origins }: ControlMessage & { t: 'offer' }): void {
     const { exchange, sessions, interest } = this.#parts;
     const { topicIds, settings } = exchange;
@@ -76,7 +76,7 @@ export class Arrivals {
       peer.tell(encodeControlMessage({ t: 'offered', ref, known }));
       exchange.tick();
     };
-    // The barrier below reaches only the workers that this shard knows, and that answer.
+    // The barrier below reaches only the engines that this shard knows, and that answer.
     const others = [peer.slot, ...peers.filter((slot) => slot !== settings.slot)];
     const doAllAnswer = (): boolean => others.every((slot) => isAnswering(exchange.peers[slot]));
     const batch = this.#batches.get(id) ?? this.#begin(id, peer.slot, others);

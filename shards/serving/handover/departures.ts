@@ -5,7 +5,7 @@
  *   1. Offer.   The new shard opens a twin of the session, and subscribes it (arrivals.ts). It gets the
  *               topic ids that the agent may know (routing/former-ids.ts).
  *   2. Freeze.  This shard stops reading the socket, and keeps further output in memory.
- *   3. Cut.     Each worker switches to the new shard at one marked point (routing/cut.ts).
+ *   3. Cut.     Each engine switches to the new shard at one marked point (routing/cut.ts).
  *   4. Send.    This shard adds the last values that it still owes. The socket then goes to the new shard,
  *               with the output and the backlog from before the cut.
  *
@@ -75,7 +75,7 @@ export interface TurnTerms {
   readonly onlyUnsettled: boolean;
   /** By slot: for how many more tied agents the shard has file descriptors. */
   readonly spare: readonly number[];
-  /** Shard 0 leaves its core to the mesh worker, and keeps only the agents that are tied to its mailboxes. */
+  /** Shard 0 leaves its core to the mesh engine, and keeps only the agents that are tied to its mailboxes. */
   readonly sparesFirst?: boolean;
 }
 
@@ -160,7 +160,7 @@ export class Departures {
     // The sockets take another way than the ids, and must not overtake them.
     if (hasToldIds) await interest.settled();
     exchange.tick('handing agents over');
-    // A worker that has started since would be missing from the cut. A twin with other terms is out of date.
+    // An engine that has started since would be missing from the cut. A twin with other terms is out of date.
     const isSameRoster = this.#roster() === roster;
     const going = movable.filter((departure, index) => {
       const isUnchanged =
@@ -198,7 +198,7 @@ export class Departures {
     return this.#parts.exchange.peers.filter((peer): peer is Peer => peer?.listening === true);
   }
 
-  /** Names the running workers. Null while one is starting or stalled: a cut would have to wait for it. */
+  /** Names the running engines. Null while one is starting or stalled: a cut would have to wait for it. */
   #roster(): string | null {
     const running = this.#runningPeers();
     if (!running.every(({ up, answers }) => up && answers)) return null;

@@ -138,7 +138,7 @@ export class Limiter {
       const wanted = tally.counted === 'connections' ? 1 : new Set(patterns).size;
       this.#checkRoom(tally, wanted - (tally.agentKey === null ? 0 : this.#total(tally.agentKey)));
     }
-    // Each new connection is announced to all workers, so one agent must not reconnect without end.
+    // Each new connection is announced to all engines, so one agent must not reconnect without end.
     const most = accounts.find(({ kind }) => kind !== 'type')?.limits.connections;
     if (most !== undefined)
       this.#pay(

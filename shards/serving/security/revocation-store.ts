@@ -1,4 +1,4 @@
-/** The revocations of a node. The primary keeps them in the data directory, and tells the workers. */
+/** The revocations of a node. The primary keeps them in the data directory, and tells the engines. */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, FlowbusError } from '../../../lib/errors.js';
@@ -15,20 +15,20 @@ import { isRetirement } from './signers.js';
 
 const FILE = 'revocations.json';
 
-/** Gives changes to all running workers, and resolves when they have them. */
-type TellWorkers = (changes: readonly Revocation[]) => Promise<void>;
+/** Gives changes to all running engines, and resolves when they have them. */
+type TellEngines = (changes: readonly Revocation[]) => Promise<void>;
 
 export class RevocationStore {
   readonly table = new RevocationTable();
   /** Null for a node without a data directory. */
   readonly #path: string | null;
   readonly #log: NodeLog;
-  readonly #tell: TellWorkers;
+  readonly #tell: TellEngines;
   #hasUnsaved = false;
   /** Resolves when the last write has ended, even if it failed. */
   #writing: Promise<unknown> = Promise.resolve();
 
-  constructor(dataDir: string | undefined, log: NodeLog, tell: TellWorkers) {
+  constructor(dataDir: string | undefined, log: NodeLog, tell: TellEngines) {
     this.#path = dataDir === undefined ? null : join(dataDir, FILE);
     this.#log = log;
     this.#tell = tell;
@@ -50,7 +50,7 @@ export class RevocationStore {
   }
 
   /**
-   * Resolves when all workers have the revocations and the disk has them too. Resolves with false if the node
+   * Resolves when all engines have the revocations and the disk has them too. Resolves with false if the node
    * has no data directory. Rejects with CANNOT_REVOKE if the table is full, and with INTERNAL if the write fails.
    */
   async add(revocations: readonly Revocation[]): Promise<boolean> {

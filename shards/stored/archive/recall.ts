@@ -138,8 +138,8 @@ export class ArchiveRecall {
   }
 
   get #isClustered(): boolean {
-    const { workers, shards } = this.#parts.exchange.settings;
-    return workers > shards;
+    const { engines, shards } = this.#parts.exchange.settings;
+    return engines > shards;
   }
 
   /** Whether a node that answers may have rows that this one lacks. */
@@ -185,7 +185,7 @@ export class ArchiveRecall {
     });
   }
 
-  /** Undefined while the mesh worker is down. */
+  /** Undefined while the mesh engine is down. */
   async #nodes(): Promise<ClusterNode[] | undefined> {
     const nodes = await this.#parts.cluster.nodes().catch(ignoreRefusal);
     return nodes?.filter(({ journal, leftEmpty }) => journal !== false && !leftEmpty);

@@ -97,7 +97,7 @@ export class Consumer {
   ban: Ban | null = null;
   /** It gets no new messages, because recovery routes around it or has paused its mailbox. */
   isPaused = false;
-  /** How many workers its shard had lost when it last asked to consume. */
+  /** How many engines its shard had lost when it last asked to consume. */
   lossesBefore = 0;
 
   /** The default breaker never opens. */

@@ -1,6 +1,6 @@
 /**
  * Assured publishes on the publisher's shard. Each message goes to every matching mailbox, here or on another
- * worker, and a `PendingPublish` counts the answers.
+ * engine, and a `PendingPublish` counts the answers.
  *
  * The publisher gets its ack only when all mailboxes have journaled the message (see mailbox-writer.ts). If
  * one refuses or stays silent, the publisher gets an error. Publishing again is safe, because each mailbox
@@ -46,7 +46,7 @@ import { STORED_REFUSAL } from './stored-limit.js';
 
 /** The most assured messages of a shard that may wait for their mailboxes. */
 const MAX_PENDING = 262_144;
-/** If a live worker has not answered after this time (ms), its answer was lost on a full link. */
+/** If a live engine has not answered after this time (ms), its answer was lost on a full link. */
 const ANSWER_LIMIT = 30_000;
 /** Refusing a longer run is a long step of a chore. */
 const SHORT_RUN = 16;
@@ -58,7 +58,7 @@ const RECORD_ROOM = 128 * 1024;
 const MAX_SPARE = 4096;
 
 /**
- * Called when a message is accepted, with its offset in the history. The sessions on `route` and the workers
+ * Called when a message is accepted, with its offset in the history. The sessions on `route` and the engines
  * in `watchers` get it next.
  */
 export type OnTaken = (offset: number, route: Route, watchers: readonly Peer[]) => void;
@@ -77,14 +77,14 @@ export class Assured {
   readonly #run = new AssuredRun();
   /** The same messages, for subscribers without a mailbox. */
   readonly #live = new Run();
-  /** Workers to which the current run could not be sent. */
+  /** Engines to which the current run could not be sent. */
   readonly #unsent: number[] = [];
   #lastToken = 0;
   readonly #sparePending: PendingPublish[] = [];
   readonly #acks: PublisherAcks;
   readonly #record = new Uint8Array(RECORD_ROOM);
   readonly #reader = new AssuredReader();
-  /** By slot: unsent answers to the messages from that worker. */
+  /** By slot: unsent answers to the messages from that engine. */
   readonly #answers: StoredRecords[] = [];
 
   constructor(
@@ -172,14 +172,14 @@ export class Assured {
         `${MAX_PENDING} assured messages are already waiting to be stored.`,
       );
     this.#run.begin(session, reader, extensions, route, source);
-    if (onStored !== null || !areOnOneWorker(mailboxes)) this.#run.isOpen = false;
+    if (onStored !== null || !areOnOneEngine(mailboxes)) this.#run.isOpen = false;
     if (!this.#run.isOpen) this.#publish(onStored, onTaken);
   }
 
   /** A node without a journal can still publish to mailboxes on other nodes. */
   get #mayHaveMailboxes(): boolean {
-    const { workers, shards } = this.#exchange.settings;
-    return this.#writer.isOpen || workers > shards;
+    const { engines, shards } = this.#exchange.settings;
+    return this.#writer.isOpen || engines > shards;
   }
 
   /**
@@ -235,7 +235,7 @@ export class Assured {
     }
   }
 
-  /** Stores an `assured` record from worker `slot` in the mailboxes here. It holds one message or a run. */
+  /** Stores an `assured` record from engine `slot` in the mailboxes here. It holds one message or a run. */
   arrived(slot: number, src: Uint8Array, start: number, end: number): void {
     const reader = this.#reader;
     reader.read(src, start);
@@ -283,7 +283,7 @@ export class Assured {
       this.settle(to.slot, token, 0, 'MAILBOX_UNAVAILABLE');
   }
 
-  /** Reports the result for message `index` of `token` to the worker that sent it. */
+  /** Reports the result for message `index` of `token` to the engine that sent it. */
   stored(slot: number, token: number, index: number, stored: number, code: ErrorCode | null): void {
     if (slot === this.#slot) {
       this.settle(slot, token, stored, code, index, 1);
@@ -297,7 +297,7 @@ export class Assured {
   }
 
   /**
-   * Handles the answer of worker `slot` for `token`. In a run it covers `count` messages from index `first`
+   * Handles the answer of engine `slot` for `token`. In a run it covers `count` messages from index `first`
    * on.
    */
   settle(
@@ -351,11 +351,11 @@ export class Assured {
     if (pending.left === 0) this.#release(token, pending);
   }
 
-  /** Fails the publishes that wait for a lost worker. Their messages may or may not be stored. */
+  /** Fails the publishes that wait for a lost engine. Their messages may or may not be stored. */
   peerLost(slot: number): void {
-    // Copy the tokens now, because later publishes may go to the next process of that worker.
+    // Copy the tokens now, because later publishes may go to the next process of that engine.
     this.#exchange.chores.start(
-      'refusing publishes for a lost worker',
+      'refusing publishes for a lost shard',
       this.#refuseTokens([...this.#pending.keys()], slot),
     );
   }
@@ -517,7 +517,7 @@ function publicCodeOf(code: ErrorCode): ErrorCode {
 }
 
 /** Whether one record reaches all these mailboxes. Only then may messages form a run. */
-function areOnOneWorker(mailboxes: readonly MailboxRef[]): boolean {
+function areOnOneEngine(mailboxes: readonly MailboxRef[]): boolean {
   const { slot } = mailboxes[0];
   for (let i = 1; i < mailboxes.length; i++) if (mailboxes[i].slot !== slot) return false;
   return mailboxes.length <= MAX_TARGETS;
@@ -551,13 +551,13 @@ class PendingPublish {
   onStored: OnStored | null = null;
   /** When it was published, on the exchange's clock. */
   since = 0;
-  /** The workers that owe an answer, once for each answer. Empty while the object is unused. */
+  /** The engines that owe an answer, once for each answer. Empty while the object is unused. */
   readonly slots: number[] = [];
   /** Mailboxes that have the message, and how many knew its id: see `KNOWN`. */
   stored = 0;
   code: ErrorCode | null = null;
   /**
-   * The number of messages, whose ids count up from `id`. One worker answers a whole run, message by message.
+   * The number of messages, whose ids count up from `id`. One engine answers a whole run, message by message.
    */
   frames = 1;
   /** For a run: how many messages have no answer yet, and a flag for each. */

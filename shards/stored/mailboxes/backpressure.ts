@@ -66,7 +66,7 @@ export class Backpressure {
 
   /** A live message of `from` on `topic` went to a mailbox under pressure. */
   live(pressure: AffectedPublishers, from: SenderId, topic: string | null): void {
-    if (!pressure.holds || from.number === 0 || from.worker !== this.#slot || topic === null) return;
+    if (!pressure.holds || from.number === 0 || from.engine !== this.#slot || topic === null) return;
     if (!pressure.held.has(from, topic)) pressure.held.add(from, topic);
   }
 
@@ -95,7 +95,7 @@ export class Backpressure {
     this.left(session);
   }
 
-  /** Releases the publishers that the mailboxes of a lost worker held. */
+  /** Releases the publishers that the mailboxes of a lost engine held. */
   peerLost(slot: number): void {
     for (const handle of this.#byHandle.keys()) if (slotOfHandle(handle) === slot) this.#end(handle);
   }

@@ -1,5 +1,5 @@
 /**
- * The consumer's side of mailboxes: attaches the sessions of this shard to mailboxes on any worker, and
+ * The consumer's side of mailboxes: attaches the sessions of this shard to mailboxes on any engine, and
  * detaches them again. Sessions follow a mailbox that moves.
  *
  * When a consumer dies, `left` tells each of its mailboxes how the connection ended. The mailbox then decides
@@ -21,7 +21,7 @@ import type { Exchange } from '../../live/routing/exchange.js';
 import type { Interest } from '../../live/routing/interest.js';
 import type { Consumed } from '../../live/routing/jobs.js';
 import type { Peer } from '../../live/routing/peer.js';
-import { firstWorkerOf } from '../../live/routing/sender-ids.js';
+import { firstEngineOf } from '../../live/routing/sender-ids.js';
 import type { Session } from '../../live/routing/session.js';
 import { HomeChoice } from './home-choice.js';
 import { NO_SETTINGS, withEarlierOptions } from './home-record.js';
@@ -52,7 +52,7 @@ export class Consuming {
   readonly #sessionOf: (number: number) => Session | null;
   readonly #slot: number;
   readonly #homes: HomeChoice;
-  /** Requests to other workers. `MAX_CONSUMED` bounds them for each session. */
+  /** Requests to other engines. `MAX_CONSUMED` bounds them for each session. */
   readonly #asked: PendingRequests<OpenConsume>;
   /** The number of open requests of each session. */
   readonly #waiting = new Map<Session, number>();
@@ -259,14 +259,14 @@ export class Consuming {
     }
   }
 
-  /** Tells a session on any worker that its circuit breaker has changed. */
+  /** Tells a session on any engine that its circuit breaker has changed. */
   breaker(session: number, change: BreakerChange): void {
     const peer = this.#peerOf(session);
     if (peer === null) this.told({ t: 'breaker', session, change });
     else peer.tell(encodeControlMessage({ t: 'breaker', session, change }));
   }
 
-  /** Asks a session on any worker to give messages back, or to stop working on one. */
+  /** Asks a session on any engine to give messages back, or to stop working on one. */
   recall(session: number, recall: Recall): void {
     const peer = this.#peerOf(session);
     if (peer === null) this.told({ t: 'recall', session, recall });
@@ -280,9 +280,9 @@ export class Consuming {
     );
   }
 
-  /** The worker that serves a session, or null if this shard does. */
+  /** The engine that serves a session, or null if this shard does. */
   #peerOf(session: number): Peer | null {
-    return this.#exchange.peers[this.#exchange.whereabouts.workerOf(session)] ?? null;
+    return this.#exchange.peers[this.#exchange.whereabouts.engineOf(session)] ?? null;
   }
 
   /** The other nodes on which the session's groups and capabilities have their mailboxes. */
@@ -320,7 +320,7 @@ export class Consuming {
   *consumeAgainAfterLoss(slot: number, sessions: Iterable<Session>): Steps {
     const { gateway } = this.#exchange;
     for (const session of sessions) {
-      if (firstWorkerOf(session.sender.number) === slot || slot === this.#slot)
+      if (firstEngineOf(session.sender.number) === slot || slot === this.#slot)
         this.#consumeAgain(session, (ref) => ref.slot === gateway?.slot);
       yield;
     }
@@ -335,7 +335,7 @@ export class Consuming {
     }
   }
 
-  /** Handles a consume request from another worker. `ref` is 0 if it expects no answer. */
+  /** Handles a consume request from another engine. `ref` is 0 if it expects no answer. */
   asked(peer: Peer, ref: number, session: number, tag: number, spec: ConsumeSpec): void {
     // The gateway has chosen this shard, so shard 0 is no candidate. See cluster/new-homes.ts.
     const sparesFirst = peer === this.#exchange.gateway && this.#slot !== 0;
@@ -415,7 +415,7 @@ export class Consuming {
     return gateway?.up && this.#table.named(nameOf(spec)) === undefined ? gateway.slot : this.#slotOf(spec);
   }
 
-  /** The worker that has the mailbox, or else the shard of this node that is to create it. */
+  /** The engine that has the mailbox, or else the shard of this node that is to create it. */
   #slotOf(spec: ConsumeSpec, sparesFirst = false): number {
     const known = this.#table.named(nameOf(spec));
     if (known !== undefined) return known.slot;

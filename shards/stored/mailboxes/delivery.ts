@@ -1,5 +1,5 @@
 /**
- * Carries deliveries from mailboxes to sessions on any worker of the node. It also carries the replies: acks,
+ * Carries deliveries from mailboxes to sessions on any engine of the node. It also carries the replies: acks,
  * nacks, and deliveries that the session had no room for.
  */
 import { FlowbusError } from '../../../lib/errors.js';
@@ -33,7 +33,7 @@ import type { Mailboxes } from './mailboxes.js';
 /** The most messages in one ack frame. Each costs a lookup. */
 const MAX_ACKED = 16 * MAX_PREFETCH;
 const RECORD_ROOM = 128 * 1024;
-/** Bytes of acks in one record to another worker. */
+/** Bytes of acks in one record to another engine. */
 const ACKS_ROOM = 1024 * ACK_SIZE;
 /** The round of a delivery that was shed from a backlog. No later delivery needs to be returned with it. */
 const NO_ROUND = 0xffff_ffff;
@@ -55,24 +55,24 @@ export class Delivery {
   }
 
   /**
-   * Sends deliver frames of one lane to a session on any worker. Returns false if its backlog or the link is
+   * Sends deliver frames of one lane to a session on any engine. Returns false if its backlog or the link is
    * full. Frames for an ended session are dropped, and redelivered when the mailbox learns of the end.
    */
   deliver(number: number, lane: number, src: Uint8Array, start: number, end: number, round: number): boolean {
-    const worker = this.#exchange.whereabouts.workerOf(number);
-    if (worker === this.#slot) {
+    const engine = this.#exchange.whereabouts.engineOf(number);
+    if (engine === this.#slot) {
       const session = this.#sessionOf(number);
       return session === null || handTo(session, lane, src, start, end);
     }
     const size = this.#writeRecord(number, src, start, end);
     writeU32(this.#record, size, round);
-    const peer = this.#exchange.peers[worker];
+    const peer = this.#exchange.peers[engine];
     return (
       peer?.send(RecordKind.deliver, lane < FIRST_BULK_LANE, this.#record, 0, size + ROUND_SIZE) ?? false
     );
   }
 
-  /** Handles a record that `deliver` wrote on another worker. */
+  /** Handles a record that `deliver` wrote on another engine. */
   delivered(src: Uint8Array, start: number, end: number, lane: number): void {
     const session = this.#sessionOf(readU32(src, start));
     if (session === null) return;
@@ -108,7 +108,7 @@ export class Delivery {
     this.#exchange.peers[slot]?.send(RecordKind.giveBack, true, this.#returned, 0, GIVE_BACK_SIZE);
   }
 
-  /** Handles a record that `writeGiveBack` wrote on another worker. */
+  /** Handles a record that `writeGiveBack` wrote on another engine. */
   returned(src: Uint8Array, start: number): void {
     const mailbox = numberOfHandle(readU32(src, start + 4));
     const repeated = src[start + 16] === 1;

@@ -34,7 +34,7 @@ interface WaitingMessage {
   readonly mailboxes: number[];
   /** When it came (monotonic ms). */
   readonly queuedAt: number;
-  /** The incarnation of the worker that sent it. Undefined if no other worker waits for an answer. */
+  /** The incarnation of the engine that sent it. Undefined if no other engine waits for an answer. */
   readonly incarnation: number | undefined;
 }
 
@@ -151,7 +151,7 @@ export class FanOut {
       for (const number of mailboxes) writer.store(part, number);
       part.onStored = (code) => {
         write.stored += part.stored;
-        // The next process of that worker counts its tokens from 1, and would take the answer for its own.
+        // The next process of that engine counts its tokens from 1, and would take the answer for its own.
         if (this.#exchange.peers[write.slot]?.incarnation !== incarnation) write.onStored = () => {};
         writer.release(write, code, mailboxes.length);
       };

@@ -2,7 +2,7 @@
  * Chooses the shard of a new mailbox. A job that crosses shards wakes a second process, so the first mailboxes
  * stay on the shards that run anyway. Mailboxes never move with the load, so further ones start further shards.
  *
- * The hash of a name ranks all shards, and the first *candidate* wins. Workers learn of a new shard at different
+ * The hash of a name ranks all shards, and the first *candidate* wins. Engines learn of a new shard at different
  * moments, so they may disagree. Still no two shards create one mailbox:
  *
  * - A shard creates a mailbox only if its own choice is itself. Otherwise it names the shard to ask instead.

@@ -109,8 +109,8 @@ export class Homes {
    * homes, and consumers move between them. A late ack for one home must not match a message of the other.
    */
   firstOffset(): number {
-    const { workers, shards } = this.#exchange.settings;
-    return workers === shards ? 1 : Math.floor(Math.random() * 2 ** 18) * 2 ** 32 + 1;
+    const { engines, shards } = this.#exchange.settings;
+    return engines === shards ? 1 : Math.floor(Math.random() * 2 ** 18) * 2 ** 32 + 1;
   }
 
   /** Notes a number that a restore found in the journal. */

@@ -1,5 +1,5 @@
 /**
- * The binary records that workers exchange for each assured message. Rarer messages are JSON, see
+ * The binary records that engines exchange for each assured message. Rarer messages are JSON, see
  * control/messages.ts. The numbers below are byte offsets.
  *
  *   assured   0 token (u32) · 4 number of mailboxes (u8) · 5 sender length
@@ -31,7 +31,7 @@ const FOR_STANDBY = 2;
 /** Bytes of answers in one `stored` record. */
 const ANSWER_BYTES = 8 * 1024;
 /**
- * The most mailboxes in one record, whose count is a byte. More mailboxes on one worker take several records.
+ * The most mailboxes in one record, whose count is a byte. More mailboxes on one engine take several records.
  */
 export const MAX_TARGETS = 255;
 
@@ -214,7 +214,7 @@ export class AssuredReader {
   }
 }
 
-/** Answers for one worker or node, gathered until the end of the cycle. */
+/** Answers for one engine or node, gathered until the end of the cycle. */
 export class StoredRecords {
   readonly bytes = new Uint8Array(ANSWER_BYTES);
   size = 0;

@@ -10,7 +10,7 @@ import type { Home } from './home.js';
 export class MailboxRef extends MailboxSubscriber {
   readonly notice: MailboxNotice;
   readonly slot: number;
-  /** Null unless the mailbox lives on this worker. */
+  /** Null unless the mailbox lives on this engine. */
   readonly home: Home | null;
   /** Null unless the mailbox is under pressure. */
   pressure: AffectedPublishers | null = null;
@@ -22,7 +22,7 @@ export class MailboxRef extends MailboxSubscriber {
   isCalled = false;
   /** The mark of the last route that it was added to. */
   routeMark = 0;
-  /** The sync round in which its worker last announced it. */
+  /** The sync round in which its engine last announced it. */
   round = 0;
 
   constructor(notice: MailboxNotice, home: Home | null) {
@@ -53,7 +53,7 @@ export function mailboxesOf(route: Route): readonly MailboxRef[] {
   return route.mailboxes as MailboxRef[];
 }
 
-/** The numbers of a route's groups on this worker. The route keeps them, because a search of 10,000 takes 5 ms. */
+/** The numbers of a route's groups on this engine. The route keeps them, because a search of 10,000 takes 5 ms. */
 export function localGroupsOf(route: Route): readonly number[] {
   route.localGroups ??= mailboxesOf(route)
     .filter((ref) => ref.isLocal && ref.isGroup)

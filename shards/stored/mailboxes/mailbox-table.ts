@@ -1,5 +1,5 @@
 /**
- * All mailboxes that this worker knows, by name and by handle. The table also keeps their routes up to date.
+ * All mailboxes that this engine knows, by name and by handle. The table also keeps their routes up to date.
  *
  * A mailbox can briefly have several homes, for example after a partition. Only the highest-ranking home gets
  * messages, and the others move their messages there (see replication/).
@@ -21,25 +21,25 @@ import { MailboxRef } from './mailbox-ref.js';
 export const MAX_MAILBOXES = 131_072;
 /** The error text for a request that is refused until `isComplete`. */
 export const TABLE_INCOMPLETE =
-  'A worker of this node has not listed its mailboxes yet. It is down, reading its journal, or joining the cluster.';
+  'A shard or the mesh of this node has not listed its mailboxes yet. It is down, reading its journal, or joining the cluster.';
 
-/** The mailboxes of one worker. */
+/** The mailboxes of one engine. */
 interface Slot {
   readonly byHandle: LargeMap<number, MailboxRef>;
-  /** How many syncs the worker has begun, and whether one is running. */
+  /** How many syncs the engine has begun, and whether one is running. */
   round: number;
   isSyncing: boolean;
 }
 
 export class MailboxTable {
   onRemoved: (notice: MailboxNotice) => void = () => {};
-  /** The homes and copies of this worker, in the order of their names. */
+  /** The homes and copies of this engine, in the order of their names. */
   readonly own = new SortedList(byText<MailboxRef>(({ notice }) => notice.name));
   readonly #exchange: Exchange;
   /** The highest-ranking home of each name. The others follow through `MailboxRef.rival`. */
   readonly #byName = new LargeMap<string, MailboxRef>();
   readonly #slots: readonly Slot[];
-  /** Workers that may have mailboxes, and have not sent their full list since this process began. */
+  /** Engines that may have mailboxes, and have not sent their full list since this process began. */
   readonly #unheard: Set<number>;
   readonly #onAnnounced: (ref: MailboxRef) => void;
   readonly #called: MailboxRef[] = [];
@@ -47,14 +47,14 @@ export class MailboxTable {
   /** `onAnnounced` is called whenever the highest-ranking home of a mailbox changes or is announced again. */
   constructor(exchange: Exchange, onAnnounced: (ref: MailboxRef) => void = () => {}) {
     this.#exchange = exchange;
-    const { workers, slot } = exchange.settings;
-    this.#slots = Array.from({ length: workers }, () => ({
+    const { engines, slot } = exchange.settings;
+    this.#slots = Array.from({ length: engines }, () => ({
       byHandle: new LargeMap(),
       round: 0,
       isSyncing: false,
     }));
     this.#unheard = new Set(
-      Array.from({ length: workers }, (_, other) => other).filter(
+      Array.from({ length: engines }, (_, other) => other).filter(
         (other) => other !== slot && !exchange.sleepers.has(other),
       ),
     );
@@ -78,12 +78,12 @@ export class MailboxTable {
     for (const { byHandle } of this.#slots) yield* byHandle.values();
   }
 
-  /** The mailboxes of one worker. The table may change during the iteration. */
+  /** The mailboxes of one engine. The table may change during the iteration. */
   inSlot(slot: number): Iterable<MailboxRef> {
     return this.#slots[slot].byHandle.values();
   }
 
-  /** Whether that worker has listed all its mailboxes since this process began. */
+  /** Whether that engine has listed all its mailboxes since this process began. */
   hasHeard(slot: number): boolean {
     return !this.#unheard.has(slot);
   }
@@ -164,13 +164,13 @@ export class MailboxTable {
     if (first !== undefined && first !== before) this.#onAnnounced(first);
   }
 
-  /** A worker begins to list all its mailboxes again. Its old entries stay until `endSync`. */
+  /** An engine begins to list all its mailboxes again. Its old entries stay until `endSync`. */
   beginSync(slot: number): void {
     this.#slots[slot].round++;
     this.#slots[slot].isSyncing = true;
   }
 
-  /** The worker has listed all its mailboxes. Removes the ones that it left out. */
+  /** The engine has listed all its mailboxes. Removes the ones that it left out. */
   endSync(slot: number): void {
     const own = this.#slots[slot];
     if (own.isSyncing) this.#exchange.chores.start('forgetting mailboxes', this.#removeStale(own));
@@ -185,7 +185,7 @@ export class MailboxTable {
     }
   }
 
-  /** Stops waiting for the list of that worker. */
+  /** Stops waiting for the list of that engine. */
   heardAll(slot: number): void {
     this.#unheard.delete(slot);
   }

@@ -687,7 +687,7 @@ export class Integrity {
 }
 
 /**
- * Retries an `assured` record from worker `slot` that crashed the previous process of this shard.
+ * Retries an `assured` record from engine `slot` that crashed the previous process of this shard.
  *
  * The record may hold many messages, so each is stored and flushed alone. If one crashes the shard again, the
  * next process makes it a dead letter. The publishers got an error, and their retries count as duplicates.

@@ -110,24 +110,24 @@ const BREAKER_COUNTERS = {
   'half-open': C.breakersHalfOpened,
 } as const;
 
-/** How the mailboxes of a slot reach sessions and other workers. The shard implements it. */
+/** How the mailboxes of a slot reach sessions and other engines. The shard implements it. */
 export interface MailboxHost {
   readonly tasks: TaskHooks;
   readonly payloads: { readonly maxMessage: number };
   /**
-   * Sends deliver frames of one mailbox and lane to a session on any worker. The frames fit into one buffer.
+   * Sends deliver frames of one mailbox and lane to a session on any engine. The frames fit into one buffer.
    * `round` is the consumer's delivery round. Returns false if the session or the link has no room.
    */
   deliver(session: number, lane: number, src: Uint8Array, start: number, end: number, round: number): boolean;
-  /** Reports the result for message `index` of `token` to the worker that sent it. */
+  /** Reports the result for message `index` of `token` to the engine that sent it. */
   stored(slot: number, token: number, index: number, stored: number, code: ErrorCode | null): void;
-  /** Tells a session on any worker that its circuit breaker has changed. */
+  /** Tells a session on any engine that its circuit breaker has changed. */
   onBreaker(session: number, agentId: string, change: BreakerChange): void;
-  /** Asks a session on any worker to give messages back, or to stop working on one. */
+  /** Asks a session on any engine to give messages back, or to stop working on one. */
   recall(session: number, recall: Recall): void;
-  /** Tells all workers, including this one, about the pressure of a mailbox here. */
+  /** Tells all engines, including this one, about the pressure of a mailbox here. */
   onPressure(notice: PressureNotice): void;
-  /** Tells the other workers about new and removed mailboxes. */
+  /** Tells the other engines about new and removed mailboxes. */
   announce(add: MailboxNotice[], remove: number[]): void;
 }
 
@@ -175,7 +175,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   #isFiring = false;
   /** False after a compaction has failed, until the next check. */
   #mayCompact = true;
-  /** How many times another worker was lost. */
+  /** How many times another engine was lost. */
   #losses = 0;
   readonly wall: WallClock;
   readonly chores: Chores;
@@ -342,7 +342,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     yield* this.#homes.all();
   }
 
-  /** Sends a new worker all mailboxes and copies here, and their pressure. */
+  /** Sends a new engine all mailboxes and copies here, and their pressure. */
   *sync(peer: Peer): Steps {
     const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeControlMessage({ t: 'mailboxes', add, remove: [], renew, last }));
@@ -448,14 +448,14 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     return inFlight > FEW_IN_FLIGHT ? LONG_STEP : undefined;
   }
 
-  /** Detaches the sessions of a lost worker. That is not their failure, and their messages wait for them. */
+  /** Detaches the sessions of a lost engine. That is not their failure, and their messages wait for them. */
   leaveAll(isGone: (session: number) => boolean): void {
-    this.#exchange.chores.start('consumers of a lost worker', this.#leaveAll(isGone, ++this.#losses));
+    this.#exchange.chores.start('consumers of a lost shard', this.#leaveAll(isGone, ++this.#losses));
   }
 
   *#leaveAll(isGone: (session: number) => boolean, loss: number): Steps {
     for (const home of this.#homes.all()) {
-      // Consumers of the next worker in that slot stay.
+      // Consumers of the next engine in that slot stay.
       for (const { id, lossesBefore } of home.consumers.values())
         yield lossesBefore < loss && isGone(id)
           ? this.leave(id, home.number, ADRIFT, RESTART_WINDOWS)

@@ -15,7 +15,7 @@ export interface Destination {
   withdraw(entry: MailboxEntry): void;
 }
 
-/** The slot of a write that no worker waits for, such as a live message. It is not checked for duplicates. */
+/** The slot of a write that no engine waits for, such as a live message. It is not checked for duplicates. */
 export const NOBODY = -1;
 /** A time to live that has run out. 0 would mean none. */
 const EXPIRED = -1;
@@ -52,7 +52,7 @@ export class PendingWrite {
   awaits = 0;
   isWritten = false;
   isSafe = false;
-  /** If set, it gets the result instead of the worker in `slot`. */
+  /** If set, it gets the result instead of the engine in `slot`. */
   onStored: ((code: ErrorCode | null) => void) | null = null;
   /** A failed flush does not end its wait. Readers of a task must not see a step that a power cut could take back. */
   outwaitsFlush = false;

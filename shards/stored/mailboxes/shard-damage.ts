@@ -15,7 +15,7 @@ export class ShardDamage {
   readonly #damage: DamageLog;
   /** The mailboxes for the next report. A vote that is repeated must not count one twice. */
   readonly #unreported = new Set<string>();
-  /** How many entries `#damage` had when the other workers were last told. */
+  /** How many entries `#damage` had when the other engines were last told. */
   #told = 0;
 
   constructor(exchange: Exchange, dataDir: string, damage: DamageLog) {
@@ -68,7 +68,7 @@ export class ShardDamage {
 
   #showMetrics(): void {
     const { report } = this.#damage;
-    // These figures are the node's, so only one worker shows them. Shard 0 always runs.
+    // These figures are the node's, so only one engine shows them. Shard 0 always runs.
     if (this.#slot !== 0 || report === undefined) return;
     const { counters } = this.#exchange;
     this.lostNames = report.lost.names;

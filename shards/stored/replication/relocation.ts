@@ -111,7 +111,7 @@ export class Relocation implements ReplicationHooks {
     );
   }
 
-  /** Tells a new worker whether the node is retiring. A new gateway also gets the counts. */
+  /** Tells a new engine whether the node is retiring. A new gateway also gets the counts. */
   sync(peer: Peer): void {
     if (this.retiring === null) return;
     peer.tell(encodeControlMessage({ t: 'retire', round: this.retiring.round }));

@@ -62,7 +62,7 @@ export class Retiring {
     return left;
   }
 
-  /** Begins the retirement on all workers of the node, unless it has begun. Throws CANNOT_RETIRE. */
+  /** Begins the retirement on all engines of the node, unless it has begun. Throws CANNOT_RETIRE. */
   begin(): void {
     if (this.isOn) return;
     if (this.#otherHosts === 0 && this.left > 0) throw new FlowbusError('CANNOT_RETIRE');
@@ -74,7 +74,7 @@ export class Retiring {
     this.#nextRound();
   }
 
-  /** Ends the retirement on all workers of the node. Mailboxes that have moved stay where they are. */
+  /** Ends the retirement on all engines of the node. Mailboxes that have moved stay where they are. */
   cancel(): void {
     if (this.isOn) this.#nextRound();
   }

@@ -56,7 +56,7 @@ describe('flowbus cluster wait', function () {
     }
   });
 
-  it('waits for a mesh worker that is down', async () => {
+  it('waits for a mesh engine that is down', async () => {
     const server = await TestApi.open();
     try {
       server.joinCluster().nodes = [{ node: 'a', state: 'alive', replicas: 1, uncopied: 0 } as ClusterNode];

@@ -27,7 +27,7 @@ export interface Layout {
   shards: number;
 }
 
-/** The shards are summed up with their mesh workers, and so are their threads. */
+/** The shards are summed up with their mesh engines, and so are their threads. */
 export type Counts = Record<keyof Traffic | keyof Written | `${Party}.${keyof Reading}`, number>;
 
 /** The primary would otherwise send its periodic questions to all shards of the cluster (ms). */
@@ -157,7 +157,7 @@ export class Rig {
     return sums;
   }
 
-  /** With port 0, `node:cluster` would give all mesh workers of this process the same socket. */
+  /** With port 0, `node:cluster` would give all mesh engines of this process the same socket. */
   async #startNode(i: number): Promise<void> {
     const config = { node: this.#names[i], shards: this.#shards, dataDir: this.#dataDirs[i] };
     const options = { exec: programOf('cost-shard-program'), timing: TIMING };

@@ -3,7 +3,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import { setImmediate as turn } from 'node:timers/promises';
 import threads from 'node:worker_threads';
 import { readBootData } from '../../../shards/primary/processes/primary-channel.js';
-import { hasMeshWorker } from '../../../shards/primary/processes/worker-protocol.js';
+import { hasMeshEngine } from '../../../shards/primary/processes/worker-protocol.js';
 import { countMovedBuffers, countStatements, serve } from './cost-counter.js';
 import { holdableIntervals, steppedClock } from './cost-time.js';
 
@@ -49,7 +49,7 @@ if (threads.isMainThread) {
   });
   // A shard needs its intervals to stop.
   socket.on('close', intervals.release);
-  const program = hasMeshWorker(readBootData()) ? 'first-shard' : 'shard';
+  const program = hasMeshEngine(readBootData()) ? 'first-shard' : 'shard';
   await import(new URL(`../../../programs/${program}/main.js`, import.meta.url).href);
 } else {
   serve('thread');

@@ -378,7 +378,7 @@ describe('a shard with many agents and patterns', () => {
     const names = occupantsOf(shards[1]);
     open(shards[0], 'a');
     await settle();
-    assert.ok(names.has('reading from other workers'));
+    assert.ok(names.has('reading from other shards'));
   });
 
   it('has its links check their time after a control message', () => {

@@ -12,7 +12,7 @@ import { HttpPublishers } from './publishers.js';
 import { ShareLinkRoutes } from './share-links.js';
 
 export interface HttpApiOptions extends BodyLimits, DownloadLimits, StreamLimits {
-  /** The counters of all workers of the node. */
+  /** The counters of all engines of the node. */
   telemetry: TelemetryReader;
   /** Why `/readyz` should say no, one sentence for each reason. Empty when the shard is ready. */
   notReady: () => string[];

@@ -201,7 +201,7 @@ export const ROUTES: readonly HttpRoute[] = [
 const PAGE_BYTES = 256 * 1024;
 /** So many names of nodes fit into one control message. */
 const MAX_LOST = 64;
-/** A probe must not time out because the mesh worker is busy. After this long (ms), it gets no findings. */
+/** A probe must not time out because the mesh engine is busy. After this long (ms), it gets no findings. */
 const PROBE_PATIENCE = 250;
 
 function download(call: AuthorisedCall, { downloads }: HttpApi): Promise<undefined> {

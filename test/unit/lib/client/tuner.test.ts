@@ -10,7 +10,7 @@ describe('the tuner of concurrency', () => {
   const wide = (random: Random) => () => random.magnitude(100, 2 * MINUTE);
   const reasons = ({ changes }: Phase) => [...new Set(changes.map(({ reason }) => reason))];
 
-  function workerOf(model: Partial<Model>, min?: number, max?: number): TunedWorker {
+  function engineOf(model: Partial<Model>, min?: number, max?: number): TunedWorker {
     return new TunedWorker({ beyond: 'refuses', duration: short(new Random(2)), ...model }, min, max);
   }
 
@@ -20,7 +20,7 @@ describe('the tuner of concurrency', () => {
       ['100 ms to 2 minutes', wide, 240 * MINUTE],
     ] as const) {
       it(`uses 80 % of a model that admits 12, 4 and 12 calls of ${calls}, and ${beyond} the rest`, () => {
-        const worker = workerOf({ beyond, duration: durationOf(new Random(1)) });
+        const worker = engineOf({ beyond, duration: durationOf(new Random(1)) });
         for (const admits of [12, 4, 12]) {
           const { used, refused, changes } = worker.run(admits, phase);
           assert.ok(used >= 0.8 && refused < 0.125, `it used ${used}, and ${refused} were refused`);
@@ -33,10 +33,10 @@ describe('the tuner of concurrency', () => {
   }
 
   it('adds one slot for each round, and none that the worker would not fill', () => {
-    const { changes } = workerOf({ duration: () => 100 }).run(64, 1000);
+    const { changes } = engineOf({ duration: () => 100 }).run(64, 1000);
     assert.ok(changes.length >= 8 && changes.length <= 10, `it made ${changes.length} changes`);
     assert.ok(changes.every(({ from, to }) => to === from + 1));
-    assert.deepEqual(workerOf({ gap: () => 100 }, 4).run(12, 2 * MINUTE).changes, []);
+    assert.deepEqual(engineOf({ gap: () => 100 }, 4).run(12, 2 * MINUTE).changes, []);
   });
 
   it('cuts once for the tasks that ran together', () => {
@@ -60,7 +60,7 @@ describe('the tuner of concurrency', () => {
   for (const share of [0.3, 0.9]) {
     it(`grows to max although ${100 * share} % of the tasks fail for their input`, () => {
       const random = new Random(4);
-      const worker = workerOf({ outcome: () => (random.chance(share) ? undefined : 'done') }, 1, 16);
+      const worker = engineOf({ outcome: () => (random.chance(share) ? undefined : 'done') }, 1, 16);
       const phase = worker.run(16, MINUTE);
       assert.deepEqual([phase.limit, reasons(phase)], [16, ['more-done']]);
     });
@@ -68,7 +68,7 @@ describe('the tuner of concurrency', () => {
 
   it('is back within a few rounds after an outage', () => {
     const random = new Random(5);
-    const worker = workerOf({ duration: () => random.between(5000, 15_000) }, 1, 32);
+    const worker = engineOf({ duration: () => random.between(5000, 15_000) }, 1, 32);
     worker.run(32, 20 * MINUTE);
     for (let outage = 0; outage < 3; outage++) {
       assert.equal(worker.run(0, MINUTE / 2).limit, 1);
@@ -85,7 +85,7 @@ describe('the tuner of concurrency', () => {
       () => (random.chance(0.5) ? 5 : 10_000),
       () => (Math.floor(calls++ / 500) % 2 === 0 ? 2000 : 20_000),
     ]) {
-      const { used } = workerOf({ duration }, 1, 16).run(16, 60 * MINUTE);
+      const { used } = engineOf({ duration }, 1, 16).run(16, 60 * MINUTE);
       assert.ok(used >= 0.8, `it used ${used} with ${duration}`);
     }
   });
@@ -95,7 +95,7 @@ describe('the tuner of concurrency', () => {
       ['refuses', 'put-off'],
       ['queues', 'slower'],
     ] as const) {
-      const worker = workerOf({ beyond }, 3, 10);
+      const worker = engineOf({ beyond }, 3, 10);
       const grown = worker.run(12, 5000);
       assert.deepEqual([grown.limit, reasons(grown)], [10, ['more-done']]);
       const { changes } = worker.run(1, MINUTE);

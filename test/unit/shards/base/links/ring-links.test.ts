@@ -50,7 +50,7 @@ describe('links of a successor', () => {
   });
 });
 
-describe('the rings of a dead worker', () => {
+describe('the rings of a dead engine', () => {
   afterEach(() => mock.restoreAll());
 
   /** Each record takes `ms` of a clock of its own. Returns the records, and `cycle` after each batch. */
@@ -81,7 +81,7 @@ describe('the rings of a dead worker', () => {
 
   const fromDead = (count: number): string[] => new Array(count).fill('from 1');
 
-  it('are read over several cycles, while the rings of other workers wait', async () => {
+  it('are read over several cycles, while the rings of other engines wait', async () => {
     const got = await drain(1);
     assert.deepEqual(got.slice(0, 8), [...fromDead(3), 'turn', ...fromDead(3), 'turn']);
     assert.deepEqual(

@@ -31,10 +31,10 @@ function parts(sizes: SegmentSizes): [number, number][] {
     [valueLogOffset(sizes), valueLogLayout(sizes).bytes],
     [retainedOffset(sizes), sizes.retainedBytes],
   ];
-  for (let slot = 0; slot < sizes.workers; slot++) {
+  for (let slot = 0; slot < sizes.engines; slot++) {
     found.push([asleepOffset(slot), LINE]);
     found.push([metricsOffset(sizes, slot), sizes.metricsBytes]);
-    for (let to = 0; to < sizes.workers; to++) {
+    for (let to = 0; to < sizes.engines; to++) {
       if (to === slot) continue;
       found.push([ringOffset(sizes, slot, to, true), ringSize(sizes.urgentBytes)]);
       found.push([ringOffset(sizes, slot, to, false), ringSize(sizes.bulkBytes)]);
@@ -49,9 +49,9 @@ describe('segment layout', () => {
       fc.property(
         fc.integer({ min: 1, max: 9 }),
         fc.integer({ min: 0, max: 5000 }),
-        (workers, metricsBytes) => {
+        (engines, metricsBytes) => {
           const sizes = {
-            workers,
+            engines,
             metricsBytes,
             urgentBytes: 256,
             bulkBytes: 1024,
@@ -71,9 +71,9 @@ describe('segment layout', () => {
     );
   });
 
-  it('has no ring from a worker to itself or to an unknown worker', () => {
+  it('has no ring from an engine to itself or to an unknown engine', () => {
     const sizes = {
-      workers: 3,
+      engines: 3,
       metricsBytes: 0,
       urgentBytes: 256,
       bulkBytes: 256,
@@ -86,7 +86,7 @@ describe('segment layout', () => {
   });
 
   it('takes the largest rings where there is room', () => {
-    const sizes = sizeSegment({ workers: 4, metricsBytes: 1000, ...NO_HISTORY, free: 8 * GIB });
+    const sizes = sizeSegment({ engines: 4, metricsBytes: 1000, ...NO_HISTORY, free: 8 * GIB });
     assert.equal(sizes.bulkBytes, 4096 * KIB);
     assert.equal(sizes.urgentBytes, 1024 * KIB);
   });
@@ -97,8 +97,8 @@ describe('segment layout', () => {
         fc.integer({ min: 1, max: 64 }),
         fc.integer({ min: 0, max: 200_000 }),
         fc.integer({ min: 0, max: 8 * GIB }),
-        (workers, metricsBytes, free) => {
-          const sizes = sizeSegment({ workers, metricsBytes, ...NO_HISTORY, free });
+        (engines, metricsBytes, free) => {
+          const sizes = sizeSegment({ engines, metricsBytes, ...NO_HISTORY, free });
           assert.ok(
             segmentBytes(sizes) <= Math.min(free / 2, LARGE_SEGMENT) || sizes.bulkBytes === 256 * KIB,
           );
@@ -111,9 +111,9 @@ describe('segment layout', () => {
     );
   });
 
-  it('has room for 64 workers', () => {
-    const sizes = sizeSegment({ workers: 64, metricsBytes: 0, ...NO_HISTORY, free: 4 * GIB });
+  it('has room for 64 engines', () => {
+    const sizes = sizeSegment({ engines: 64, metricsBytes: 0, ...NO_HISTORY, free: 4 * GIB });
     assert.equal(sizes.bulkBytes, 256 * KIB);
-    assert.throws(() => sizeSegment({ workers: 65, metricsBytes: 0, ...NO_HISTORY, free: GIB }), RangeError);
+    assert.throws(() => sizeSegment({ engines: 65, metricsBytes: 0, ...NO_HISTORY, free: GIB }), RangeError);
   });
 });

@@ -35,7 +35,7 @@ describe('Lock', () => {
     assert.equal(new Int32Array(buffer)[0], 0);
   });
 
-  it('passes to the next worker when its holder stalls for a second', () => {
+  it('passes to the next engine when its holder stalls for a second', () => {
     const buffer = shared();
     const began = performance.now();
     const next = new Lock(buffer, 0);

@@ -4,7 +4,7 @@ import { segmentBytes } from '../../../../../shards/base/memory/layout.js';
 import { attachSegment, createSegment } from '../../../../../shards/base/memory/segment.js';
 
 const SIZES = {
-  workers: 3,
+  engines: 3,
   metricsBytes: 100,
   urgentBytes: 1024,
   bulkBytes: 4096,
@@ -43,7 +43,7 @@ describe('a segment', () => {
     assert.throws(() => one.asleepIndex(-1), RangeError);
   });
 
-  it('is refused by a worker of another version', () => {
+  it('is refused by an engine of another version', () => {
     writeSync(fd, Int32Array.of(3), 0, 4, 0);
     assert.throws(() => attachSegment(fd), /another version of flowbus: restart the node/);
   });

@@ -92,7 +92,7 @@ describe('Chores', () => {
     assert.deepEqual(done, ['a']);
   });
 
-  it('runs all steps at once for a worker that starts', () => {
+  it('runs all steps at once for an engine that starts', () => {
     assert.equal(atOnce(count('a', 100, LONG_STEP)), 100);
   });
 });

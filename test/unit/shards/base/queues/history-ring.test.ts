@@ -149,7 +149,7 @@ describe('history ring', () => {
     );
   });
 
-  it('keeps as much for one of 60 workers as for a single worker', () => {
+  it('keeps as much for one of 60 engines as for a single engine', () => {
     const [one, sixty] = [1, 60].map((workers) => {
       const { pool, writer } = pair(workers);
       for (let slot = 1; slot < workers; slot++) write(new HistoryWriter(pool, slot), 20);

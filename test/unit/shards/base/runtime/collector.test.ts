@@ -6,7 +6,7 @@ import { noteBatch, noteShortage, tuneCollector } from '../../../../../shards/ba
 
 const MIB = 1024 * 1024;
 
-describe('the garbage collector of a worker', () => {
+describe('the garbage collector of an engine', () => {
   afterEach(() => {
     mock.restoreAll();
     syncBuiltinESMExports();

@@ -31,7 +31,7 @@ describe('A lull', () => {
     assert.deepEqual(lullsIn([2000, 2000, ...idle(2), ...Array(100).fill(200)]), []);
   });
 
-  it('never begins in a worker that has only idled', () => {
+  it('never begins in an engine that has only idled', () => {
     assert.deepEqual(lullsIn(idle(1000)), []);
   });
 });

@@ -31,7 +31,7 @@ describe('CycleMeter', () => {
     assert.deepEqual([counters[C.longTurns], counters[C.turnLongest], lines], [2, 0.05, []]);
   });
 
-  it('charges each of two workers in one process with its own time only', () => {
+  it('charges each of two engines in one process with its own time only', () => {
     const mesh = new CycleMeter(new Float64Array(COUNTER_CELLS));
     mesh.note(0, 'a node');
     meter.note(1, 'an agent');
@@ -50,7 +50,7 @@ describe('CycleMeter', () => {
     assert.deepEqual(lines, ['a turn took 75 ms, 60 of them for agent greedy']);
   });
 
-  it('blames no client for a cycle in which the worker hardly ran', () => {
+  it('blames no client for a cycle in which the engine hardly ran', () => {
     cycle(0, 40);
     cycle(50, 100, 'agent innocent', 2);
     assert.deepEqual(lines, [

@@ -33,7 +33,7 @@ describe('metrics page', () => {
     }
   });
 
-  it('shows the current values of each worker', async () => {
+  it('shows the current values of each engine', async () => {
     const { blocks, page } = workersOf(2);
     blocks[0].counters[C.publishesIn] = 3;
     blocks[1].counters[C.shedsLow] = 4;
@@ -50,7 +50,7 @@ describe('metrics page', () => {
     assert.ok(lines.includes('flowbus_connections{worker="1"} 2'));
   });
 
-  it('has the drop ledger of all workers together, with odd roots escaped', async () => {
+  it('has the drop ledger of all engines together, with odd roots escaped', async () => {
     const { blocks, page } = workersOf(2);
     blocks[0].ledger.count('agent', Reason.shed, 3);
     blocks[1].ledger.count('agent', Reason.shed, 4);
@@ -61,7 +61,7 @@ describe('metrics page', () => {
     assert.equal(lines.filter((line) => /^flowbus_dropped_total.* [1-9]/.test(line)).length, 2);
   });
 
-  it('names the slow agents of all workers and whom they hold, each once', async () => {
+  it('names the slow agents of all engines and whom they hold, each once', async () => {
     const { blocks, page } = workersOf(2);
     const stream = (waiting: number, ...topics: string[]): SlowAgent => ({
       agentId: 'http',
@@ -126,7 +126,7 @@ describe('metrics page', () => {
     assert.notEqual(page.render(), a);
   });
 
-  it('leaves out workers that have not begun, and rejects when the reader cannot read', async () => {
+  it('leaves out engines that have not begun, and rejects when the reader cannot read', async () => {
     const buffer = new ArrayBuffer(TELEMETRY_BYTES);
     const page = new MetricsPage(new SharedTelemetry(buffer, 0, ['0']));
     assert.ok(!(await page.render()).body.includes('worker='));

@@ -3,7 +3,7 @@ import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../../../../sh
 import { MetricsPage } from '../../../../../shards/base/telemetry/prometheus.js';
 import { MAX_CAPABILITIES } from '../../../../../shards/base/telemetry/usage.js';
 
-describe('the metric of needed workers', () => {
+describe('the metric of needed engines', () => {
   it('names the neediest capabilities of all shards, each once', async () => {
     const buffer = new ArrayBuffer(2 * TELEMETRY_BYTES);
     for (const slot of [0, 1]) {

@@ -12,7 +12,7 @@ import { ValueStore } from '../../../../../shards/live/history/value-store.js';
 import { privateSegment } from '../../../../support/segments.js';
 import { Counter, HELLO, makeShard, Wires } from '../../wires.js';
 
-/** The workers of a node, by default with the smallest store. */
+/** The engines of a node, by default with the smallest store. */
 function makeNode(retainedBytes = 262_144, workers = 2) {
   const segment = privateSegment(workers, 0, retainedBytes);
   const shards = Array.from({ length: workers }, (_, slot) => new Retained(slot, segment));
@@ -79,7 +79,7 @@ class Topics extends Counter {
   }
 }
 
-describe('the workers that share a store of last values', () => {
+describe('the engines that share a store of last values', () => {
   it('agree on the last value of each topic after any publishes and clearings', async () => {
     const step = fc.record({
       by: fc.nat(1),
@@ -117,7 +117,7 @@ describe('the workers that share a store of last values', () => {
     set(other, 'still', 'here');
     for (let i = 0; i < 5000; i++) {
       assert.equal(set(i % 2 === 0 ? retained : other, `once.${i}`, 'x'), null, `${i}`);
-      // By the other worker, too.
+      // By the other engine, too.
       assert.equal(set(retained, `once.${i}`, ''), null);
     }
     for (const shard of shards) assert.deepEqual(values(shard), new Map([['still', 4]]));

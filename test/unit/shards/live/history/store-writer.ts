@@ -1,4 +1,4 @@
-/** A writer of value-store.test.ts. It takes no lock, like a worker that has lost it. */
+/** A writer of value-store.test.ts. It takes no lock, like an engine that has lost it. */
 import { workerData } from 'node:worker_threads';
 import { OFFSET_FLAGS } from '../../../../../lib/wire/frame.js';
 import { RetainedValue } from '../../../../../shards/live/history/retained-value.js';

@@ -22,7 +22,7 @@ describe('Cut', () => {
     assert.deepEqual(takers(FROM_HERE), [true, false]);
   });
 
-  it('does not wait for the marks of a dead worker', async () => {
+  it('does not wait for the marks of a dead engine', async () => {
     const cut = new Cut([2], true);
     cut.pass(FROM_HERE);
     cut.lost(2);

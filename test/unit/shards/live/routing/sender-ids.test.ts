@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { senderAnnouncement } from '../../../../../lib/wire/writer.js';
 import {
-  firstWorkerOf,
-  SENDERS_PER_WORKER,
+  firstEngineOf,
+  SENDERS_PER_ENGINE,
   SenderIds,
 } from '../../../../../shards/live/routing/sender-ids.js';
 
-const WORKERS = 61;
+const ENGINES = 61;
 
 function idsOf(slot: number, incarnation: number, users = {}): SenderIds {
-  const owner = { slot, incarnation, workers: WORKERS };
+  const owner = { slot, incarnation, engines: ENGINES };
   return new SenderIds(owner, { forgetAll: () => {}, hasMoved: () => false, ...users });
 }
 
@@ -20,25 +20,25 @@ function settledAt(ids: SenderIds, now: number): SenderIds {
 }
 
 describe('SenderIds', () => {
-  it('gives agents numbers that name their worker, and never the number of the bus', () => {
+  it('gives agents numbers that name their engine, and never the number of the bus', () => {
     const ids = idsOf(5, 2);
     const entry = ids.allot('a', 0)!;
-    assert.equal(firstWorkerOf(entry.number), 5);
+    assert.equal(firstEngineOf(entry.number), 5);
     assert.notEqual(entry.number, 0);
     assert.equal(ids.find(entry.number), entry);
     assert.equal(ids.find(0)?.text, 'flowbus');
     assert.notEqual(idsOf(0, 0).allot('a', 0)!.number, 0);
   });
 
-  it('gives senders of other workers numbers that no agent of the node can have', () => {
+  it('gives senders of other engines numbers that no agent of the node can have', () => {
     for (const slot of [0, 5, 60]) {
       const ids = idsOf(slot, 1);
       for (let i = 0; i < 1000; i++) {
         const entry = ids.learn(2, 77, `far-${i}`, 0)!;
-        assert.ok(firstWorkerOf(entry.number) >= WORKERS);
+        assert.ok(firstEngineOf(entry.number) >= ENGINES);
         assert.notEqual(entry.number, 0);
         assert.equal(ids.find(entry.number), entry);
-        assert.deepEqual([entry.worker, entry.origin], [2, 77]);
+        assert.deepEqual([entry.engine, entry.origin], [2, 77]);
       }
     }
   });
@@ -109,7 +109,7 @@ describe('SenderIds', () => {
 
   it('says when all numbers are taken', () => {
     const ids = idsOf(0, 1);
-    for (let i = 0; i < SENDERS_PER_WORKER; i++) assert.notEqual(ids.allot('x', 0), null);
+    for (let i = 0; i < SENDERS_PER_ENGINE; i++) assert.notEqual(ids.allot('x', 0), null);
     assert.equal(ids.allot('x', 0), null);
   });
 });

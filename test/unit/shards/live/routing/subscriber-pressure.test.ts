@@ -20,7 +20,7 @@ const SMALL = 100;
 function rig(limit = LIMIT) {
   const calls: string[] = [];
   const senders = new SenderIds(
-    { slot: 0, incarnation: 1, workers: 4 },
+    { slot: 0, incarnation: 1, engines: 4 },
     { forgetAll: () => {}, hasMoved: () => false },
   );
   const writer = new FrameWriter(65_536);

@@ -15,7 +15,7 @@ for (let i = 0; i < 500_000; i++) {
 }
 largest`;
 
-describe('a worker that resets the flag for its young generation', () => {
+describe('an engine that resets the flag for its young generation', () => {
   /** V8 reports both halves of the young generation. On Node.js 26 they exceed the limit by some pages. */
   function mebibytesOf(memory: number): number {
     const options = nodeOptions(memory * MIB);

@@ -7,7 +7,7 @@ const ignore = (): void => {};
 const IDLE = {
   node: 'a',
   record: { report: ignore },
-  workers: () => [],
+  engines: () => [],
   sharedBytes: () => 0,
   tell: ignore,
   log: { debug: ignore, info: ignore, warn: ignore, error: ignore },

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { gainsFromOwnCore, MeshCore } from '../../../../../shards/primary/processes/mesh-core.js';
 
 describe('the core of shard 0', () => {
-  it('goes to the mesh worker if that relieves the busiest process', () => {
+  it('goes to the mesh engine if that relieves the busiest process', () => {
     for (const [mesh, agents, shards, gains] of [
       [0.4, 0.6, 2, true],
       [0.3, 0.7, 2, false],

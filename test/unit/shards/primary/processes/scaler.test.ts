@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { Scaler } from '../../../../../shards/primary/processes/scaler.js';
-import type { WorkerProcess } from '../../../../../shards/primary/processes/worker-process.js';
+import type { EngineProcess } from '../../../../../shards/primary/processes/worker-process.js';
 import type { TurnTerms } from '../../../../../shards/serving/handover/departures.js';
 import { until } from '../../../../support/until.js';
 
@@ -45,9 +45,9 @@ describe('Scaler', () => {
     shards = Array.from({ length: least }, (_, slot) => new FakeShard(slot, turns));
     shards[0].connections = 10;
     const supervisor = {
-      live: (slot: number) => (shards[slot]?.live ? (shards[slot] as unknown as WorkerProcess) : null),
+      live: (slot: number) => (shards[slot]?.live ? (shards[slot] as unknown as EngineProcess) : null),
       wake: (slot: number) => void (woken.includes(slot) || woken.push(slot)),
-      processes: () => shards.filter(Boolean) as unknown as WorkerProcess[],
+      processes: () => shards.filter(Boolean) as unknown as EngineProcess[],
       connections: () => shards.reduce((sum, { connections }) => sum + connections, 0),
     };
     const timing = { checkInterval: 5, calmTime };
@@ -176,7 +176,7 @@ describe('Scaler', () => {
     assert.deepEqual([turns.length, scaler.active], [4, 2]);
   });
 
-  describe('while shard 0 leaves its core to the mesh worker', () => {
+  describe('while shard 0 leaves its core to the mesh engine', () => {
     beforeEach(async () => {
       begin(2);
       Object.assign(shards[0], { busy: 0.8, meshBusy: 0.4 });

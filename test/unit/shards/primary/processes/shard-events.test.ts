@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import type { WorkerEvent } from '../../../../../shards/live/control/recovery-views.js';
+import type { EngineEvent } from '../../../../../shards/live/control/recovery-views.js';
 import { ShardEvents } from '../../../../../shards/primary/processes/shard-events.js';
 
 describe("a shard's events for the record", () => {
   it('become a few messages, however many breakers open and copies take over', () => {
-    const sent: WorkerEvent[] = [];
+    const sent: EngineEvent[] = [];
     const events = new ShardEvents((event) => sent.push(event));
     const change = {
       mailbox: 1,

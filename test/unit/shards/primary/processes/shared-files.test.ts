@@ -26,7 +26,7 @@ describe('the shared files of a node', () => {
     syncBuiltinESMExports();
   });
 
-  it('reach no other child of the primary, and no child of a worker', () => {
+  it('reach no other child of the primary, and no child of an engine', () => {
     const countOf = (listing: Buffer): number => String(listing).split('\n').length;
     const usual = countOf(execFileSync('ls', LIST));
     files = new SharedFiles(makeConfig(), 20);

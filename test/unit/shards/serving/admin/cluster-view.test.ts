@@ -53,7 +53,7 @@ describe('ClusterView', () => {
     return message.ref;
   }
 
-  it('assembles each answer of the mesh worker from pieces that fit into records', async () => {
+  it('assembles each answer of the mesh engine from pieces that fit into records', async () => {
     const asked = [view.nodes(), view.nodes()];
     const answers = [Array.from({ length: 100 }, (_, number) => node(number)), [node(7)]];
     for (const i of [1, 0]) {
@@ -75,14 +75,14 @@ describe('ClusterView', () => {
     view.answered(refOf(told[0]), [], true);
   });
 
-  it('is empty when the mesh worker knows no nodes', async () => {
+  it('is empty when the mesh engine knows no nodes', async () => {
     const asked = view.nodes();
     for (const message of nodesMessages(refOf(told[0]), []))
       if (message.t === 'nodes') view.answered(message.ref, message.nodes, message.last);
     assert.deepEqual(await asked, []);
   });
 
-  it('rejects at once without a cluster, or when the mesh worker is down', async () => {
+  it('rejects at once without a cluster, or when the mesh engine is down', async () => {
     const alone = new ClusterView({ peers: [null, null] } as unknown as Exchange, null);
     await assert.rejects(alone.nodes(), { code: 'MESH_OFF' });
     listening = false;

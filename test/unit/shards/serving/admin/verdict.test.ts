@@ -30,7 +30,7 @@ describe('the verdict of a node', () => {
     assert.doesNotMatch(JSON.stringify(page), /payroll/);
   });
 
-  it('names a mesh worker that does not answer, beside what the shards know', async () => {
+  it('names a mesh engine that does not answer, beside what the shards know', async () => {
     const cluster = new ClusterView(context.exchange, context.exchange.settings.shards);
     const verdict = new Verdict({ ...context, cluster }, () => ({ sick: 'its disk is full' }));
     const { findings } = await verdict.read();

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Exchange } from '../../../../../shards/live/routing/exchange.js';
-import { SENDERS_PER_WORKER, SenderIds } from '../../../../../shards/live/routing/sender-ids.js';
+import { SENDERS_PER_ENGINE, SenderIds } from '../../../../../shards/live/routing/sender-ids.js';
 import {
   ForeignIds,
   ForeignSenders,
@@ -10,7 +10,7 @@ import {
 function exchange(): Exchange {
   return {
     senders: new SenderIds(
-      { slot: 2, incarnation: 1, workers: 4 },
+      { slot: 2, incarnation: 1, engines: 4 },
       { forgetAll: () => {}, hasMoved: () => false },
     ),
     now: 0,
@@ -29,25 +29,25 @@ describe('senders of other nodes', () => {
     const here = exchange();
     const senders = new ForeignSenders(here);
     const ids = new ForeignIds(here, senders, () => {});
-    const count = SENDERS_PER_WORKER + 2000;
+    const count = SENDERS_PER_ENGINE + 2000;
     for (let i = 1; i <= count; i++) ids.learnSender(i, `s-${i}`);
     const numberOf = (i: number) => senders.idOf(ids.sender(i)!)?.number ?? null;
     const numbers = new Set<number | null>();
-    for (let i = 1; i <= SENDERS_PER_WORKER; i++) numbers.add(numberOf(i));
-    assert.equal(numbers.size, SENDERS_PER_WORKER);
+    for (let i = 1; i <= SENDERS_PER_ENGINE; i++) numbers.add(numberOf(i));
+    assert.equal(numbers.size, SENDERS_PER_ENGINE);
     assert.ok(!numbers.has(null) && !numbers.has(0));
-    assert.equal(numberOf(SENDERS_PER_WORKER + 1), null);
+    assert.equal(numberOf(SENDERS_PER_ENGINE + 1), null);
     at(here, 9000);
-    for (let i = 1001; i <= SENDERS_PER_WORKER; i++) numberOf(i);
+    for (let i = 1001; i <= SENDERS_PER_ENGINE; i++) numberOf(i);
     at(here, 12_000);
     for (let i = 1; i <= 1000; i++) {
-      const sender = ids.sender(SENDERS_PER_WORKER + i)!;
+      const sender = ids.sender(SENDERS_PER_ENGINE + i)!;
       const number = senders.idOf(sender)!.number;
       assert.equal(here.senders.find(number)!.text, sender.text);
       assert.equal(senders.find(number), sender);
     }
     // The remaining senders were active recently.
-    assert.equal(numberOf(SENDERS_PER_WORKER + 1001), null);
+    assert.equal(numberOf(SENDERS_PER_ENGINE + 1001), null);
     assert.equal(ids.sender(1)!.id, null);
     assert.notEqual(ids.sender(1001)!.id, null);
     at(here, 30_000);

@@ -60,7 +60,7 @@ describe('a break between two nodes', () => {
     assert.deepEqual(sink.gaps, [GAP]);
   });
 
-  it('includes a restart of the mesh worker', async () => {
+  it('includes a restart of the mesh engine', async () => {
     const { sink } = subscriber('reader', 'news');
     await play(() => a.killGateway());
     await play(() => a.restartGateway());

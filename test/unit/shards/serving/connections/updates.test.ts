@@ -13,24 +13,24 @@ describe('many updates of one agent', () => {
       await FakeClient.join(context, agentId);
       return shard.sessions.locate(agentId) as Session;
     };
-    return { shard, context, worker: await sessionOf('worker'), asker: await sessionOf('asker') };
+    return { shard, context, engine: await sessionOf('worker'), asker: await sessionOf('asker') };
   }
 
   afterEach(() => mock.restoreAll());
 
   it('are merged after a burst, and the last one counts', async () => {
-    const { shard, context, worker } = await start();
+    const { shard, context, engine } = await start();
     const told = mock.method(shard.sessions.presence, 'tell');
-    await Promise.all(Array.from({ length: 1000 }, (_, i) => update(context, worker, { metadata: `${i}` })));
+    await Promise.all(Array.from({ length: 1000 }, (_, i) => update(context, engine, { metadata: `${i}` })));
     assert.ok(told.mock.callCount() < 500, `${told.mock.callCount()} records went to the other workers`);
     assert.equal(shard.sessions.directory.get('worker')?.metadata, '999');
   });
 
   it('cost an asker at most 64 notices for each search', async () => {
-    const { shard, context, worker, asker } = await start();
+    const { shard, context, engine, asker } = await start();
     const sent = mock.method(asker, 'control');
     searchPage(context, asker, { ...searchFor({ capability: 'ocr' }), watch: true });
-    for (let i = 0; i < 200; i++) shard.sessions.update(worker, { capabilities: ['ocr'], busy: i % 2 === 0 });
+    for (let i = 0; i < 200; i++) shard.sessions.update(engine, { capabilities: ['ocr'], busy: i % 2 === 0 });
     assert.equal(sent.mock.callCount(), 64);
     assert.match(`${Buffer.from(sent.mock.calls[0].arguments[0])}`, /"worker".*"ocr".*"busy"/);
   });

@@ -12,7 +12,7 @@ describe('A home that has started while its copy is away', () => {
     clock: 0,
     wall: { now: Date.now },
     chores: new Chores(),
-    settings: { node: 'a', slot: 0, shards: 1, workers: 2 },
+    settings: { node: 'a', slot: 0, shards: 1, engines: 2 },
   };
   let listed: string[];
   let lost: string[];
