@@ -4,7 +4,7 @@
  */
 import { connect, type Socket } from 'node:net';
 import { avroControl } from '../../lib/wire/avro.js';
-import { BatchReader, Step } from '../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../lib/wire/batch.js';
 import { DEFAULT_MAX_PAYLOAD, Encoding, FrameType } from '../../lib/wire/frame.js';
 import { controlFrame, encodeControl } from '../../lib/wire/writer.js';
 
@@ -194,8 +194,8 @@ export class LightAgent {
 
   #readBatch(all: Buffer, start: number, end: number): void {
     reader.open(all, start, end, DEFAULT_MAX_PAYLOAD);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      if (step !== Step.frame) {
+    for (let found = reader.next(); found !== Found.end; found = reader.next()) {
+      if (found !== Found.frame) {
         this.#end(`a batch that cannot be read: ${reader.error}`);
         return;
       }

@@ -20,9 +20,9 @@ export type { ScheduleRecord, ScheduleRun } from '../wire/schedule.js';
 export type {
   Checkpoint,
   Replace,
-  StepKind,
   Suspension,
   TaskCause,
+  TaskEventKind as StepKind,
   TaskFailure,
   TaskRecord,
   TaskState,

@@ -9,13 +9,13 @@ import {
   TOOL_STEP,
 } from '../wire/checkpoint-names.js';
 import { promiseEventOf, shortNameIn } from '../wire/promise-waits.js';
-import type { Checkpoint, ChildLink, Step } from '../wire/task.js';
+import type { Checkpoint, ChildLink, TaskEvent } from '../wire/task.js';
 import { showDuration } from './format.js';
 
 const PROMISE_EVENTS = { [AWAITED]: 'is awaited', [RESOLVED]: 'is resolved', [TIMED_OUT]: 'has timed out' };
 
 /** The SDKs keep their position among notes and answers in checkpoints. Those would tell a reader nothing. */
-export function isBookkeeping({ checkpoint, usage }: Pick<Step, 'checkpoint' | 'usage'>): boolean {
+export function isBookkeeping({ checkpoint, usage }: Pick<TaskEvent, 'checkpoint' | 'usage'>): boolean {
   if (usage !== undefined || checkpoint === undefined) return false;
   return (
     checkpoint.name.startsWith('@') &&
@@ -65,7 +65,7 @@ export function labelOf(checkpoint: Checkpoint): string {
     : `a changed request reused the answer of LLM call ${calls}`;
 }
 
-/** `from` is the author of its step. */
+/** `from` is the author of its event. */
 export function showCheckpoint(checkpoint: Checkpoint, from: string): string {
   const { ms, threw, until } = checkpoint;
   const name = labelOf(checkpoint);

@@ -1,12 +1,12 @@
 /** Says what a fork would do again, for the command line and the dashboard. Browsers load this file. */
 import { shortNameIn } from '../wire/promise-waits.js';
 import { isStateWrite } from '../wire/state.js';
-import type { ChildLink, Step, TaskRecord } from '../wire/task.js';
+import type { ChildLink, TaskEvent, TaskRecord } from '../wire/task.js';
 import { isTool, labelOf } from './checkpoint-labels.js';
 import { counted } from './format.js';
 import { type TaskApi, taskPath } from './task-api.js';
 
-type Event = Pick<Step<unknown>, 'kind' | 'checkpoint' | 'usage' | 'data'>;
+type Event = Pick<TaskEvent<unknown>, 'kind' | 'checkpoint' | 'usage' | 'data'>;
 
 export interface ForkPreview {
   readonly task: TaskRecord;

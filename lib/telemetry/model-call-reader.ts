@@ -2,13 +2,13 @@
 import { MODEL, nameOfPrompt, PROMPT, type StoredPrompt, TOOL_STEP } from '../wire/checkpoint-names.js';
 import { isEncrypted } from '../wire/encrypted.js';
 import { Encoding } from '../wire/frame.js';
-import type { Step } from '../wire/task.js';
+import type { TaskEvent } from '../wire/task.js';
 import { fromBase64 } from '../wire/text.js';
 import { type Message, messagesOf, type Part, parseJson, partsOfAnswer } from './model-messages.js';
 import { type TaskApi, taskPath } from './task-api.js';
 
-/** A step as the HTTP API gives it. */
-export interface StoredStep extends Pick<Step, 'n' | 'checkpoint'> {
+/** An event as the HTTP API gives it. */
+export interface StoredEvent extends Pick<TaskEvent, 'n' | 'checkpoint'> {
   readonly data: unknown;
   readonly encoding?: 'base64' | undefined;
   readonly payload?: { readonly address: string; readonly size: number } | undefined;
@@ -38,7 +38,7 @@ export interface Prompt {
 export const MAX_SHOWN_ANSWER = 8 * 1024 * 1024;
 /** Bytes of the prompts that one search may load, and characters of the request that they make. */
 const MAX_PROMPTS = 24 * 1024 * 1024;
-/** A search for a prompt reads this many pages of steps at most. */
+/** A search for a prompt reads this many pages of events at most. */
 const MAX_PAGES = 200;
 /** One slice unpacks to about 4 MiB at most. */
 const SLICE = 4096;
@@ -50,7 +50,7 @@ const LOST_PART = '(This part of the prompt is no longer stored.)';
 
 const hasMark = (bytes: Uint8Array): boolean => isEncrypted(Encoding.bytes, bytes);
 
-export function isEncryptedValue({ data, encoding }: Pick<StoredStep, 'data' | 'encoding'>): boolean {
+export function isEncryptedValue({ data, encoding }: Pick<StoredEvent, 'data' | 'encoding'>): boolean {
   return encoding === 'base64' && hasMark(fromBase64(String(data).slice(0, 12)) ?? new Uint8Array());
 }
 
@@ -81,8 +81,8 @@ async function unpack(
 }
 
 /** TypeScript stores a line of JSON and then the deflated body. Python gzips a line and the body together. */
-export async function readAnswer(source: CallSource, step: StoredStep): Promise<Answer | Absence> {
-  const { checkpoint, payload, data } = step;
+export async function readAnswer(source: CallSource, event: StoredEvent): Promise<Answer | Absence> {
+  const { checkpoint, payload, data } = event;
   if (!checkpoint?.name.startsWith(MODEL)) return 'not stored';
   if (data === '') return 'hidden';
   if (payload && payload.size > MAX_SHOWN_ANSWER) return 'too large';
@@ -118,21 +118,21 @@ export async function nameOfCall({ checkpoint, data, encoding }: StoredStep): Pr
   return typeof name === 'string' && name !== '' ? name.replace(TOOL_STEP, '$1') : undefined;
 }
 
-const sizeOf = ({ payload, data }: StoredStep): number => payload?.size ?? JSON.stringify(data).length;
+const sizeOf = ({ payload, data }: StoredEvent): number => payload?.size ?? JSON.stringify(data).length;
 
-/** The prompts before the step `n`, the latest first. Null if they are beyond the limits. */
-async function promptsBefore(api: TaskApi, address: string, n: number): Promise<StoredStep[] | null> {
-  const prompts: StoredStep[] = [];
+/** The prompts before the event `n`, the latest first. Null if they are beyond the limits. */
+async function promptsBefore(api: TaskApi, address: string, n: number): Promise<StoredEvent[] | null> {
+  const prompts: StoredEvent[] = [];
   for (let [after, pages, size] = [0, 0, 0]; after < n - 1;) {
     if (++pages > MAX_PAGES) return null;
-    const page = await api<{ steps: StoredStep[]; after: number }>('GET', taskPath(address, '/steps'), {
+    const page = await api<{ steps: StoredEvent[]; after: number }>('GET', taskPath(address, '/steps'), {
       after,
       only: 'checkpoint',
     });
-    for (const step of page.steps) {
-      if (step.n >= n || !step.checkpoint?.name.startsWith(PROMPT)) continue;
-      prompts.push(step);
-      size += sizeOf(step);
+    for (const event of page.steps) {
+      if (event.n >= n || !event.checkpoint?.name.startsWith(PROMPT)) continue;
+      prompts.push(event);
+      size += sizeOf(event);
     }
     if (size > MAX_PROMPTS) return null;
     if (page.after <= after) break;
@@ -141,20 +141,20 @@ async function promptsBefore(api: TaskApi, address: string, n: number): Promise<
   return prompts.reverse();
 }
 
-async function openPrompt(source: CallSource, step: StoredStep): Promise<StoredPrompt | Absence> {
-  if (step.data === '') return 'hidden';
-  const bytes = step.payload && (await source.download(step.payload.address));
-  if (bytes ? hasMark(bytes) : isEncryptedValue(step)) return 'encrypted';
-  const prompt = (bytes ? parseJson(new TextDecoder().decode(bytes)) : step.data)?.value;
+async function openPrompt(source: CallSource, event: StoredEvent): Promise<StoredPrompt | Absence> {
+  if (event.data === '') return 'hidden';
+  const bytes = event.payload && (await source.download(event.payload.address));
+  if (bytes ? hasMark(bytes) : isEncryptedValue(event)) return 'encrypted';
+  const prompt = (bytes ? parseJson(new TextDecoder().decode(bytes)) : event.data)?.value;
   const isSound = prompt?.parts && Array.isArray(prompt.fields) && prompt.fields.every(Array.isArray);
   return isSound ? prompt : 'damaged';
 }
 
-/** `answer` is a step of the task with this address. */
+/** `answer` is an event of the task with this address. */
 export async function readPrompt(
   source: CallSource,
   address: string,
-  answer: StoredStep,
+  answer: StoredEvent,
 ): Promise<Prompt | Absence> {
   if (!answer.checkpoint?.name.startsWith(MODEL)) return 'not stored';
   const prompts = await promptsBefore(source.api, address, answer.n);
@@ -165,9 +165,9 @@ export async function readPrompt(
   if (typeof prompt === 'string') return prompt;
   const digests = prompt.fields.flatMap(([, some]) => some);
   const parts = new Map(Object.entries(prompt.parts));
-  for (const step of prompts.slice(own + 1)) {
+  for (const event of prompts.slice(own + 1)) {
     if (digests.every((digest) => parts.has(digest))) break;
-    const earlier = await openPrompt(source, step);
+    const earlier = await openPrompt(source, event);
     if (typeof earlier !== 'string') for (const part of Object.entries(earlier.parts)) parts.set(...part);
   }
   // A request may repeat one part many times.

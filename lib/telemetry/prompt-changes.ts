@@ -5,7 +5,7 @@ import {
   type CallSource,
   type Prompt,
   readPrompt,
-  type StoredStep,
+  type StoredEvent,
 } from './model-call-reader.js';
 
 /** `removed` has become `added`. `head` and `tail` are the equal text around them. */
@@ -64,7 +64,7 @@ export function changesOf(before: Prompt, after: Prompt): Change[] {
 export async function readChanges(
   source: CallSource,
   address: string,
-  call: StoredStep,
+  call: StoredEvent,
   end: number,
 ): Promise<Change[] | Absence> {
   const stopped = { n: end, data: '', checkpoint: { name: nameOfStoppedCall(call.n), ms: 0 } };

@@ -1,14 +1,14 @@
-/** Reads what a waterfall shows: the records of subtasks by lists, and steps only for its rows. Browsers load this file. */
+/** Reads what a waterfall shows: the records of subtasks by lists, and events only for its rows. Browsers load this file. */
 
 import { ON_CANCEL } from '../wire/checkpoint-names.js';
 import { type ChildLink, endsTask, hasEnded, type TaskFailure, type TaskRecord } from '../wire/task.js';
-import { nameOfCall, type StoredStep } from './model-call-reader.js';
+import { nameOfCall, type StoredEvent } from './model-call-reader.js';
 import {
   failsAttempt,
   type Limits,
-  RUN_STEPS,
+  RUN_EVENTS,
   type Run,
-  type RunStep,
+  type RunEvent,
   type Waterfall,
   waterfallOf,
 } from './run.js';
@@ -16,19 +16,19 @@ import { pagesOf, type TaskApi, taskPath } from './task-api.js';
 
 const CONCURRENCY = 6;
 
-interface StepPage {
+interface EventPage {
   readonly task: TaskRecord;
-  readonly steps: readonly (RunStep & StoredStep & { readonly origin?: string })[];
+  readonly steps: readonly (RunEvent & StoredEvent & { readonly origin?: string })[];
   readonly after: number;
 }
 
 export class RunReader implements Run {
   readonly root: string;
   readonly records = new Map<string, TaskRecord>();
-  readonly steps = new Map<string, readonly RunStep[]>();
-  /** By task: the last step that was read. */
+  readonly steps = new Map<string, readonly RunEvent[]>();
+  /** By task: the last event that was read. */
   readonly #after = new Map<string, number>();
-  /** By parent: its steps and the counts of its children, when all of those had ended. */
+  /** By parent: its events and the counts of its children, when all of those had ended. */
   readonly #settled = new Map<string, string>();
 
   constructor(root: string) {
@@ -37,7 +37,7 @@ export class RunReader implements Run {
 
   /** Reads what has changed since the last call. A subtask that cannot be read keeps its row, without a bar. */
   async read(api: TaskApi, limits: Limits, now: () => number): Promise<Waterfall & { missing: string[] }> {
-    await this.#readSteps(api, this.root);
+    await this.#readEvents(api, this.root);
     const [read, listed] = [new Set([this.root]), new Set<string>()];
     const [current, missing] = [new Set<string>(), new Set<string>()];
     const hasChildren = (address: string) => this.steps.get(address)?.some(({ child }) => child);
@@ -61,7 +61,7 @@ export class RunReader implements Run {
       const parents = tasks.flatMap(({ shown, address }) => (shown && hasChildren(address) ? address : []));
       if (await visitNew(parents, listed, (parent) => this.#list(api, parent, current, missing))) continue;
       const behind = tasks.map(({ address }) => address).filter(isBehind);
-      if (await visitNew(behind, read, (address) => this.#readSteps(api, address))) continue;
+      if (await visitNew(behind, read, (address) => this.#readEvents(api, address))) continue;
       return { ...waterfall, missing: [...missing] };
     }
   }
@@ -85,13 +85,13 @@ export class RunReader implements Run {
     this.#settled.set(parent, isSettled && missing.size === 0 ? version! : '');
   }
 
-  async #readSteps(api: TaskApi, address: string): Promise<void> {
+  async #readEvents(api: TaskApi, address: string): Promise<void> {
     const path = taskPath(address, '/steps');
-    let steps = this.steps.get(address) ?? [];
+    let events = this.steps.get(address) ?? [];
     let after = this.#after.get(address) ?? 0;
     // A task that writes without a pause must not keep this loop reading.
     for (let goal = Infinity; after < goal;) {
-      const page = await api<StepPage>('GET', path, { after, only: RUN_STEPS.join() });
+      const page = await api<EventPage>('GET', path, { after, only: RUN_EVENTS.join() });
       // The copied work of a fork has taken none of this run's time.
       const own = page.steps.filter(
         ({ origin, kind, checkpoint }) =>
@@ -113,13 +113,13 @@ export class RunReader implements Run {
             : undefined,
         error: failsAttempt(kind) ? (data as Partial<TaskFailure> | null)?.message : undefined,
       }));
-      // A step after the end is a retry, which takes the end's place.
-      if (added.length > 0) steps = [...steps.filter(({ kind }) => !endsTask(kind)), ...added];
+      // An event after the end is a retry, which takes the end's place.
+      if (added.length > 0) events = [...events.filter(({ kind }) => !endsTask(kind)), ...added];
       goal = Math.min(goal, page.task.steps);
       after = page.after;
       this.records.set(address, page.task);
     }
-    this.steps.set(address, steps);
+    this.steps.set(address, events);
     this.#after.set(address, after);
   }
 }

@@ -5,9 +5,9 @@ import { eventOfStop } from '../wire/stops.js';
 import {
   type ChildLink,
   endsTask,
-  type Step,
-  type StepKind,
   splitTarget,
+  type TaskEvent,
+  type TaskEventKind,
   type TaskRecord,
 } from '../wire/task.js';
 import type { CallUsage } from '../wire/usage.js';
@@ -16,20 +16,20 @@ import { counted, exactly, showDuration } from './format.js';
 import { withSleeps } from './sleeps.js';
 import { showWaiting } from './waits.js';
 
-export type RunStep = Pick<Step, 'n' | 'kind' | 'at' | 'attempt' | 'checkpoint' | 'usage'> & {
+export type RunEvent = Pick<TaskEvent, 'n' | 'kind' | 'at' | 'attempt' | 'checkpoint' | 'usage'> & {
   readonly from?: string | undefined;
   readonly child?: ChildLink | undefined;
   /** See `nameOfCall`. */
   readonly callName?: string | undefined;
-  /** The error of the attempt that the step ends. */
+  /** The error of the attempt that the event ends. */
   readonly error?: string | undefined;
 };
 
-/** The records and steps read so far, by address. */
+/** The records and events read so far, by address. */
 export interface Run {
   readonly root: string;
   readonly records: ReadonlyMap<string, TaskRecord>;
-  readonly steps: ReadonlyMap<string, readonly RunStep[]>;
+  readonly steps: ReadonlyMap<string, readonly RunEvent[]>;
 }
 
 export interface Span {
@@ -41,13 +41,13 @@ export interface Span {
 }
 
 export interface RunRow {
-  /** The row's task, or the task that its step belongs to. */
+  /** The row's task, or the task that its event belongs to. */
   readonly address: string;
   readonly kind: 'task' | 'attempt' | 'checkpoint' | 'tool' | 'sleep' | 'model call' | 'question' | 'more';
   readonly name: string;
   readonly depth: number;
   readonly spans: readonly Span[];
-  /** The number of its step. */
+  /** The number of its event. */
   readonly n?: number;
   /** For a task: its error, why it waits, or else its target. */
   readonly note?: string | null | undefined;
@@ -55,7 +55,7 @@ export interface RunRow {
   readonly record?: TaskRecord | undefined;
   readonly isSlow?: boolean;
   readonly callName?: string;
-  /** The replay of its task has stopped, because it differs from this step. */
+  /** The replay of its task has stopped, because it differs from this event. */
   readonly differs?: boolean;
   /** For a fan-out, such as "198 done, 2 failed". Absent while it is folded, because its subtasks are not read then. */
   readonly subtasks?: string | undefined;
@@ -63,7 +63,7 @@ export interface RunRow {
   readonly shown?: number | undefined;
 }
 
-/** A call of a model. One without `n` sums the calls of a subtask whose steps have not been read. */
+/** A call of a model. One without `n` sums the calls of a subtask whose events have not been read. */
 export interface RunCall extends Pick<CallUsage, 'model' | 'input' | 'output' | 'ms'> {
   readonly task: Pick<TaskRecord, 'address' | 'id'>;
   readonly n?: number;
@@ -84,12 +84,12 @@ export type Limits = (address: string) => number | undefined;
 export const ROWS_PER_TASK = 40;
 /** Beyond this many rows, only the slow subtask opens by itself. */
 const MAX_OPEN_ROWS = 80;
-/** Up to this many siblings show their steps by default. More would be hard to compare. */
+/** Up to this many siblings show their events by default. More would be hard to compare. */
 const FEW_SUBTASKS = 5;
 /** A slow subtask takes twice the median, and this much longer (ms). */
 const NOTICEABLE = 100;
 
-const PHASE_AFTER: { readonly [Kind in StepKind]?: Span['phase'] } = {
+const PHASE_AFTER: { readonly [Kind in TaskEventKind]?: Span['phase'] } = {
   begin: 'working',
   resumed: 'working',
   suspended: 'waiting',
@@ -97,23 +97,24 @@ const PHASE_AFTER: { readonly [Kind in StepKind]?: Span['phase'] } = {
   interrupted: 'waiting',
   retry: 'waiting',
 };
-/** The kinds of steps that the picture needs. */
-export const RUN_STEPS = [...Object.keys(PHASE_AFTER), 'question', 'answer', 'checkpoint', 'usage', 'child'];
+/** The kinds of events that the picture needs. */
+export const RUN_EVENTS = [...Object.keys(PHASE_AFTER), 'question', 'answer', 'checkpoint', 'usage', 'child'];
 
 const isWait = ({ phase }: Span): boolean => phase === 'waiting' || phase === 'asking';
 const durationOf = (spans: readonly Span[]): number =>
   spans.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
 /** Without time in the queue, or the last task of a batch or of an outage would always be the slow one. */
 const activeTimeOf = ({ spans }: RunRow): number => durationOf(spans.filter(({ isQueued }) => !isQueued));
-export const failsAttempt = (kind: StepKind): boolean => ['failed', 'interrupted', 'retry'].includes(kind);
-const endsAttempt = (kind: StepKind): boolean =>
+export const failsAttempt = (kind: TaskEventKind): boolean =>
+  ['failed', 'interrupted', 'retry'].includes(kind);
+const endsAttempt = (kind: TaskEventKind): boolean =>
   endsTask(kind) || ['begin', 'later', 'interrupted', 'retry'].includes(kind);
 
-/** A retry replaces the step of the failure, whose time is lost. The step before it is the last sign of work. */
-const timeOf = (steps: readonly RunStep[], i: number): number =>
+/** A retry replaces the event of the failure, whose time is lost. The event before it is the last sign of work. */
+const timeOf = (steps: readonly RunEvent[], i: number): number =>
   steps[steps[i].kind === 'retry' && i > 0 ? i - 1 : i].at;
 
-function spansOf(record: TaskRecord, known: readonly RunStep[] | undefined, now: number): Span[] {
+function spansOf(record: TaskRecord, known: readonly RunEvent[] | undefined, now: number): Span[] {
   const { createdAt, startedAt, endedAt, attempts } = record;
   const steps =
     (known && withSleeps(known, now)) ??
@@ -136,12 +137,12 @@ function spansOf(record: TaskRecord, known: readonly RunStep[] | undefined, now:
 }
 
 /** By the number of the sleep that each has ended. After a fresh retry, several sleeps have one name. */
-function wakesOf(steps: readonly RunStep[]): Map<number | undefined, RunStep> {
+function wakesOf(steps: readonly RunEvent[]): Map<number | undefined, RunEvent> {
   const sleeps = new Map<string, number>();
-  const wakes = new Map<number | undefined, RunStep>();
-  for (const step of steps) {
-    if (isWake(step)) wakes.set(sleeps.get(step.checkpoint!.name), step);
-    else if (step.checkpoint?.until) sleeps.set(step.checkpoint.name, step.n);
+  const wakes = new Map<number | undefined, RunEvent>();
+  for (const event of steps) {
+    if (isWake(event)) wakes.set(sleeps.get(event.checkpoint!.name), event);
+    else if (event.checkpoint?.until) sleeps.set(event.checkpoint.name, event.n);
   }
   return wakes;
 }
@@ -168,17 +169,17 @@ function callsOf({ records, steps }: Run): RunCall[] {
   return calls.sort((a, b) => b.input + b.output - a.input - a.output);
 }
 
-function stepRowsOf(
+function eventRowsOf(
   { address, depth, record, spans }: RunRow,
-  steps: readonly RunStep[],
+  steps: readonly RunEvent[],
   now: number,
 ): RunRow[] {
   const end = record?.endedAt ?? now;
   const hasAttempts = steps.filter(({ kind }) => kind === 'begin' || kind === 'interrupted').length > 1;
   const wakes = wakesOf(steps);
   const differing = eventOfStop(record?.error ?? null);
-  return steps.flatMap((step, i) => {
-    const { n, kind, at, attempt, checkpoint, usage, callName } = step;
+  return steps.flatMap((event, i) => {
+    const { n, kind, at, attempt, checkpoint, usage, callName } = event;
     const row = (
       kind: RunRow['kind'],
       name: string,
@@ -200,7 +201,7 @@ function stepRowsOf(
     const began = at - (usage?.ms ?? checkpoint?.ms ?? 0);
     if (usage)
       return row('model call', usage.model, 'model', began, at, counted(usage.input + usage.output, 'token'));
-    if (isBookkeeping(step) || checkpoint?.name === ON_CANCEL || isWake(step)) return [];
+    if (isBookkeeping(event) || checkpoint?.name === ON_CANCEL || isWake(event)) return [];
     if (checkpoint?.until) {
       const wake = wakes.get(n);
       const to = Math.min(wake?.at ?? checkpoint.until, end);
@@ -263,12 +264,12 @@ function rowsToShow(rows: readonly RunRow[], limit: number): Set<RunRow> {
 }
 
 /** After a retry, a second event may name the same subtask. */
-function childrenIn(steps: readonly RunStep[]): NonNullable<RunStep['child']>[] {
+function childrenIn(steps: readonly RunEvent[]): NonNullable<RunEvent['child']>[] {
   return [...new Map(steps.flatMap(({ child }) => (child ? [[child.address, child]] : []))).values()];
 }
 
 /** A subtask that is deleted or out of reach counts as unknown, so that the sum stays right. */
-function countsOf({ records }: Run, steps: readonly RunStep[]): string | undefined {
+function countsOf({ records }: Run, steps: readonly RunEvent[]): string | undefined {
   const children = childrenIn(steps.filter(({ kind }) => kind === 'child'));
   if (children.length < 2) return undefined;
   const counts = { done: 0, failed: 0, cancelled: 0, asking: 0, working: 0, waiting: 0, unknown: 0 };
@@ -309,7 +310,7 @@ export function waterfallOf(run: Run, limits: Limits, now: number): Waterfall {
       ({ kind, child }) => kind === 'child' || (child && run.records.has(child.address)),
     );
     const children = childrenIn(submitted).map((child) => taskRow(child, task.depth + 1));
-    const all = [...stepRowsOf(task, steps, now), ...children];
+    const all = [...eventRowsOf(task, steps, now), ...children];
     if (all.length === 0) return [task];
     const fits = Math.min(all.length, ROWS_PER_TASK) <= room;
     const opens = task.isSlow || (fits && (siblings <= FEW_SUBTASKS || children.length > 0));

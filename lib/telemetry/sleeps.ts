@@ -1,22 +1,22 @@
 /** A sleep is no work, even before its task is suspended. Browsers load this file. */
-import type { Step } from '../wire/task.js';
+import type { TaskEvent } from '../wire/task.js';
 import { isBookkeeping, isWake } from './checkpoint-labels.js';
 
-type Timed = Pick<Step, 'kind' | 'at' | 'checkpoint' | 'usage'> & { readonly from?: string | undefined };
+type Timed = Pick<TaskEvent, 'kind' | 'at' | 'checkpoint' | 'usage'> & { readonly from?: string | undefined };
 
 /**
- * Adds a step `suspended` after each sleep. A step `resumed` follows at the sleep's end, or where the next step began,
+ * Adds an event `suspended` after each sleep. An event `resumed` follows at the sleep's end, or where the next event began,
  * because a handler may work beside a sleep.
  */
 export function withSleeps<S extends Timed>(all: readonly S[], now: number): S[] {
-  const steps = all.filter((step) => !isBookkeeping(step));
-  return steps.flatMap((step, i) => {
-    const until = step.checkpoint?.until;
-    if (until === undefined || isWake(step)) return step;
-    const next: S | undefined = steps[i + 1];
+  const events = all.filter((event) => !isBookkeeping(event));
+  return events.flatMap((event, i) => {
+    const until = event.checkpoint?.until;
+    if (until === undefined || isWake(event)) return event;
+    const next: S | undefined = events[i + 1];
     const nextAt = next ? next.at - (next.usage?.ms ?? next.checkpoint?.ms ?? 0) : now;
-    const asleep = [step, { ...step, kind: 'suspended' }];
+    const asleep = [event, { ...event, kind: 'suspended' }];
     if (nextAt < until && (next === undefined || next.kind === 'suspended')) return asleep;
-    return [...asleep, { ...step, kind: 'resumed', at: Math.max(step.at, Math.min(until, nextAt)) }];
+    return [...asleep, { ...event, kind: 'resumed', at: Math.max(event.at, Math.min(until, nextAt)) }];
   });
 }

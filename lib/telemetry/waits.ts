@@ -75,7 +75,7 @@ export function showShortage(limit: string): string {
     : `begun tasks fill ${limit}: answer or cancel some, or raise ${limit}`;
 }
 
-/** The waits in a step of the kind `suspended`. */
+/** The waits in an event of the kind `suspended`. */
 export function showWaits(waits: readonly Wait[]): string {
   const subtasks = waits.filter((wait) => wait.for === 'subtask').length;
   const others = waits.flatMap(({ for: kind, name }) => {

@@ -21,7 +21,7 @@ import {
   viewOf,
 } from './frame.js';
 
-export const Step = {
+export const Found = {
   end: 0,
   frame: 1,
   /** This frame is invalid, but the batch continues after it. `error` says why. */
@@ -29,7 +29,7 @@ export const Step = {
   /** The rest of the batch cannot be read. `error` says why. */
   broken: 3,
 } as const;
-export type Step = (typeof Step)[keyof typeof Step];
+export type Found = (typeof Found)[keyof typeof Found];
 
 export type BatchError =
   | 'TRUNCATED'
@@ -106,11 +106,11 @@ export class BatchReader {
     this.#largest = largest;
   }
 
-  next(): Step {
+  next(): Found {
     const view = this.#view;
     const at = this.end;
     const left = this.#limit - at;
-    if (left === 0) return Step.end;
+    if (left === 0) return Found.end;
     if (left < HEADER_SIZE) return this.#broken('TRUNCATED');
     if (view.getUint32(at, true) !== MAGIC) return this.#broken('BAD_MAGIC');
     const kinds = view.getUint32(at + OFFSET_VERSION, true);
@@ -146,7 +146,7 @@ export class BatchReader {
     if (type === 0 || type > LAST_FRAME_TYPE) return this.#refused('BAD_TYPE');
     if ((flags & ASSURED_REPEAT) === Flag.repeated || lane >= LANE_COUNT || encoding > HIGHEST_ENCODING)
       return this.#refused('BAD_FLAGS');
-    return Step.frame;
+    return Found.frame;
   }
 
   /**
@@ -193,15 +193,15 @@ export class BatchReader {
     return this.end - this.payloadSize;
   }
 
-  #refused(error: BatchError): Step {
+  #refused(error: BatchError): Found {
     this.error = error;
-    return Step.refused;
+    return Found.refused;
   }
 
-  #broken(error: BatchError): Step {
+  #broken(error: BatchError): Found {
     this.error = error;
     this.start = this.end;
     this.end = this.#limit;
-    return Step.broken;
+    return Found.broken;
   }
 }

@@ -1,6 +1,6 @@
 /** All calls that a client can send in the frame `task`. Browsers load this file, so it must not import from Node. */
 
-import { askCallFrom, readCallFrom, stepCallFrom } from './calls/rules.js';
+import { askCallFrom, eventCallFrom, readCallFrom } from './calls/rules.js';
 import type { TaskCall } from './calls/tasks.js';
 import { MAX_AGENT_ID } from './control.js';
 import type { Fields } from './fields.js';
@@ -49,7 +49,7 @@ export function withBehalf(call: ClientCall, f: Fields): ClientCall {
 function bareCallFrom(f: Fields, body?: Body): ClientCall {
   const call = f.oneOf('call', CALLS);
   if (call === 'ask') return askCallFrom(f, body);
-  if (call === 'step') return stepCallFrom(f, body);
+  if (call === 'step') return eventCallFrom(f, body);
   if (call === 'read') return readCallFrom(f);
   if (call === 'pieces') return piecesCallFrom(f, body);
   if (isService(call)) return SERVICE_PARSERS[call](f, body);

@@ -1,5 +1,5 @@
 /**
- * The compact encoding of asks, reads and steps, and of their answers. It serves between a client and its shard,
+ * The compact encoding of asks, reads and events, and of their answers. It serves between a client and its shard,
  * between shards and between nodes. Browsers load this file, so it must not import from Node.
  */
 import { FlowbusError } from '../errors.js';
@@ -15,7 +15,7 @@ import {
 } from './compact-record.js';
 import type { Writable } from './fields.js';
 import type { Packer, Unpacker } from './packing.js';
-import type { Receipt, Step, TaskAnswer } from './task.js';
+import type { Receipt, TaskAnswer, TaskEvent } from './task.js';
 
 export { packBody, unpackBody };
 
@@ -45,7 +45,7 @@ export function packAnswer(out: Packer, answer: TaskAnswer): void {
   const { isRepeat, timeLeft, hidden } = answer;
   packRecord(out, answer.task);
   out.number(answer.steps.length);
-  for (const step of answer.steps) packStoredStep(out, step);
+  for (const event of answer.steps) packStoredEvent(out, event);
   out.number(answer.after);
   out.flag(answer.more);
   out.flag(answer.onDemand);
@@ -56,8 +56,8 @@ export function packAnswer(out: Packer, answer: TaskAnswer): void {
 /** `allocate` gives the memory for its bodies. */
 export function unpackAnswer(from: Unpacker, allocate: Allocate): TaskAnswer {
   const task = unpackRecord(from);
-  const steps: Step[] = [];
-  for (let left = from.number()!; left > 0; left--) steps.push(unpackStoredStep(from, allocate));
+  const steps: TaskEvent[] = [];
+  for (let left = from.number()!; left > 0; left--) steps.push(unpackStoredEvent(from, allocate));
   const answer: Writable<TaskAnswer> = { task, steps, after: from.number()! };
   if (from.flag()) answer.more = true;
   if (from.flag()) answer.onDemand = true;
@@ -80,22 +80,22 @@ export function unpackReceipt(from: Unpacker): Receipt {
   return { after: from.number()!, isRepeat: from.flag(), onDemand: from.flag() };
 }
 
-function packStoredStep(out: Packer, step: Step): void {
-  const { usage, gap, anew, origin } = step;
-  packBody(out, step);
-  out.number(step.n);
-  out.choice(NUMBERED_KINDS, step.kind);
-  out.number(step.at);
-  out.text(step.from);
-  out.number(step.attempt);
-  out.number(step.textEnd);
-  packCheckpoint(out, step.checkpoint);
+function packStoredEvent(out: Packer, event: TaskEvent): void {
+  const { usage, gap, anew, origin } = event;
+  packBody(out, event);
+  out.number(event.n);
+  out.choice(NUMBERED_KINDS, event.kind);
+  out.number(event.at);
+  out.text(event.from);
+  out.number(event.attempt);
+  out.number(event.textEnd);
+  packCheckpoint(out, event.checkpoint);
   out.json((usage ?? gap ?? anew ?? origin) === undefined ? null : { usage, gap, anew, origin });
 }
 
-function unpackStoredStep(from: Unpacker, allocate: Allocate): Step {
+function unpackStoredEvent(from: Unpacker, allocate: Allocate): TaskEvent {
   const { encoding, data, signature } = unpackBody(from, allocate)!;
-  const step: Writable<Step> = {
+  const event: Writable<TaskEvent> = {
     n: from.number()!,
     kind: from.choice(NUMBERED_KINDS)!,
     at: from.number()!,
@@ -106,9 +106,9 @@ function unpackStoredStep(from: Unpacker, allocate: Allocate): Step {
   };
   const textEnd = from.number();
   const checkpoint = unpackCheckpoint(from);
-  const rare = from.json<Step>();
-  if (textEnd !== undefined) step.textEnd = textEnd;
-  if (checkpoint !== undefined) step.checkpoint = checkpoint;
-  if (signature !== undefined) step.signature = signature;
-  return rare === undefined ? step : Object.assign(step, rare);
+  const rare = from.json<TaskEvent>();
+  if (textEnd !== undefined) event.textEnd = textEnd;
+  if (checkpoint !== undefined) event.checkpoint = checkpoint;
+  if (signature !== undefined) event.signature = signature;
+  return rare === undefined ? event : Object.assign(event, rare);
 }

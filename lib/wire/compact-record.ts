@@ -1,12 +1,12 @@
 /**
- * The compact encoding of a task's record and of the parts of its steps. Frames, the journal and the archive all have
+ * The compact encoding of a task's record and of the parts of its events. Frames, the journal and the archive all have
  * these bytes, so no field may ever move. Browsers load this file, so it must not import from Node.
  */
 import type { Writable } from './fields.js';
 import type { Packer, Unpacker } from './packing.js';
-import { ADDRESS_DIGITS, type Checkpoint, type StepKind, TASK_STATES, type TaskRecord } from './task.js';
+import { ADDRESS_DIGITS, type Checkpoint, TASK_STATES, type TaskEventKind, type TaskRecord } from './task.js';
 
-/** The kinds of steps by their number. */
+/** The kinds of events by their number. */
 export const NUMBERED_KINDS = [
   'begin',
   'progress',
@@ -26,7 +26,7 @@ export const NUMBERED_KINDS = [
   'child',
   'interrupted',
   'resumed',
-] as const satisfies readonly StepKind[];
+] as const satisfies readonly TaskEventKind[];
 
 export function packRecord(out: Packer, task: TaskRecord): void {
   out.text(task.address);
@@ -59,7 +59,7 @@ export function unpackRecord(from: Unpacker): TaskRecord {
 }
 
 /**
- * The fields that change from step to step. It also writes `asker`, `parent` and `depth` for rights and limits, and `createdAt`,
+ * The fields that change from event to event. It also writes `asker`, `parent` and `depth` for rights and limits, and `createdAt`,
  * which tells tasks with one address apart.
  */
 export function packProgress(out: Packer, task: TaskRecord): void {

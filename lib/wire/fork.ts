@@ -2,10 +2,10 @@
  * A *fork* is a new task that begins with copies of another task's events. Its finished subtasks are copies too. See
  * shards/tasks/forks/. Browsers load this file.
  */
-import { ADDRESS_DIGITS, type Step, type TaskRecord } from './task.js';
+import { ADDRESS_DIGITS, type TaskEvent, type TaskRecord } from './task.js';
 
-/** The address that the signature and the encryption of a step cover. `address` is that of its task. */
-export function sealedAddressOf({ origin }: Pick<Step, 'origin'>, address: string): string {
+/** The address that the signature and the encryption of an event cover. `address` is that of its task. */
+export function sealedAddressOf({ origin }: Pick<TaskEvent, 'origin'>, address: string): string {
   return origin === undefined ? address : origin + address.slice(ADDRESS_DIGITS);
 }
 

@@ -58,7 +58,7 @@ import { SERVICE_NAMES, type ServiceName, type ServiceResult } from './service.j
 import { SIGNATURE_SIZE } from './signature.js';
 import { MAX_ADDRESS } from './stand-in.js';
 import { stickyRequestFrom } from './sticky.js';
-import type { Body, Step, StepKind, TaskPage, TaskRecord } from './task.js';
+import type { Body, TaskEvent, TaskEventKind, TaskPage, TaskRecord } from './task.js';
 import { fromBase64, readUtf8, toBase64, utf8 } from './text.js';
 
 const MAX_REF = 0xffffffff;
@@ -235,8 +235,14 @@ type JsonReceipt = { op: 'step'; ref?: number; n: number; onDemand?: true; dupli
 
 type JsonTaskAnswer = { ref?: number; task: TaskRecord } & (
   | { op: 'task' | 'onCancel'; duplicate?: true }
-  | (JsonReceipt & { kind: StepKind | 'wake' | 'fork'; run?: string; timeLeft?: number })
-  | { op: 'read'; steps: (Omit<Step, keyof Body> & JsonBody)[]; after: number; more?: true; input?: JsonBody }
+  | (JsonReceipt & { kind: TaskEventKind | 'wake' | 'fork'; run?: string; timeLeft?: number })
+  | {
+      op: 'read';
+      steps: (Omit<TaskEvent, keyof Body> & JsonBody)[];
+      after: number;
+      more?: true;
+      input?: JsonBody;
+    }
 );
 
 /** An object that the broker sends to a JSON client. */

@@ -1,5 +1,5 @@
 /**
- * Service calls travel like the calls of tasks, but add no step to one. Each is safe to repeat, and
+ * Service calls travel like the calls of tasks, but add no event to one. Each is safe to repeat, and
  * gets one answer. Add a new kind here. The compiler then shows the places that must handle it.
  */
 

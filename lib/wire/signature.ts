@@ -16,7 +16,7 @@ export const SIGNED_FLAGS = Flag.signed | Flag.extensions;
 
 /** Keeps a signature that the same key made for another purpose from passing as that of a message. */
 const LABEL = utf8('flowbus-message-v1');
-const STEP_LABEL = utf8('flowbus-step-v1');
+const EVENT_LABEL = utf8('flowbus-step-v1');
 const NONE = new Uint8Array(0);
 
 /** Returns the Ed25519 signature of `data`. */
@@ -66,9 +66,9 @@ export function signedBytesOfMessage(
   return joined([LABEL, utf8(from), utf8(topic), correlation ?? NONE], encoding, data);
 }
 
-/** The address and the kind are signed, so that a step cannot pass as a result, or as a step of another task. */
-export function signedBytesOfStep(from: string, address: string, kind: string, body: Body): Uint8Array {
-  return joined([STEP_LABEL, utf8(from), utf8(address), utf8(kind)], body.encoding, body.data);
+/** The address and the kind are signed, so that an event cannot pass as a result, or as an event of another task. */
+export function signedBytesOfEvent(from: string, address: string, kind: string, body: Body): Uint8Array {
+  return joined([EVENT_LABEL, utf8(from), utf8(address), utf8(kind)], body.encoding, body.data);
 }
 
 function joined(fields: readonly Uint8Array[], encoding: number, payload: Uint8Array): Uint8Array {

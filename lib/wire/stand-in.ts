@@ -99,7 +99,7 @@ export function standInOf(b: Uint8Array, start: number, end: number): StandIn | 
   return value === null ? null : readStandIn(value);
 }
 
-/** Null if the body of an ask or a step is its own payload, or is malformed. */
+/** Null if the body of an ask or an event is its own payload, or is malformed. */
 export function standInOfBody(body: { encoding: Encoding; data: Uint8Array }): StandIn | null {
   return body.encoding === STAND_IN_BODY ? readStandIn(body.data) : null;
 }
@@ -141,7 +141,7 @@ export function addressInPool(secret: string, shard: number, node: string): stri
   return `${secret}@pool:${shard}:${node}`;
 }
 
-/** A stand-in names the pool of its sender. The receiver of a job or a step reads the parts in the mailbox instead. */
+/** A stand-in names the pool of its sender. The receiver of a job or an event reads the parts in the mailbox instead. */
 export function addressInMailbox(address: string, mailbox: string): string {
   return `${secretOf(address)}@${mailbox}`;
 }

@@ -1,8 +1,8 @@
 /**
- * A live follower gets text twice: in pieces as it is written, and later in stored steps. It may also miss pieces. This
+ * A live follower gets text twice: in pieces as it is written, and later in stored events. It may also miss pieces. This
  * cursor says what to drop, so that each byte is given once and in order. Browsers load this file.
  */
-import type { Step } from './task.js';
+import type { TaskEvent } from './task.js';
 
 /** Pages and commands show this before text with `gap`. */
 export const MISSING_TEXT = '[Some text is missing here.]\n';
@@ -10,20 +10,20 @@ export const MISSING_TEXT = '[Some text is missing here.]\n';
 export class TextCursor {
   /** The bytes of the attempt's text that the follower has. */
   given: number;
-  /** Where the last stored step ended. */
+  /** Where the last stored event ended. */
   #stored: number;
   #after: number;
 
-  /** For a follower that resumes: the number of its last step, and its `given`. */
+  /** For a follower that resumes: the number of its last event, and its `given`. */
   constructor(after = 0, given = 0) {
     this.#after = after;
     this.given = given;
     this.#stored = given;
   }
 
-  /** Call this for every step. Returns how many of its `size` plain bytes the follower has already. */
-  step({ kind, n, textEnd }: Pick<Step, 'kind' | 'n' | 'textEnd'>, size: number): number {
-    // Each worker counts from 0. Its first step may be among those that were dropped.
+  /** Call this for every event. Returns how many of its `size` plain bytes the follower has already. */
+  step({ kind, n, textEnd }: Pick<TaskEvent, 'kind' | 'n' | 'textEnd'>, size: number): number {
+    // Each worker counts from 0. Its first event may be among those that were dropped.
     if (kind === 'begin' || kind === 'resumed' || n !== this.#after + 1) this.given = this.#stored = 0;
     this.#after = n;
     if (kind !== 'text') return 0;
@@ -32,7 +32,7 @@ export class TextCursor {
     return this.#advance(this.#stored, size);
   }
 
-  /** Like `step`. A piece behind a hole counts as known: it comes again after the step that fills the hole. */
+  /** Like `step`. A piece behind a hole counts as known: it comes again after the event that fills the hole. */
   piece(textEnd: number, size: number): number {
     return textEnd - size > this.given ? size : this.#advance(textEnd, size);
   }

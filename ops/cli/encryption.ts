@@ -1,7 +1,7 @@
 /** `--encryption-key-file` for the commands that use HTTP. Commands that connect as an agent leave encryption to the SDK. */
 import { nodeCiphers } from '../../lib/client/encryption/ciphers-node.js';
 import { contextOfMessage, type Encryption, NO_ENCRYPTION } from '../../lib/client/encryption/encryption.js';
-import { FAILURE_STEPS, revealFailure } from '../../lib/client/encryption/error-texts.js';
+import { FAILURE_EVENTS, revealFailure } from '../../lib/client/encryption/error-texts.js';
 import { openEncryption } from '../../lib/client/encryption/keys.js';
 import { EncodedPayload } from '../../lib/client/payload.js';
 import { idTaken, isSameContent } from '../../lib/wire/content.js';
@@ -50,7 +50,7 @@ export async function checkSameInput(
   if (!isSameContent(plain, encryption.decrypt(sent.bytes, context))) throw idTaken(task);
 }
 
-/** `json` is a message, a step or an input. The result has its plain payload as `data`, less `skip` bytes. Throws CANNOT_DECRYPT. */
+/** `json` is a message, an event or an input. The result has its plain payload as `data`, less `skip` bytes. Throws CANNOT_DECRYPT. */
 export function decrypted(
   encryption: Encryption,
   json: string,
@@ -58,8 +58,8 @@ export function decrypted(
 ): string {
   if (!json.includes('"base64"') && !json.includes('"encrypted:')) return json;
   const { data, encoding, timestamp, skip = 0, ...fields } = JSON.parse(json);
-  // A step that is hidden from this token has empty bytes as its data.
-  if (FAILURE_STEPS.includes(fields.kind) && encoding === undefined)
+  // An event that is hidden from this token has empty bytes as its data.
+  if (FAILURE_EVENTS.includes(fields.kind) && encoding === undefined)
     return JSON.stringify({ ...fields, data: revealFailure(encryption, data) });
   const bytes = encoding === 'base64' ? Buffer.from(data, 'base64') : null;
   if (bytes === null || !isEncrypted(Encoding.bytes, bytes)) return json;

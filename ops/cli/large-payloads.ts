@@ -5,7 +5,7 @@ import { memberText, writeJson } from '../../lib/wire/json-text.js';
 import type { Body } from '../../lib/wire/task.js';
 import type { HttpClient } from './http-client.js';
 
-/** The payload of the step or the input `json`, which is downloaded if it is large. */
+/** The payload of the event or the input `json`, which is downloaded if it is large. */
 export async function bodyOf(client: HttpClient, json: string): Promise<Body> {
   const { data, encoding, payload } = JSON.parse(json) as JsonContent;
   if (payload !== undefined)
@@ -16,7 +16,7 @@ export async function bodyOf(client: HttpClient, json: string): Promise<Body> {
 }
 
 /**
- * `json` is a message or a step. If it has the address of a payload, the result has that payload as its `data`, like a
+ * `json` is a message or an event. If it has the address of a payload, the result has that payload as its `data`, like a
  * small one. Only the `timestamp` of a message follows it. Rejects like `HttpClient.download`.
  */
 export async function withPayload(client: HttpClient, json: string): Promise<string> {

@@ -1,8 +1,8 @@
-/** Follows a task over HTTP, through lost connections and restarts of the broker, and prints its steps. */
+/** Follows a task over HTTP, through lost connections and restarts of the broker, and prints its events. */
 
 import { randomUUID } from 'node:crypto';
 import { createInterface, type Interface } from 'node:readline';
-import { contextOfStep, type Encryption } from '../../lib/client/encryption/encryption.js';
+import { contextOfEvent, type Encryption } from '../../lib/client/encryption/encryption.js';
 import { FlowbusError, isErrorCode } from '../../lib/errors.js';
 import { isWorthRepeating, sleep } from '../../lib/repeating.js';
 import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
@@ -17,7 +17,7 @@ import type { HttpClient } from './http-client.js';
 import { encodeInput, MAX_INPUT } from './input.js';
 import { withPayload } from './large-payloads.js';
 import type { Output } from './output.js';
-import { type JsonStep, MAX_SCANNED, pathOf, payloadIn, summaryOf } from './task-steps.js';
+import { type JsonEvent, MAX_SCANNED, pathOf, payloadIn, summaryOf } from './task-steps.js';
 import { escapeControl, escapeLines, oneLineJson, shellWord } from './text.js';
 import { linesOf } from './watch.js';
 
@@ -25,11 +25,11 @@ import { linesOf } from './watch.js';
 const RETRY = 500;
 /** A stream that is silent for three heartbeats is dead (ms). */
 export const SILENCE = 45_000;
-/** After these steps a question is no longer open. */
+/** After these events a question is no longer open. */
 const ENDS_QUESTION: readonly string[] = ['answer', 'interrupted', 'later', 'done', 'failed', 'cancelled'];
 
 /** Whether a result only repeats the task's text. Many workers stream their answer and return it too. */
-function repeats({ data, encoding }: JsonStep, payload: string, text: string): boolean {
+function repeats({ data, encoding }: JsonEvent, payload: string, text: string): boolean {
   // Text has replacement characters where the bytes are not UTF-8.
   const result = encoding === 'base64' ? Buffer.from(data as string, 'base64').toString() : payload;
   if (result.trimEnd() === text.trimEnd()) return true;
@@ -39,8 +39,8 @@ function repeats({ data, encoding }: JsonStep, payload: string, text: string): b
   return text.length <= MAX_SCANNED && memberText(`{"text":${text}}`, 'text') === payload;
 }
 
-/** The number of the last step that the stream has given. The id of a live event goes on with a position. */
-function stepIn(query: URLSearchParams): number {
+/** The number of the last event that the stream has given. The id of a live event goes on with a position. */
+function eventIn(query: URLSearchParams): number {
   return Number.parseInt(query.get('after') ?? '0', 10);
 }
 
@@ -89,7 +89,7 @@ export class TaskFollower {
 
   /** Resolves when the task is done. Rejects with TASK_FAILED or TASK_CANCELLED. */
   async follow(address: string): Promise<Exit> {
-    // Programs read the JSON, and may rely on the numbers of its steps. Live text has none.
+    // Programs read the JSON, and may rely on the numbers of its events. Live text has none.
     const query = new URLSearchParams(this.#json ? {} : { live: 'true' });
     return this.repeat(async () => {
       const response = await this.#client.stream(pathOf(address, '/events'), query, this.#end.signal);
@@ -101,13 +101,13 @@ export class TaskFollower {
         if (line.startsWith('id: ')) id = line.slice('id: '.length);
         if (!line.startsWith('data: ')) continue;
         const given = await withPayload(this.#client, line.slice('data: '.length));
-        const json = decrypted(this.#encryption, given, (step) =>
-          contextOfStep(step.from, step.kind, sealedAddressOf(step, address)),
+        const json = decrypted(this.#encryption, given, (event) =>
+          contextOfEvent(event.from, event.kind, sealedAddressOf(event, address)),
         );
         const event = JSON.parse(json);
         if (event.op === 'goaway')
           throw new FlowbusError(isErrorCode(event.code) ? event.code : 'DISCONNECTED', event.message);
-        this.#noteGap(stepIn(query), event);
+        this.#noteGap(eventIn(query), event);
         if (await this.#take(address, event, json)) break;
         query.set('after', id);
         await this.#output.taken();
@@ -122,7 +122,7 @@ export class TaskFollower {
   }
 
   /** Output with a hole must not pass for the whole. A `retry` takes the place of the `failed` before it. */
-  #noteGap(after: number, { n, kind, gap }: JsonStep): void {
+  #noteGap(after: number, { n, kind, gap }: JsonEvent): void {
     const steps = n - after - (kind === 'retry' ? 2 : 1);
     if (steps <= 0 && !gap) return;
     const why = `a task keeps only its last ${MAX_STREAM_BYTES / 1024 ** 2} MiB of text, and as much progress`;
@@ -134,13 +134,13 @@ export class TaskFollower {
   }
 
   /** Returns whether the task is done. */
-  async #take(address: string, step: JsonStep, json: string): Promise<boolean> {
-    const { kind, from, n } = step;
+  async #take(address: string, event: JsonEvent, json: string): Promise<boolean> {
+    const { kind, from, n } = event;
     // A late follower also gets the questions that have been answered.
     const isOpen = kind === 'question' && (await this.#recordOf(address)).question === n;
     if (ENDS_QUESTION.includes(kind)) this.#prompt?.close();
     if (this.#json) this.#output.line(json);
-    else this.#print(step, json);
+    else this.#print(event, json);
     if (isOpen) this.#ask(address, n);
     const name = shellWord(address);
     if (kind === 'cancelled') {
@@ -153,13 +153,13 @@ export class TaskFollower {
       );
     }
     if (kind !== 'failed') return kind === 'done';
-    const isOverBudget = (step.data as TaskFailure).cause === 'budget';
+    const isOverBudget = (event.data as TaskFailure).cause === 'budget';
     const remedy = `see "flowbus task show ${name}", or run it again with "flowbus task retry"${isOverBudget ? ' and --budget-tokens or --budget-tasks' : ''}`;
-    throw new CommandError(Exit.failed, 'TASK_FAILED', escapeControl(summaryOf(step, json)), remedy);
+    throw new CommandError(Exit.failed, 'TASK_FAILED', escapeControl(summaryOf(event, json)), remedy);
   }
 
-  #print(step: JsonStep, json: string): void {
-    const { kind, from } = step;
+  #print(event: JsonEvent, json: string): void {
+    const { kind, from } = event;
     const payload = payloadIn(json);
     if (kind === 'begin' || kind === 'done') this.#endLine();
     if (kind === 'begin') this.#text = '';
@@ -167,10 +167,10 @@ export class TaskFollower {
       this.#write(payload);
       if (this.#text.length <= MAX_INPUT) this.#text += payload;
     } else if (kind === 'done') {
-      if (step.hidden) this.note('hidden', {}, 'the result is hidden: your token may not read this mailbox');
-      else if (!repeats(step, payload, this.#text)) this.#write(payload);
-    } else if (kind !== 'failed' && kind !== 'cancelled' && !isBookkeeping(step) && !isCleanUp(step))
-      this.note(kind, {}, `${kind} (${from})${kind === 'resumed' ? '' : `: ${summaryOf(step, json)}`}`);
+      if (event.hidden) this.note('hidden', {}, 'the result is hidden: your token may not read this mailbox');
+      else if (!repeats(event, payload, this.#text)) this.#write(payload);
+    } else if (kind !== 'failed' && kind !== 'cancelled' && !isBookkeeping(event) && !isCleanUp(event))
+      this.note(kind, {}, `${kind} (${from})${kind === 'resumed' ? '' : `: ${summaryOf(event, json)}`}`);
   }
 
   #write(text: string): void {
@@ -204,7 +204,7 @@ export class TaskFollower {
       const plain = encodeInput(Buffer.from(line), 'auto');
       this.repeat(async () => {
         const body = await encrypted(this.#encryption, this.#client, plain, (from) =>
-          contextOfStep(from, 'answer', address),
+          contextOfEvent(from, 'answer', address),
         );
         await this.#client.ask('POST', pathOf(address, '/answer'), query, body);
       }).catch((error) => {

@@ -1,6 +1,6 @@
 /** `flowbus task show`: the record, the timeline, the text and the tree of one task. */
 
-import { contextOfMessage, contextOfStep } from '../../lib/client/encryption/encryption.js';
+import { contextOfEvent, contextOfMessage } from '../../lib/client/encryption/encryption.js';
 import { isBookkeeping } from '../../lib/telemetry/checkpoint-labels.js';
 import type { CallSource } from '../../lib/telemetry/model-call-reader.js';
 import { type Change, readChanges } from '../../lib/telemetry/prompt-changes.js';
@@ -29,7 +29,7 @@ import { withPayload } from './large-payloads.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import {
-  type JsonStep,
+  type JsonEvent,
   pathOf,
   payloadIn,
   queryOf,
@@ -40,12 +40,12 @@ import {
 import { treeOf } from './task-tree.js';
 import { columns, escapeControl, escapeLines, shellWord } from './text.js';
 
-/** The characters of a step in the timeline. */
+/** The characters of an event in the timeline. */
 const MAX_SUMMARY = 200;
 
 interface Page {
   readonly task: TaskRecord;
-  readonly steps: readonly JsonStep[];
+  readonly steps: readonly JsonEvent[];
   readonly after: number;
   readonly hidden?: true;
 }
@@ -87,14 +87,14 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
     contextOfMessage(task.asker, topicOfTarget(task.to)),
   );
   const texts = pages.flatMap((text) => itemTexts(memberText(text, 'steps')!));
-  // A task may have many large steps, so only those that get a section of their own are fetched.
+  // A task may have many large events, so only those that get a section of their own are fetched.
   for (const [i, json] of texts.entries()) {
-    const step = JSON.parse(json) as JsonStep;
-    const { n, kind, from, checkpoint } = step;
+    const event = JSON.parse(json) as JsonEvent;
+    const { n, kind, from, checkpoint } = event;
     const isCompared = isStopped(task) && !options.json && checkpoint?.name.startsWith(PROMPT);
     const whole =
       kind === 'done' || n === task.question || isCompared ? await withPayload(client, json) : json;
-    texts[i] = readable(whole, contextOfStep(from, fullKindOf(step), sealedAddressOf(step, address)));
+    texts[i] = readable(whole, contextOfEvent(from, fullKindOf(event), sealedAddressOf(event, address)));
   }
   if (options.json) {
     output.line(
@@ -102,7 +102,7 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
     );
     return Exit.ok;
   }
-  const steps = texts.map((json) => ({ ...(JSON.parse(json) as JsonStep), json }));
+  const steps = texts.map((json) => ({ ...(JSON.parse(json) as JsonEvent), json }));
   const section = (title: string, text: string | undefined): void => {
     if (text)
       output.line(`\n${output.bold(title)}\n${escapeLines(text.trimEnd()).replace(/^(?=.)/gm, '  ')}`);
@@ -119,16 +119,16 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
   // Only the last event has the whole error, and has it decrypted.
   const failure = last?.kind === 'failed' && !hidden ? (last.data as TaskFailure) : null;
   const differing = steps.find(({ n }) => n === eventOfStop(failure));
-  const isListed = (step: JsonStep): boolean =>
-    step.kind !== 'text' && (options.all || step.kind !== 'child') && !isBookkeeping(step);
+  const isListed = (event: JsonEvent): boolean =>
+    event.kind !== 'text' && (options.all || event.kind !== 'child') && !isBookkeeping(event);
   const timeline = steps
-    .filter((step) => step === differing || isListed(step))
-    .map((step) => [
-      `${step.n}`,
-      timeOf(step.at),
-      isCleanUp(step) ? 'clean-up' : step.kind,
-      step.from,
-      shortened(summaryOf(step, step.json)) + (step === differing ? '  <- the replay differs here' : ''),
+    .filter((event) => event === differing || isListed(event))
+    .map((event) => [
+      `${event.n}`,
+      timeOf(event.at),
+      isCleanUp(event) ? 'clean-up' : event.kind,
+      event.from,
+      shortened(summaryOf(event, event.json)) + (event === differing ? '  <- the replay differs here' : ''),
     ]);
   section('timeline (UTC)', tableOf([['', timeOf(task.createdAt), 'asked', task.asker, ''], ...timeline]));
   const attempt = steps.slice(steps.map(({ kind }) => kind).lastIndexOf('begin') + 1);

@@ -1,4 +1,4 @@
-/** Builds the paths and parameters of a task, and turns its steps into text, for the commands of `flowbus task`. */
+/** Builds the paths and parameters of a task, and turns its events into text, for the commands of `flowbus task`. */
 
 import { isUtf8 } from 'node:buffer';
 import { isOfPromise, isReuse, showCheckpoint, showCleanUp } from '../../lib/telemetry/checkpoint-labels.js';
@@ -14,7 +14,7 @@ import {
   isCleanUp,
   isUnanswered,
   mailboxOfTask,
-  type Step,
+  type TaskEvent,
   type TaskFailure,
   type TaskRecord,
   type Wait,
@@ -25,8 +25,8 @@ export const TASKS = '/v1/tasks';
 /** `memberText` runs out of stack on millions of escapes. Only a fetched payload makes JSON longer than this. */
 export const MAX_SCANNED = 1024 * 1024;
 
-/** A step as the HTTP API gives it. */
-export interface JsonStep extends Omit<Step<unknown>, 'encoding'> {
+/** An event as the HTTP API gives it. */
+export interface JsonEvent extends Omit<TaskEvent<unknown>, 'encoding'> {
   readonly encoding?: 'base64';
   readonly hidden?: true;
 }
@@ -47,7 +47,7 @@ export function pathOf(task: string, rest = ''): string {
 }
 
 /**
- * The payload in the JSON of a step or an input. JSON keeps its numbers as written, which parsing would round. A
+ * The payload in the JSON of an event or an input. JSON keeps its numbers as written, which parsing would round. A
  * large payload that was not fetched is named by its size.
  */
 export function payloadIn(json: string): string {
@@ -70,9 +70,9 @@ function valueIn(name: string, json: string): string {
   return JSON.stringify(error ?? value) ?? '';
 }
 
-/** Describes a step for a notice or a timeline. `json` is the step before parsing. */
+/** Describes an event for a notice or a timeline. `json` is the event before parsing. */
 export function summaryOf(
-  { kind, attempt, data, from, checkpoint, usage, anew }: JsonStep,
+  { kind, attempt, data, from, checkpoint, usage, anew }: JsonEvent,
   json: string,
 ): string {
   if (anew) return 'a step tries again, so the text begins anew';
@@ -86,7 +86,7 @@ export function summaryOf(
     const value = isWrapped ? valueIn(name, json) : name.startsWith(RESOLVED) ? payloadIn(json) : '';
     return `${showCheckpoint(checkpoint, from)}${value && `: ${value}`}`;
   }
-  // The data of the bus's own steps is an object, unless it is hidden.
+  // The data of the bus's own events is an object, unless it is hidden.
   if (typeof data !== 'object') return payloadIn(json);
   if (kind === 'later') return `again in ${showDuration((data as { ms: number }).ms)}`;
   if (kind === 'suspended') return showWaits((data as { waits: Wait[] }).waits);

@@ -2,7 +2,7 @@
 
 import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
-import { contextOfStep } from '../../lib/client/encryption/encryption.js';
+import { contextOfEvent } from '../../lib/client/encryption/encryption.js';
 import { showDuration } from '../../lib/telemetry/format.js';
 import { showWaiting } from '../../lib/telemetry/waits.js';
 import type { TaskPage, TaskRecord } from '../../lib/wire/task.js';
@@ -139,7 +139,7 @@ async function change(
 ): Promise<Exit> {
   const client = new HttpClient(options);
   const context = async (from: string): Promise<string> =>
-    contextOfStep(from, deed, (await client.ask<Answer>('GET', pathOf(name))).task.address);
+    contextOfEvent(from, deed, (await client.ask<Answer>('GET', pathOf(name))).task.address);
   const payload =
     deed === 'answer' || deed === 'note'
       ? await encrypted(

@@ -78,20 +78,20 @@ function sharedCalls(
 
 async function newsOf(task: Task, ms: number, signal: AbortSignal): Promise<TaskNews> {
   signal.throwIfAborted();
-  const steps = task[Symbol.asyncIterator]();
-  const leave = (): void => void steps.return?.();
+  const events = task[Symbol.asyncIterator]();
+  const leave = (): void => void events.return?.();
   const follow = async (): Promise<TaskStep | null> => {
-    for (let next = await steps.next(); !next.done; next = await steps.next())
+    for (let next = await events.next(); !next.done; next = await events.next())
       if (next.value.n === task.question || ['done', 'failed'].includes(next.value.kind)) return next.value;
     return null;
   };
   signal.addEventListener('abort', leave);
   try {
     const found = follow();
-    // A step that exists is worth the wait for its payload.
+    // An event that exists is worth the wait for its payload.
     const isThere = (await endsWithin(found, ms)) || ['done', 'failed', 'asking'].includes(task.state);
     const step = isThere ? await found : null;
-    // The record has the error as the broker sees it, which may be encrypted. The step has it decrypted.
+    // The record has the error as the broker sees it, which may be encrypted. The event has it decrypted.
     const error = step?.kind === 'failed' ? step.json<TaskFailure>() : task.error;
     return { task: { ...task, error }, step };
   } finally {

@@ -36,7 +36,7 @@ export interface Asking {
   ): Promise<TaskRecord>;
   /** Resolves when the task has ended or asks, or else after `ms`. After `signal` nobody reads the outcome. */
   wait(task: string, ms: number, signal: AbortSignal): Promise<TaskNews>;
-  /** Answers the question with the step number `question`, or else the task's first. */
+  /** Answers the question with the event number `question`, or else the task's first. */
   answer(task: string, payload: EncodedPayload, question?: number): Promise<void>;
   cancel(task: string): Promise<TaskRecord>;
 }

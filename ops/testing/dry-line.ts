@@ -13,9 +13,9 @@ import { isStopped } from '../../lib/wire/stops.js';
 import {
   hasEnded,
   type ListCall,
-  type Step,
-  type StepKind,
   type TaskAnswer,
+  type TaskEvent,
+  type TaskEventKind,
   type TaskPage,
   type TaskRecord,
 } from '../../lib/wire/task.js';
@@ -40,22 +40,22 @@ export class DryLine {
   /** A running task goes on meanwhile, but the dry run sees no event behind this one. */
   readonly #lastStored: number;
   /** The events that would precede the next run. */
-  readonly #added: Step[];
-  #lastStep: number;
+  readonly #added: TaskEvent[];
+  #lastEvent: number;
 
   constructor(line: ClientSession['taskLine'], stored: TaskRecord, listener: DryListener) {
-    const kinds: StepKind[] = isStopped(stored) ? ['retry', 'begin'] : ['resumed'];
+    const kinds: TaskEventKind[] = isStopped(stored) ? ['retry', 'begin'] : ['resumed'];
     const attempts = Math.max(stored.attempts, 1);
     const body = { encoding: Encoding.json, data: utf8(JSON.stringify(stored.error)) };
     const fields = { ...body, from: 'flowbus', at: Date.now(), attempt: attempts };
     this.#added = kinds.map((kind, at) => ({ ...fields, kind, n: stored.steps + at + 1 }));
     this.#lastStored = stored.steps;
-    this.#lastStep = stored.steps + kinds.length;
+    this.#lastEvent = stored.steps + kinds.length;
     this.#line = line;
     this.#listener = listener;
     this.maxPayload = line.maxPayload;
     const running = { state: 'working', error: null, endedAt: null, deadlineAt: null } as const;
-    this.record = { ...stored, ...running, attempts, steps: this.#lastStep, updatedAt: fields.at };
+    this.record = { ...stored, ...running, attempts, steps: this.#lastEvent, updatedAt: fields.at };
   }
 
   /** A handler lists only its earlier turns. */
@@ -71,7 +71,7 @@ export class DryLine {
       if (!isOwn) return this.#recordOf(call.task);
       if (call.kind === 'question') return this.#listener.park('a new question');
       if (call.kind === 'unanswered') return this.#listener.park('the timeout of a question');
-      return { task: this.record, steps: [], after: ++this.#lastStep };
+      return { task: this.record, steps: [], after: ++this.#lastEvent };
     }
     const answer = await (isOwn ? this.#readOwn(call) : this.#read(call));
     onPush?.(answer);

@@ -184,7 +184,7 @@ class DryRun {
     });
     const fetchWith = task.fetchWith.bind(task);
     task.fetchWith = (options) => fetchWith({ ...options, fetch: () => this.#park('a new request') });
-    // The attempt would wait for the parked calls before its last step.
+    // The attempt would wait for the parked calls before its last event.
     try {
       await parts.handlerTimers.watch(attempt, () => watchForBypasses(attempt, parts, () => handler(task)));
       this.#outcome.resolve(null);

@@ -8,7 +8,7 @@
  */
 
 import { LargeMap } from '../../lib/large-map.js';
-import type { Steps } from '../base/queues/chores.js';
+import type { Strides } from '../base/queues/chores.js';
 import { partition } from '../base/queues/partition.js';
 
 export type AgentState = 'online' | 'suspect' | 'offline';
@@ -328,14 +328,14 @@ export class Directory {
 
   /**
    * A shard, or with null a whole node, is gone: marks its agents offline, and gives each new record to
-   * `onGone`. Records that are put after the first step stay as they are.
+   * `onGone`. Records that are put after the first stride stay as they are.
    */
   *removeNodeShard(
     node: string,
     shard: number | null,
     now: number,
     onGone: (record: AgentRecord) => void,
-  ): Steps {
+  ): Strides {
     const loss: Sweep = { node, shard, puts: this.#puts };
     this.losses.add(loss);
     yield* this.sweep(loss, (entry) => {
@@ -348,7 +348,7 @@ export class Directory {
   /**
    * Marks the agents of a silent node as suspect, unless they are offline. Later records stay as they are.
    */
-  suspect(node: string, now: number): Steps {
+  suspect(node: string, now: number): Strides {
     return this.sweep({ node, shard: null, puts: this.#puts }, (entry) => this.change(entry, 'suspect', now));
   }
 
@@ -366,8 +366,8 @@ export class Directory {
     return entry.record.state === 'offline' || [...this.losses].some((loss) => covers(loss, entry));
   }
 
-  /** Each step seeks its position again, because the list may have changed. */
-  private *sweep(sweep: Sweep, visit: (entry: Entry) => void): Steps {
+  /** Each stride seeks its position again, because the list may have changed. */
+  private *sweep(sweep: Sweep, visit: (entry: Entry) => void): Strides {
     for (let cursor: string | null = null; ;) {
       const entry: Entry | undefined = this.byNode.get(sweep.node)?.after(cursor).next().value;
       if (entry === undefined) return;

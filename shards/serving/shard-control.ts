@@ -5,7 +5,7 @@
 
 import { OFFSET_LANE } from '../../lib/wire/frame.js';
 import { RecordKind } from '../base/links/links.js';
-import type { Steps } from '../base/queues/chores.js';
+import type { Strides } from '../base/queues/chores.js';
 import type { Invitations } from '../live/agents/invitations.js';
 import type { Sessions } from '../live/agents/sessions.js';
 import { numberOfHandle } from '../live/control/mailbox-notice.js';
@@ -237,7 +237,7 @@ export class ShardControl implements ControlHandler {
     }
   }
 
-  *sync(peer: Peer): Steps {
+  *sync(peer: Peer): Strides {
     const { mailboxes } = this.#parts;
     mailboxes.damage?.sync(peer);
     mailboxes.relocation.sync(peer);

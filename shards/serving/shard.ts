@@ -10,7 +10,7 @@ import type { BreakerChange } from '../../lib/wire/control.js';
 import type { Recall } from '../../lib/wire/delivery.js';
 import { Flag } from '../../lib/wire/frame.js';
 import type { Links } from '../base/links/links.js';
-import { LONG_STEP, type Steps } from '../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../base/queues/chores.js';
 import type { LimitTables } from '../base/runtime/budget.js';
 import { NumbersInMemory, type SharedNumbers } from '../base/runtime/shared-numbers.js';
 import type { TelemetryBlock } from '../base/telemetry/block.js';
@@ -469,11 +469,11 @@ export class Shard implements ExchangeHost, MailboxHost, ShardParts {
   }
 
   /** The other shards dismiss their subscribers after `finished`, so the publishes that wait go first. */
-  *#sayFinished(): Steps {
+  *#sayFinished(): Strides {
     this.#isFinishing = true;
-    while (this.sessions.isStillReading) yield LONG_STEP;
-    for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STEP;
-    while (this.retained.order.hasWaiting) yield LONG_STEP;
+    while (this.sessions.isStillReading) yield LONG_STRIDE;
+    for (const session of this.sessions.all()) while (session.sink?.hasWaitingInput) yield LONG_STRIDE;
+    while (this.retained.order.hasWaiting) yield LONG_STRIDE;
     this.#isFinishing = false;
     const finished = encodeControlMessage({ t: 'finished' });
     for (const peer of this.exchange.peers) peer?.tellBothPaths(finished);

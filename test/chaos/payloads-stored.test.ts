@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Agent } from '../../lib/client/index.js';
 import { mailboxName } from '../../lib/mailbox.js';
 import type { Grant } from '../../lib/security/grant.js';
-import { BatchReader, Step } from '../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../lib/wire/batch.js';
 import { Encoding, FrameType } from '../../lib/wire/frame.js';
 import { type PayloadCall, payloadFrame, readPayloadAnswer } from '../../lib/wire/payload-calls.js';
 import { heaviest } from '../../shards/live/control/rendezvous.js';
@@ -211,7 +211,7 @@ describe('the limit stored on one node', () => {
         raw.socket.on('message', (data: Buffer) => {
           const reader = new BatchReader();
           reader.open(data, 0, data.length, data.length);
-          while (reader.next() === Step.frame) {
+          while (reader.next() === Found.frame) {
             if (reader.sequence !== reference) continue;
             if (reader.type === FrameType.error) resolve(data.toString());
             else resolve(readPayloadAnswer(data, reader.payloadStart, reader.end).address ?? 'ok');

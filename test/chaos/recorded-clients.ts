@@ -10,7 +10,7 @@ import { performance } from 'node:perf_hooks';
 import { json } from 'node:stream/consumers';
 import { setTimeout as pause } from 'node:timers/promises';
 import { type Agent, connect, type FlowbusError, type RunningTask } from '../../lib/client/index.js';
-import { hasEnded, type Step, type TaskRecord } from '../../lib/wire/task.js';
+import { hasEnded, type TaskEvent, type TaskRecord } from '../../lib/wire/task.js';
 import type { Member } from '../integration/member.js';
 import { until } from '../support/until.js';
 import { ClientHistory, type SeenStep, stalledMailboxes, violationsOf } from './client-history.js';
@@ -27,7 +27,7 @@ const GROUPS = [...BUSY_GROUPS, ...IDLE_GROUPS];
 
 interface Answer {
   task?: TaskRecord;
-  steps?: Step<unknown>[];
+  steps?: TaskEvent<unknown>[];
   after?: number;
   stored?: number;
   code?: string;

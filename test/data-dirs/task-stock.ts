@@ -1,7 +1,7 @@
 /** Tasks in every state. One release stores them, and another must show them unchanged and bring them to their ends. */
 import assert from 'node:assert/strict';
 import type { Agent, RunningTask, Task, TaskOptions } from '../../lib/client/index.js';
-import { hasEnded, type Step, type TaskRecord } from '../../lib/wire/task.js';
+import { hasEnded, type TaskEvent, type TaskRecord } from '../../lib/wire/task.js';
 import { assertEcho, echoOf, listOf, type Target } from '../chaos/task-load.js';
 import { call } from '../integration/any-release.js';
 import type { Member } from '../integration/member.js';
@@ -15,7 +15,7 @@ export interface StockTarget extends Target {
 /** What the HTTP API tells of a task. */
 interface Story {
   readonly task: TaskRecord;
-  readonly steps: readonly Step<unknown>[];
+  readonly steps: readonly TaskEvent<unknown>[];
 }
 
 /** The state of a stock as JSON, from which another process can go on. */
@@ -274,7 +274,7 @@ function lastingOf(record: TaskRecord): unknown[] {
 }
 
 async function storyOf(node: Member, address: string): Promise<Story> {
-  const steps: Step<unknown>[] = [];
+  const steps: TaskEvent<unknown>[] = [];
   for (let after = 0; ;) {
     const path = `/v1/tasks/${encodeURIComponent(address)}/steps?after=${after}`;
     const page = await call<Story & { after: number }>(node, path);

@@ -10,7 +10,7 @@ import { once } from 'node:events';
 import { WebSocket } from 'ws';
 import { isErrorCode } from '../../lib/errors.js';
 import { avroControl } from '../../lib/wire/avro.js';
-import { BatchReader, Step } from '../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../lib/wire/batch.js';
 import { Encoding, FrameType } from '../../lib/wire/frame.js';
 import { controlFrame } from '../../lib/wire/writer.js';
 import type { RunningNode } from '../../shards/primary/processes/primary.js';
@@ -112,8 +112,8 @@ class Fuzzer implements Origin {
   #readFrames(data: Buffer): void {
     const reader = this.#reader;
     reader.open(data, 0, data.length, data.length);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      assert.equal(step, Step.frame, `the broker sent ${reader.error}`);
+    for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+      assert.equal(step, Found.frame, `the broker sent ${reader.error}`);
       switch (reader.type) {
         case FrameType.error:
           this.#tally.count(avroControl.decode('error', data, reader.payloadStart, reader.end).code);
@@ -155,10 +155,10 @@ function outcome(batch: Uint8Array, sender: number): { frames: number; end: stri
   reader.open(batch, 0, batch.length, MAX_PAYLOAD);
   for (let frames = 0; ;) {
     const step = reader.next();
-    if (step === Step.end) return { frames, end: null };
+    if (step === Found.end) return { frames, end: null };
     frames++;
-    if (step === Step.broken) return { frames, end: reader.error };
-    if (step === Step.frame && reader.type === FrameType.publish && reader.sender !== sender)
+    if (step === Found.broken) return { frames, end: reader.error };
+    if (step === Found.frame && reader.type === FrameType.publish && reader.sender !== sender)
       return { frames, end: 'FORGED_SENDER' };
   }
 }

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { WebSocket } from 'ws';
 import type { ErrorCode } from '../../lib/errors.js';
 import { avroControl } from '../../lib/wire/avro.js';
-import { BatchReader, Step } from '../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../lib/wire/batch.js';
 import { checksumSeed, sealFrame } from '../../lib/wire/checksum.js';
 import type { ControlCodec, ErrorPayload, Goaway, Hello, Welcome } from '../../lib/wire/control.js';
 import { jsonControl } from '../../lib/wire/control-shapes.js';
@@ -202,8 +202,8 @@ export class Attacker {
   #read(data: Buffer): void {
     const reader = this.#reader;
     reader.open(data, 0, data.length, data.length);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      assert.equal(step, Step.frame, `the broker sent ${reader.error}`);
+    for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+      assert.equal(step, Found.frame, `the broker sent ${reader.error}`);
       const { bytes, payloadStart, end } = reader;
       switch (reader.type) {
         case FrameType.publish:

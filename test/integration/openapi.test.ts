@@ -16,7 +16,7 @@ import {
 import { WORKER_STATES } from '../../lib/telemetry/supervision.js';
 import { MISS_REASONS } from '../../lib/topics/route-report.js';
 import { LANES } from '../../lib/wire/frame.js';
-import { STEP_KINDS, TASK_CAUSES, TASK_STATES, WAIT_KINDS, WAIT_REASONS } from '../../lib/wire/task.js';
+import { TASK_CAUSES, TASK_EVENT_KINDS, TASK_STATES, WAIT_KINDS, WAIT_REASONS } from '../../lib/wire/task.js';
 import { OPS_ROUTES } from '../../ops/routes.js';
 import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { rowOf } from '../../shards/serving/connections/http/added-routes.js';
@@ -116,7 +116,7 @@ describe('docs/openapi.yaml', function () {
   it('has the enums of the source', () => {
     const enums = {
       TaskState: TASK_STATES,
-      StepKind: STEP_KINDS,
+      StepKind: TASK_EVENT_KINDS,
       FailureCause: TASK_CAUSES,
       WaitReason: WAIT_REASONS,
       WakeEvent: WAIT_KINDS,

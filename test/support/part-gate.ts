@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { WebSocket, WebSocketServer } from 'ws';
-import { BatchReader, Step } from '../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../lib/wire/batch.js';
 import { FrameType } from '../../lib/wire/frame.js';
 import { type PayloadCall, payloadFrame, readPayloadCall } from '../../lib/wire/payload-calls.js';
 
@@ -78,7 +78,7 @@ export class PartGate {
     client.on('message', (batch: Buffer) => {
       const reader = new BatchReader();
       reader.open(batch, 0, batch.length, batch.length);
-      while (reader.next() === Step.frame) {
+      while (reader.next() === Found.frame) {
         if (reader.type !== FrameType.payload) {
           broker.send(batch.subarray(reader.start, reader.end));
           continue;

@@ -101,6 +101,19 @@ describe('the manual', () => {
     assert.doesNotMatch(read('docs/openapi.yaml'), phrases);
   });
 
+  it('keeps the words worker, turn and share from their old second meanings', () => {
+    const phrases = /mesh worker|\bturns? of (the|its) event loop|\b(a|its|their|the|this) share of/i;
+    const sources = PATHS.filter((path) => /^(lib|shards|discovery|ops)\/.*\.tsx?$/.test(path));
+    const commentsOf = (path: string): string =>
+      read(path)
+        .match(/^\s*(\/?\*|\/\/).*/gm)
+        ?.join('\n') ?? '';
+    assert.deepEqual(
+      [...pagesWith(phrases), ...sources.filter((path) => phrases.test(commentsOf(path)))],
+      [],
+    );
+  });
+
   it('has one table of limits, with the real defaults of the settings in it', () => {
     assert.deepEqual(pagesWith(/^#+ Limits$/m), ['docs/limits.md']);
     const named = [...read('docs/limits.md').matchAll(/`(\w+)` \((\d\w*)\)/g)];

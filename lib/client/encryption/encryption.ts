@@ -45,7 +45,7 @@ export function contextOfMessage(from: string, topic: string): string {
   return `${from} ${topic.startsWith(REPLY_PREFIX) ? '_reply' : topic}`;
 }
 
-export function contextOfStep(from: string, kind: string, address: string): string {
+export function contextOfEvent(from: string, kind: string, address: string): string {
   if (!kind.startsWith(VALUE_KIND)) return `${from} ${kind} ${address}`;
   const shortName = shortNameIn(kind.slice(kind.indexOf(' ') + 1));
   return contextOfValue(from, shortName, address.slice(address.indexOf('@') + 1));

@@ -17,8 +17,8 @@ export const PLAIN_TASK =
 /** These quote nothing, and are meant for readers without the key. */
 const READABLE: readonly string[] = [...Object.values(REFUSALS), PLAIN_TASK];
 
-/** The broker writes these steps as JSON, around the worker's texts. */
-export const FAILURE_STEPS: readonly string[] = ['failed', 'interrupted', 'retry'];
+/** The broker writes these events as JSON, around the worker's texts. */
+export const FAILURE_EVENTS: readonly string[] = ['failed', 'interrupted', 'retry'];
 
 interface Failure {
   readonly message: string;

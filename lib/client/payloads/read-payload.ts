@@ -9,7 +9,7 @@ export type PartSource = Pick<PayloadLine, 'maxMessage' | 'download' | 'done'>;
 
 interface ReadOptions extends DownloadOptions {
   readonly lane: number;
-  /** The mailbox that keeps the parts of a job or a step. Without it they lie in the sender's pool. */
+  /** The mailbox that keeps the parts of a job or an event. Without it they lie in the sender's pool. */
   readonly mailbox?: string | undefined;
 }
 

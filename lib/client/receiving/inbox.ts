@@ -8,7 +8,7 @@
 
 import { type ErrorCode, FlowbusError } from '../../errors.js';
 import { agentAddress } from '../../topics/topic.js';
-import { BatchReader, Step } from '../../wire/batch.js';
+import { BatchReader, Found } from '../../wire/batch.js';
 import { batchChecksumHolds, endOfIntact, forgetBatch, skipIntact } from '../../wire/batch-checksum.js';
 import { DeliveryReader } from '../../wire/delivery.js';
 import { Extensions } from '../../wire/extensions.js';
@@ -130,17 +130,17 @@ export class Inbox {
     forgetBatch();
     reader.open(bytes, 0, bytes.length, ANY_SIZE);
     while (!this.stopped) {
-      const step = reader.next();
-      if (step === Step.frame) {
+      const found = reader.next();
+      if (found === Found.frame) {
         if (reader.type === FrameType.publish) this.readMessage(reader);
         else if (reader.type === FrameType.deliver) this.readDelivery(reader);
         else if (reader.type === FrameType.past) this.readPast(reader);
         else this.readControl(connection, reader);
-      } else if (step === Step.refused) {
+      } else if (found === Found.refused) {
         // A newer broker may send frame types that this client does not know. Ignore them.
         if (reader.error !== 'BAD_TYPE') this.bad(reader.error ?? 'BAD_FLAGS', 'from the broker');
       } else {
-        if (step === Step.broken)
+        if (found === Found.broken)
           this.listener.onBroken(new FlowbusError(reader.error ?? 'BAD_SIZE', FROM_BROKER));
         return;
       }
@@ -327,7 +327,7 @@ export class Inbox {
 /** Whether `bytes[start, end)` is exactly one message. If so, `reader` is left on it. */
 function isMessage(reader: BatchReader, bytes: Uint8Array, start: number, end: number): boolean {
   reader.open(bytes, start, end, ANY_SIZE);
-  return reader.next() === Step.frame && reader.type === FrameType.publish && reader.end === end;
+  return reader.next() === Found.frame && reader.type === FrameType.publish && reader.end === end;
 }
 
 const FROM_BROKER = 'The broker sent data that is not a batch of frames.';

@@ -5,7 +5,7 @@
  */
 
 import { decodeTopic } from '../../topics/topic.js';
-import { BatchReader, Step } from '../../wire/batch.js';
+import { BatchReader, Found } from '../../wire/batch.js';
 import { Extension, Extensions } from '../../wire/extensions.js';
 import { Flag, HEADER_SIZE, OFFSET_CHECKSUM, writeHeader } from '../../wire/frame.js';
 import type { OutgoingTopic } from './outgoing-topics.js';
@@ -46,7 +46,7 @@ export function rewriteFrames(
   let target: OutgoingBatch | null = null;
   for (const batch of batches) {
     reader.open(batch.bytes, batch.sent, batch.used, ANY_SIZE);
-    while (reader.next() === Step.frame) {
+    while (reader.next() === Found.frame) {
       const { bytes } = reader;
       if (reader.flags & Flag.extensions) {
         extensions.read(bytes, reader.extensionsStart, reader.payloadStart);

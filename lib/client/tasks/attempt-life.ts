@@ -15,7 +15,7 @@ export type AttemptEvent =
   | 'begun'
   /** The handler has returned or thrown, has called `later` or `fail`, or has used up its time. */
   | 'ended'
-  /** The home has stored its last step. */
+  /** The home has stored its last event. */
   | 'stored'
   /** The worker gives the job back. */
   | 'declined'

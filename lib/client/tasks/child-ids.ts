@@ -1,7 +1,7 @@
 /** The ids of the subtasks and clean-ups of a plain handler. Each attempt makes the same ones, and so finds its children. */
-import { type ChildLink, isCleanUp, type StepKind, type TaskAnswer } from '../../wire/task.js';
+import { type ChildLink, isCleanUp, type TaskAnswer, type TaskEventKind } from '../../wire/task.js';
 
-type Read = (kinds: readonly StepKind[], after: number) => Promise<TaskAnswer>;
+type Read = (kinds: readonly TaskEventKind[], after: number) => Promise<TaskAnswer>;
 
 export class ChildIds {
   readonly #counts = new Map<string, number>();

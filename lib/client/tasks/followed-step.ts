@@ -1,7 +1,7 @@
 /** An event as the loop over a task gives it. */
 
 import { textOfPiece } from '../../wire/pieces.js';
-import type { Checkpoint, ChildLink, StepKind, TaskFailure } from '../../wire/task.js';
+import type { Checkpoint, ChildLink, TaskEventKind, TaskFailure } from '../../wire/task.js';
 import type { CallUsage } from '../../wire/usage.js';
 import type { TaskContent } from './bodies.js';
 
@@ -24,23 +24,23 @@ type Kinds =
   | { readonly kind: 'failed' | 'interrupted'; readonly data: TaskFailure };
 
 /** A test of `kind` narrows the other fields. */
-export type AnyStep = TaskStep & (Kinds | { readonly kind: Exclude<StepKind, Kinds['kind']> });
+export type AnyStep = TaskStep & (Kinds | { readonly kind: Exclude<TaskEventKind, Kinds['kind']> });
 
-export class FollowedStep implements TaskStep {
+export class FollowedEvent implements TaskStep {
   /**
-   * The two getters are fields of each step, so that a spread and `JSON.stringify` keep them. All steps share their
-   * functions. With getters in a literal, each step would cost V8 some microseconds.
+   * The two getters are fields of each event, so that a spread and `JSON.stringify` keep them. All events share their
+   * functions. With getters in a literal, each event would cost V8 some microseconds.
    */
   static readonly #N = {
     enumerable: true,
-    get(this: FollowedStep): number {
+    get(this: FollowedEvent): number {
       if (this.kind === 'text') this.#onNumber();
       return this.#content.n;
     },
   };
   static readonly #VERIFIED = {
     enumerable: true,
-    get(this: FollowedStep): boolean {
+    get(this: FollowedEvent): boolean {
       return this.#content.verified;
     },
   };
@@ -52,7 +52,7 @@ export class FollowedStep implements TaskStep {
   declare readonly gap?: true;
   declare readonly anew?: true;
   declare readonly origin?: string;
-  readonly kind: StepKind;
+  readonly kind: TaskEventKind;
   readonly from: string;
   readonly at: number;
   readonly attempt: number;
@@ -81,8 +81,8 @@ export class FollowedStep implements TaskStep {
     if (content.gap) this.gap = true;
     if (content.anew) this.anew = true;
     if (content.origin !== undefined) this.origin = content.origin;
-    Object.defineProperty(this, 'n', FollowedStep.#N);
-    if (content.isSigned) Object.defineProperty(this, 'verified', FollowedStep.#VERIFIED);
+    Object.defineProperty(this, 'n', FollowedEvent.#N);
+    if (content.isSigned) Object.defineProperty(this, 'verified', FollowedEvent.#VERIFIED);
     else this.verified = false;
   }
 

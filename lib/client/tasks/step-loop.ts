@@ -2,22 +2,22 @@
  * Runs a plain generator as the iterator of a `for await`. An async generator would make five promises for each piece
  * of text, and this makes two at most.
  */
-import { FollowedStep, type TaskStep } from './followed-step.js';
+import { FollowedEvent, type TaskStep } from './followed-step.js';
 
-/** It yields the steps for the loop, and promises whose outcome it wants back. */
-export type Steps = Generator<FollowedStep | Promise<unknown>, undefined, unknown>;
+/** It yields the events for the loop, and promises whose outcome it wants back. */
+export type Events = Generator<FollowedEvent | Promise<unknown>, undefined, unknown>;
 type Next = IteratorResult<TaskStep>;
 
-export class StepLoop implements AsyncIterator<TaskStep> {
-  readonly #steps: Steps;
+export class TimelineLoop implements AsyncIterator<TaskStep> {
+  readonly #events: Events;
   readonly #stop: AbortController;
   /** The calls that have no outcome yet, and the latest of them. */
   #open = 0;
   #last!: Promise<Next>;
 
-  /** `stop` must end the wait of `steps`. */
-  constructor(steps: Steps, stop: AbortController) {
-    this.#steps = steps;
+  /** `stop` must end the wait of `events`. */
+  constructor(events: Events, stop: AbortController) {
+    this.#events = events;
     this.#stop = stop;
   }
 
@@ -38,8 +38,8 @@ export class StepLoop implements AsyncIterator<TaskStep> {
 
   #run(how: 'next' | 'throw' | 'return', given: unknown): Next | Promise<Next> {
     try {
-      const result = how === 'next' ? this.#steps.next(given) : this.#steps[how](given as undefined);
-      if (!result.done && !(result.value instanceof FollowedStep))
+      const result = how === 'next' ? this.#events.next(given) : this.#events[how](given as undefined);
+      if (!result.done && !(result.value instanceof FollowedEvent))
         return result.value.then(this.#resume, this.#fail);
       this.#open--;
       return result as Next;

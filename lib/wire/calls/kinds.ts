@@ -164,14 +164,14 @@ export function internal<T>(row: Row<T>): Row<T> {
   return { ...row, isInternal: true };
 }
 
-/** Only these kinds of steps have the field. In other steps it is ignored. */
+/** Only these kinds of events have the field. In other events it is ignored. */
 export function on<T>(kinds: readonly string[], row: Row<T>): Optional<T> {
   return { ...row, on: kinds };
 }
 
 // What follows from a table.
 
-/** The parser of a table. It adds the checked fields to `into`. With a `kind`, it reads the rows of that kind of step. */
+/** The parser of a table. It adds the checked fields to `into`. With a `kind`, it reads the rows of that kind of event. */
 export function readerOf(rows: Rows, kind?: string): <Into extends object>(f: Fields, into: Into) => Into {
   const read = Object.entries(rows)
     .filter(([, row]) => !row.isInternal && (kind === undefined || (row.on?.includes(kind) ?? true)))

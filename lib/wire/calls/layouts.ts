@@ -8,8 +8,8 @@ import type { Encoding } from '../frame.js';
 import type { Packer, Unpacker } from '../packing.js';
 import type { Retry } from '../retry.js';
 import { briefBytes } from '../slab.js';
-import type { Body, Checkpoint, Parent, StepKind } from '../task.js';
-import type { AskCall, ReadCall, StepCall } from './tasks.js';
+import type { Body, Checkpoint, Parent, TaskEventKind } from '../task.js';
+import type { AskCall, EventCall, ReadCall } from './tasks.js';
 
 export type Allocate = (size: number) => Uint8Array;
 
@@ -36,12 +36,12 @@ const texts: Codec<Readonly<Record<string, string>>> = {
   unpack: (from) => from.texts(),
 };
 
-const kind: Codec<StepCall['kind']> = {
+const kind: Codec<EventCall['kind']> = {
   pack: (out, value) => out.choice(KINDS_OF_CALLS, value),
-  unpack: (from) => from.choice(KINDS_OF_CALLS) as StepCall['kind'],
+  unpack: (from) => from.choice(KINDS_OF_CALLS) as EventCall['kind'],
 };
 
-const only: Codec<readonly StepKind[]> = {
+const only: Codec<readonly TaskEventKind[]> = {
   pack(out, kinds) {
     out.number(kinds?.length);
     if (kinds !== undefined) for (const one of kinds) out.choice(NUMBERED_KINDS, one);
@@ -49,7 +49,7 @@ const only: Codec<readonly StepKind[]> = {
   unpack(from) {
     const count = from.number();
     if (count === undefined) return undefined;
-    const kinds: StepKind[] = [];
+    const kinds: TaskEventKind[] = [];
     while (kinds.length < count) kinds.push(from.choice(NUMBERED_KINDS)!);
     return kinds;
   },
@@ -77,7 +77,7 @@ const retry: Codec<Retry> = {
   unpack: (from) => from.flag() && { maxAttempts: from.number(), base: from.number(), cap: from.number() },
 };
 
-export const LAYOUTS: { ask: Layout<AskCall>; read: Layout<ReadCall>; step: Layout<StepCall> } = {
+export const LAYOUTS: { ask: Layout<AskCall>; read: Layout<ReadCall>; step: Layout<EventCall> } = {
   ask: {
     ...{ to: name, id: text, lane: number, key: text, delay: number, deadline: number, conversation: text },
     ...{ labels: texts, tenant: name, headers: texts, traceparent: text, retry, waitForWorker: flag },

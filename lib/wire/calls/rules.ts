@@ -5,22 +5,22 @@
  */
 import type { Fields, Writable } from '../fields.js';
 import { Encoding } from '../frame.js';
-import { type Body, MAX_LATER, MAX_READ_WAIT, PROPOSED_STEPS } from '../task.js';
+import { type Body, MAX_LATER, MAX_READ_WAIT, PROPOSED_EVENTS } from '../task.js';
 import { MAX_NUMBER, textEndFrom } from '../task-parser.js';
 import { blankAsk, blankRead, blankStep } from './codecs.js';
 import { readerOf, type Values } from './kinds.js';
-import { type AskCall, RETRY_OPTIONS, type ReadCall, type StepCall, SUBMISSION, TABLES } from './tasks.js';
+import { type AskCall, type EventCall, RETRY_OPTIONS, type ReadCall, SUBMISSION, TABLES } from './tasks.js';
 
 type Submission = Values<typeof SUBMISSION> & Pick<AskCall, 'body'>;
 
 const EMPTY_BODY: Body = { encoding: Encoding.bytes, data: new Uint8Array(0) };
-const STEPS_WITH_DATA: readonly string[] = ['progress', 'text', 'question', 'answer', 'note'];
+const EVENTS_WITH_DATA: readonly string[] = ['progress', 'text', 'question', 'answer', 'note'];
 
 const readAsk = readerOf(TABLES.ask);
 const readSubmission = readerOf(SUBMISSION);
 const readRead = readerOf(TABLES.read);
 const readRetry = readerOf(RETRY_OPTIONS);
-const stepReaders = new Map(PROPOSED_STEPS.map((kind) => [kind, readerOf(TABLES.step, kind)]));
+const eventReaders = new Map(PROPOSED_EVENTS.map((kind) => [kind, readerOf(TABLES.step, kind)]));
 
 export function askCallFrom(f: Fields, body: Body = EMPTY_BODY): AskCall {
   const call = readAsk(f, blankAsk());
@@ -65,13 +65,13 @@ export function readCallFrom(f: Fields): ReadCall {
   return call;
 }
 
-export function stepCallFrom(f: Fields, body?: Body): StepCall {
-  const kind = f.oneOf('kind', PROPOSED_STEPS);
+export function eventCallFrom(f: Fields, body?: Body): EventCall {
+  const kind = f.oneOf('kind', PROPOSED_EVENTS);
   if (kind === 'later') f.integer('ms', 0, MAX_LATER);
   if (kind === 'unanswered') f.integer('question', 1, MAX_NUMBER);
-  const call = stepReaders.get(kind)!(f, blankStep());
+  const call = eventReaders.get(kind)!(f, blankStep());
   if (kind === 'done' || kind === 'checkpoint') call.body = body ?? EMPTY_BODY;
-  else if (STEPS_WITH_DATA.includes(kind))
+  else if (EVENTS_WITH_DATA.includes(kind))
     call.body = body ?? f.refuse('data', `given for an event of the kind ${kind}`);
   if (kind === 'usage' && call.usage === undefined)
     f.refuse('usage', 'an object with a model, input and output');

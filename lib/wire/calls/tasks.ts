@@ -17,7 +17,7 @@ import { LANE_COUNT, LANE_NORMAL } from '../frame.js';
 import { LABELS } from '../labels.js';
 import { RETRY } from '../retry.js';
 import {
-  ASKER_STEPS,
+  ASKER_EVENTS,
   type Body,
   type Checkpoint,
   MAX_CONVERSATION,
@@ -30,14 +30,14 @@ import {
   MAX_WAITS,
   mailboxOfTask,
   type Parent,
-  PROPOSED_STEPS,
+  PROPOSED_EVENTS,
   type Replace,
-  STEP_KINDS,
   TASK_CAUSES,
+  TASK_EVENT_KINDS,
   type TaskFailure,
   WAIT_KINDS,
   type Wait,
-  WORKER_STEPS,
+  WORKER_EVENTS,
 } from '../task.js';
 import { LATEST_DATE, nameFrom, parentFrom, targetFrom, taskIdFrom, taskNameFrom } from '../task-parser.js';
 import { type Budget, CALL_USAGE, hasLimit, MAX_BUDGET_NAME, MAX_TREE, RESERVATION } from '../usage.js';
@@ -65,7 +65,7 @@ import {
 } from './kinds.js';
 
 const TRACE_SIZE = GREATEST_SIZE[Extension.traceparent];
-const OTHER_STEPS = [...ASKER_STEPS, 'wake'];
+const OTHER_EVENTS = [...ASKER_EVENTS, 'wake'];
 
 const name = (greatest = MAX_TASK_ID): Optional<string> => text((f, field) => nameFrom(f, field, greatest));
 const isAddress = (value: unknown): boolean => isText(value) && mailboxOfTask(value) !== null;
@@ -190,15 +190,15 @@ const READ = {
   /** An address, or an id that only one of the caller's tasks has. */
   task: TASK,
   after: required(count(), 0),
-  /** Leaves out other kinds of steps, except for the one that ends the task. */
-  only: choices(STEP_KINDS),
-  /** How long the home waits for a step if the task is open and has none to give (ms). */
+  /** Leaves out other kinds of events, except for the one that ends the task. */
+  only: choices(TASK_EVENT_KINDS),
+  /** How long the home waits for an event if the task is open and has none to give (ms). */
   wait: count(0, MAX_READ_WAIT),
-  /** Keeps the read open, so that each new step comes in a further answer. See `TaskAnswer.more`. */
+  /** Keeps the read open, so that each new event comes in a further answer. See `TaskAnswer.more`. */
   follow: flag,
-  /** Steps of text name their position, and with `follow` the pieces come too. `only` does not apply. */
+  /** Events of text name their position, and with `follow` the pieces come too. `only` does not apply. */
   live: flag,
-  /** The reader shows pieces, so it can wait for the steps that repeat them. See `StepCall.onDemand`. */
+  /** The reader shows pieces, so it can wait for the events that repeat them. See `EventCall.onDemand`. */
   patient: flag,
   /** A worker names its run. It gets TASK_LOST as soon as the task has ended or is no longer its own. */
   run: name(),
@@ -209,11 +209,11 @@ const READ = {
   ends: internal(count()),
   /** Asks for the values of checkpoints. The door grants that to an admin who may see the mailbox's payloads. */
   values: internal(flag),
-  /** Asks for `input` in place of steps. */
+  /** Asks for `input` in place of events. */
   input: flag,
   /** With `input`: also for a task that is done. */
   history: flag,
-  /** With `parent`: delivers the child's job to a worker that is stopping, despite its prefetch. No steps come. */
+  /** With `parent`: delivers the child's job to a worker that is stopping, despite its prefetch. No events come. */
   take: flag,
   /** With `run`: the handler has ended after it was told to stop. So the next task of its key or tenant may begin. */
   stopped: flag,
@@ -227,7 +227,7 @@ const READ = {
    * a home of 0.5.0 reads this. Later ones expect it of every worker.
    */
   knowsPlace: flag,
-  /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No steps come. */
+  /** With `run`: the handler is about to call a model. It gets BUDGET_SPENT if no tokens are left. No events come. */
   spends: flag,
   /** With `run`, for a named budget: reserves the estimate of that call, and frees those of calls that have ended. */
   reserve: RESERVATION,
@@ -235,7 +235,7 @@ const READ = {
   createdAt: count(),
 };
 
-/** The options of a step of the kind `retry`, in the SDK and over HTTP. */
+/** The options of an event of the kind `retry`, in the SDK and over HTTP. */
 export const RETRY_OPTIONS = {
   /** The handler shall ignore the checkpoints and answers so far. */
   fresh: on(['retry'], flag),
@@ -247,7 +247,7 @@ export const RETRY_OPTIONS = {
   budget: on(['retry'], BUDGET),
 };
 
-/** The options of a step of the kind `fork`, in the SDK and over HTTP. */
+/** The options of an event of the kind `fork`, in the SDK and over HTTP. */
 export const FORK_OPTIONS = {
   /** The fork gets the events with a lower number. */
   before: on(['fork'], required(count(1))),
@@ -257,22 +257,22 @@ export const FORK_OPTIONS = {
 
 const STEP = {
   task: TASK,
-  kind: required(choice(PROPOSED_STEPS)),
-  /** `begin` needs the task's job, and a run that is new. Each step renews the lease. */
-  run: on(WORKER_STEPS, required(name())),
-  /** Rises with each step of a run. A number that is not above the last one marks a repeat. */
-  seq: on(WORKER_STEPS, count()),
+  kind: required(choice(PROPOSED_EVENTS)),
+  /** `begin` needs the task's job, and a run that is new. Each event renews the lease. */
+  run: on(WORKER_EVENTS, required(name())),
+  /** Rises with each event of a run. A number that is not above the last one marks a repeat. */
+  seq: on(WORKER_EVENTS, count()),
   /** The worker needs no record. The answer may then be a `Receipt`. */
   brief: on(
-    WORKER_STEPS.filter((kind) => kind !== 'begin'),
+    WORKER_EVENTS.filter((kind) => kind !== 'begin'),
     flag,
   ),
-  /** The step is a repeat if the task has a step with the same token. */
-  token: on(OTHER_STEPS, name()),
-  parent: on(OTHER_STEPS, PARENT),
+  /** The event is a repeat if the task has an event with the same token. */
+  token: on(OTHER_EVENTS, name()),
+  parent: on(OTHER_EVENTS, PARENT),
   /** See `Piece`. */
   textEnd: on(['text'], count(1)),
-  /** The home may store the run's pieces when a reader needs them, and cuts those from later steps. */
+  /** The home may store the run's pieces when a reader needs them, and cuts those from later events. */
   onDemand: on(['text'], flag),
   /** The handler replays checkpoints, so it can resume a suspended attempt. */
   durable: on(['begin'], flag),
@@ -315,16 +315,16 @@ export interface AskCall<Data = Uint8Array> extends Values<typeof ASK> {
   readonly body: Body<Data>;
 }
 
-/** Reads the record and the steps behind `after`, as many as fit into a frame. */
+/** Reads the record and the events behind `after`, as many as fit into a frame. */
 export interface ReadCall extends Values<typeof READ> {
   readonly call: 'read';
 }
 
-/** Adds a step. The answer comes when it is safe. Cancelling a task that has ended changes nothing. */
-export interface StepCall<Data = Uint8Array> extends Values<typeof STEP> {
+/** Adds an event. The answer comes when it is safe. Cancelling a task that has ended changes nothing. */
+export interface EventCall<Data = Uint8Array> extends Values<typeof STEP> {
   readonly call: 'step';
   /** For `progress`, `text`, `question`, `done`, `checkpoint`, `answer` and `note`. */
   readonly body?: Body<Data> | undefined;
 }
 
-export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | StepCall<Data>;
+export type TaskCall<Data = Uint8Array> = AskCall<Data> | ReadCall | EventCall<Data>;

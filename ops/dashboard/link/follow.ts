@@ -1,7 +1,7 @@
 /** Follows the task of a link through its events. */
 import { useEffect, useState } from 'preact/hooks';
 import { memberText } from '../../../lib/wire/json-text.js';
-import type { StepKind, TaskState } from '../../../lib/wire/task.js';
+import type { TaskEventKind, TaskState } from '../../../lib/wire/task.js';
 import { MISSING_TEXT } from '../../../lib/wire/text-cursor.js';
 import { type Lapse, NO_ANSWER, useLapse } from '../page/old-data.js';
 
@@ -11,9 +11,9 @@ const LOOK_AGAIN = 3000;
 const LONGEST_SILENCE = LOOK_AGAIN + 3000;
 const NOT_FOUND = 404;
 
-export interface LinkStep {
+export interface LinkEvent {
   readonly n: number;
-  readonly kind: StepKind;
+  readonly kind: TaskEventKind;
   readonly data?: unknown;
   readonly encoding?: 'base64';
   readonly omitted?: string;
@@ -29,37 +29,37 @@ export interface Followed {
   readonly question?: number | null;
   readonly canAnswer?: boolean;
   readonly text: string;
-  readonly progress?: LinkStep;
+  readonly progress?: LinkEvent;
   /** The latest question, open or not. */
-  readonly asked?: LinkStep;
-  readonly result?: LinkStep;
+  readonly asked?: LinkEvent;
+  readonly result?: LinkEvent;
 }
 
-/** Null if the step's content can be shown. */
-export function excuseOf({ data, encoding, omitted }: LinkStep): string | null {
+/** Null if the event's content can be shown. */
+export function excuseOf({ data, encoding, omitted }: LinkEvent): string | null {
   return omitted || (encoding && data)
     ? `(This content is ${omitted ?? 'binary'}, and cannot be shown here.)`
     : null;
 }
 
-export const textOf = (step: LinkStep): string =>
-  excuseOf(step) ?? (typeof step.data === 'string' ? step.data : step.source);
+export const textOf = (event: LinkEvent): string =>
+  excuseOf(event) ?? (typeof event.data === 'string' ? event.data : event.source);
 
-function changeBy(step: LinkStep, { text }: Followed): Partial<Followed> {
-  switch (step.kind) {
+function changeBy(event: LinkEvent, { text }: Followed): Partial<Followed> {
+  switch (event.kind) {
     case 'begin':
-      return step.anew ? { text: '' } : { text: '', progress: undefined };
+      return event.anew ? { text: '' } : { text: '', progress: undefined };
     case 'text':
-      return { text: text + (step.gap ? MISSING_TEXT : '') + textOf(step) };
+      return { text: text + (event.gap ? MISSING_TEXT : '') + textOf(event) };
     case 'progress':
-      return { progress: step };
+      return { progress: event };
     case 'question':
-      return { asked: step };
+      return { asked: event };
     case 'done':
-      return { state: 'done', question: null, progress: undefined, result: step };
+      return { state: 'done', question: null, progress: undefined, result: event };
     case 'failed':
     case 'cancelled':
-      return { state: step.kind, question: null, progress: undefined };
+      return { state: event.kind, question: null, progress: undefined };
     default:
       return {};
   }
@@ -89,11 +89,11 @@ export function useLink(): Followed {
         setFollowed((last) => ({ ...last, ...JSON.parse(data) }));
       });
       events.addEventListener('step', ({ data, lastEventId }) => {
-        const step: LinkStep = { ...JSON.parse(data), source: memberText(data, 'data') ?? '""' };
+        const event: LinkEvent = { ...JSON.parse(data), source: memberText(data, 'data') ?? '""' };
         after = lastEventId;
-        heard(step.kind === 'done');
-        if (step.kind === 'done') events.close();
-        setFollowed((last) => ({ ...last, ...changeBy(step, last) }));
+        heard(event.kind === 'done');
+        if (event.kind === 'done') events.close();
+        setFollowed((last) => ({ ...last, ...changeBy(event, last) }));
       });
       // The end of the task closes an EventSource for good, and so do the end of the link and a proxy's error.
       events.onerror = async () => {

@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { dropStrayClicks, GuardedButton } from '../page/clicks.js';
 import { Fields, JSON_OR_TEXT } from '../page/fields.js';
 import { OldDataNotice, Page, useIsOld } from '../page/old-data.js';
-import { excuseOf, type Followed, type LinkStep, textOf, useLink } from './follow.js';
+import { excuseOf, type Followed, type LinkEvent, textOf, useLink } from './follow.js';
 
 const TITLES: Readonly<Record<Followed['state'], string>> = {
   connecting: 'Connecting…',
@@ -20,10 +20,10 @@ const TITLES: Readonly<Record<Followed['state'], string>> = {
 interface Outcome {
   readonly text: string;
   /** The question, if it has taken the answer. */
-  readonly answered?: LinkStep;
+  readonly answered?: LinkEvent;
 }
 
-async function answer(question: LinkStep, body: string): Promise<Outcome> {
+async function answer(question: LinkEvent, body: string): Promise<Outcome> {
   try {
     const response = await fetch(`${location.pathname}/answer?question=${question.n}`, {
       method: 'POST',
@@ -37,8 +37,8 @@ async function answer(question: LinkStep, body: string): Promise<Outcome> {
   }
 }
 
-function Content({ step }: { step: LinkStep }) {
-  return excuseOf(step) ?? <Fields json={step.source} />;
+function Content({ event }: { event: LinkEvent }) {
+  return excuseOf(event) ?? <Fields json={event.source} />;
 }
 
 function Reply({ isNew, onAnswer }: { isNew: boolean; onAnswer: (body: string) => Promise<void> }) {
@@ -88,7 +88,7 @@ function SharedTask() {
       {progress && <p class="note">{textOf(progress)}</p>}
       {open && (
         <section key={open.n} aria-label="Question">
-          <Content step={open} />
+          <Content event={open} />
           {canAnswer ? (
             <Reply
               isNew={open.n !== first.current}
@@ -101,13 +101,13 @@ function SharedTask() {
       )}
       {outcome.answered && (
         <section aria-label="Answered question">
-          <Content step={outcome.answered} />
+          <Content event={outcome.answered} />
         </section>
       )}
       <p role="status">{outcome.text}</p>
       {result && textOf(result) !== text && textOf(result) !== '' && (
         <section aria-label="Result">
-          {typeof result.data === 'string' ? <p>{textOf(result)}</p> : <Content step={result} />}
+          {typeof result.data === 'string' ? <p>{textOf(result)}</p> : <Content event={result} />}
         </section>
       )}
       <p>{text}</p>

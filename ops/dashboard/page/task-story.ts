@@ -1,6 +1,6 @@
-/** Folds the steps of a task into what its page shows. The result stays small, however many steps there are. */
+/** Folds the events of a task into what its page shows. The result stays small, however many events there are. */
 import { showBytes } from '../../../lib/telemetry/format.js';
-import { isCleanUp, type Step, type StepKind } from '../../../lib/wire/task.js';
+import { isCleanUp, type TaskEvent, type TaskEventKind } from '../../../lib/wire/task.js';
 import { MISSING_TEXT } from '../../../lib/wire/text-cursor.js';
 
 /** A payload as the HTTP API gives it. */
@@ -11,9 +11,9 @@ export interface JsonBody {
   readonly payload?: { readonly address: string; readonly size: number; readonly encoding: string };
 }
 
-export type JsonStep = JsonBody &
+export type JsonEvent = JsonBody &
   Pick<
-    Step,
+    TaskEvent,
     'n' | 'kind' | 'at' | 'from' | 'attempt' | 'checkpoint' | 'usage' | 'gap' | 'anew' | 'origin'
   > & {
     /** The JSON of `data`, as its author wrote it. Only a question has it, unless that is empty or binary. */
@@ -21,17 +21,17 @@ export type JsonStep = JsonBody &
   };
 
 export interface Story {
-  /** The latest steps. Text is among them only when its attempt is over, and then as one step. */
-  readonly timeline: readonly JsonStep[];
-  /** The number of the latest step. */
+  /** The latest events. Text is among them only when its attempt is over, and then as one event. */
+  readonly timeline: readonly JsonEvent[];
+  /** The number of the latest event. */
   readonly n: number;
-  /** The steps that have left `timeline`, or that the broker no longer keeps. */
+  /** The events that have left `timeline`, or that the broker no longer keeps. */
   readonly leftOut: number;
-  /** The latest text of the latest attempt, as one step. */
-  readonly text: (JsonStep & { readonly data: string }) | null;
+  /** The latest text of the latest attempt, as one event. */
+  readonly text: (JsonEvent & { readonly data: string }) | null;
   readonly isTextCut: boolean;
   /** The latest question. The record says whether it is open. */
-  readonly question: JsonStep | null;
+  readonly question: JsonEvent | null;
   /** It has registered a clean-up since its last fresh retry. */
   readonly hasCleanUp: boolean;
 }
@@ -51,48 +51,48 @@ export const MAX_TEXT = 100_000;
 const MAX_TIMELINE = 200;
 /** Progress has a limit of its own, or it would push attempts and questions out of the timeline. */
 const MAX_PROGRESS = 20;
-const ENDS_TEXT: readonly StepKind[] = ['interrupted', 'later', 'retry'];
+const ENDS_TEXT: readonly TaskEventKind[] = ['interrupted', 'later', 'retry'];
 
 export function textOf({ data, payload }: JsonBody, indent = 0): string {
   if (payload !== undefined) return `A large payload of ${showBytes(payload.size)}.`;
   return typeof data === 'string' ? data : JSON.stringify(data, null, indent);
 }
 
-export function storyAfter(story: Story, steps: readonly JsonStep[]): Story {
+export function storyAfter(story: Story, events: readonly JsonEvent[]): Story {
   let { n, leftOut, text, isTextCut, question, hasCleanUp } = story;
   const all = [...story.timeline];
-  for (const step of steps) {
+  for (const event of events) {
     // A retry takes the place of the failure or cancel before it, whose message it repeats.
-    const isRetry = step.kind === 'retry';
+    const isRetry = event.kind === 'retry';
     if (isRetry && ['failed', 'cancelled'].includes(all.at(-1)?.kind ?? '')) all.pop();
-    leftOut += Math.max(0, step.n - n - (isRetry ? 2 : 1));
-    n = step.n;
-    hasCleanUp = isCleanUp(step) || (hasCleanUp && !(isRetry && Object(step.data).fresh));
-    if (step.kind === 'text') {
-      text = { ...step, data: (text?.data ?? '') + (step.gap ? MISSING_TEXT : '') + textOf(step) };
+    leftOut += Math.max(0, event.n - n - (isRetry ? 2 : 1));
+    n = event.n;
+    hasCleanUp = isCleanUp(event) || (hasCleanUp && !(isRetry && Object(event.data).fresh));
+    if (event.kind === 'text') {
+      text = { ...event, data: (text?.data ?? '') + (event.gap ? MISSING_TEXT : '') + textOf(event) };
       continue;
     }
-    if (step.anew) {
+    if (event.anew) {
       text = null;
       isTextCut = false;
       continue;
     }
-    if (ENDS_TEXT.includes(step.kind) && text !== null) {
+    if (ENDS_TEXT.includes(event.kind) && text !== null) {
       all.push(text);
       all.sort((a, b) => a.n - b.n);
       text = null;
       isTextCut = false;
     }
-    if (step.kind === 'question') question = step;
+    if (event.kind === 'question') question = event;
     // The picture of the run has the subtasks.
-    if (step.kind !== 'child') all.push(step);
+    if (event.kind !== 'child') all.push(event);
   }
   if (text !== null && text.data.length > MAX_TEXT) {
     text = { ...text, data: text.data.slice(-MAX_TEXT) };
     isTextCut = true;
   }
   const old = new Set(all.filter(({ kind }) => kind === 'progress').slice(0, -MAX_PROGRESS));
-  const timeline = all.filter((step) => !old.has(step)).slice(-MAX_TIMELINE);
+  const timeline = all.filter((event) => !old.has(event)).slice(-MAX_TIMELINE);
   leftOut += all.length - timeline.length;
   return { timeline, n, leftOut, text, isTextCut, question, hasCleanUp };
 }

@@ -9,7 +9,7 @@ import { hasEnded, type TaskRecord } from '../../../lib/wire/task.js';
 import { ask, askExactly, brokerTime } from './api.js';
 import { type Polled, usePoll } from './hooks.js';
 import { usePageState } from './page-state.js';
-import { type JsonBody, type JsonStep, NO_STORY, type Story, storyAfter } from './task-story.js';
+import { type JsonBody, type JsonEvent, NO_STORY, type Story, storyAfter } from './task-story.js';
 
 /** Milliseconds. A task that has ended may still run again. */
 const OPEN_INTERVAL = 500;
@@ -19,14 +19,14 @@ const CATCH_UP = 1000;
 /** A run is read this much later (ms) for each request that it took, which bounds the load on the broker. */
 const PAUSE_PER_REQUEST = 50;
 
-interface StepPage {
+interface EventPage {
   readonly task: TaskRecord;
-  readonly steps: readonly JsonStep[];
+  readonly steps: readonly JsonEvent[];
   readonly after: number;
   readonly hidden?: true;
 }
 
-export interface FollowedTask extends Omit<StepPage, 'steps'> {
+export interface FollowedTask extends Omit<EventPage, 'steps'> {
   /** Null if the broker no longer has it. */
   readonly input: JsonBody | null;
   readonly story: Story;
@@ -35,19 +35,19 @@ export interface FollowedTask extends Omit<StepPage, 'steps'> {
 /** `task` is an address or an id. */
 export const pathOf = (task: string, rest = ''): string => `tasks/${encodeURIComponent(task)}${rest}`;
 
-async function readSteps(task: string, after: number, signal: AbortSignal): Promise<StepPage> {
-  const { source, ...page } = await askExactly<StepPage>(pathOf(task, '/steps'), { after }, { signal });
+async function readEvents(task: string, after: number, signal: AbortSignal): Promise<EventPage> {
+  const { source, ...page } = await askExactly<EventPage>(pathOf(task, '/steps'), { after }, { signal });
   let texts: string[] | undefined;
-  const steps = page.steps.map((step, i) => {
-    if (step.kind !== 'question' || step.encoding || step.data === '') return step;
+  const steps = page.steps.map((event, i) => {
+    if (event.kind !== 'question' || event.encoding || event.data === '') return event;
     texts ??= itemTexts(memberText(source, 'steps')!);
-    return { ...step, source: memberText(texts[i], 'data')! };
+    return { ...event, source: memberText(texts[i], 'data')! };
   });
   return { ...page, steps };
 }
 
 async function readOn(name: string, last: FollowedTask | null, signal: AbortSignal): Promise<FollowedTask> {
-  const { steps, ...page } = await readSteps(last?.task.address ?? name, last?.after ?? 0, signal);
+  const { steps, ...page } = await readEvents(last?.task.address ?? name, last?.after ?? 0, signal);
   if (last === null) {
     const history = page.task.state === 'done' ? 'true' : '';
     const { input } = await askExactly<FollowedTask>(
@@ -72,7 +72,7 @@ async function catchUp(name: string, last: FollowedTask | null, signal: AbortSig
   return next;
 }
 
-/** Reads each step once. */
+/** Reads each event once. */
 export function useTask(name: string): Polled<FollowedTask> {
   const { changes } = usePageState();
   const last = useRef<FollowedTask | null>(null);
@@ -87,10 +87,10 @@ export function useTask(name: string): Polled<FollowedTask> {
   );
 }
 
-/** `step` is undefined if the broker has dropped it. */
-export async function readStep(address: string, n: number, signal: AbortSignal) {
-  const { steps, ...page } = await readSteps(address, n - 1, signal);
-  return { ...page, step: steps.find((step) => step.n === n) };
+/** `event` is undefined if the broker has dropped it. */
+export async function readEvent(address: string, n: number, signal: AbortSignal) {
+  const { steps, ...page } = await readEvents(address, n - 1, signal);
+  return { ...page, event: steps.find((event) => event.n === n) };
 }
 
 export function useRecord(address: string): Polled<{ task: TaskRecord }> {

@@ -18,9 +18,9 @@ import {
   type TaskStatus,
 } from '@a2a-js/sdk';
 import type { JsonContent } from '../../../lib/wire/json.js';
-import type { TaskState as State, StepKind, TaskFailure, TaskRecord } from '../../../lib/wire/task.js';
+import type { TaskState as State, TaskEventKind, TaskFailure, TaskRecord } from '../../../lib/wire/task.js';
 import { isMessage, partsOfPayload, payloadOfParts, QUESTION_KEY, textPart } from '../a2a-parts.js';
-import type { Caller, HttpStep } from './caller.js';
+import type { Caller, HttpEvent } from './caller.js';
 
 export const STATES: Readonly<Record<State, TaskState>> = {
   waiting: TaskState.TASK_STATE_SUBMITTED,
@@ -30,8 +30,8 @@ export const STATES: Readonly<Record<State, TaskState>> = {
   failed: TaskState.TASK_STATE_FAILED,
   cancelled: TaskState.TASK_STATE_CANCELED,
 };
-/** The steps that a stream reports as a status. */
-const STATE_AFTER: Readonly<Partial<Record<StepKind, State>>> = {
+/** The events that a stream reports as a status. */
+const STATE_AFTER: Readonly<Partial<Record<TaskEventKind, State>>> = {
   begin: 'working',
   progress: 'working',
   answer: 'working',
@@ -42,8 +42,8 @@ const STATE_AFTER: Readonly<Partial<Record<StepKind, State>>> = {
   failed: 'failed',
   cancelled: 'cancelled',
 };
-const LAST_OF_STREAM: readonly StepKind[] = ['question', 'done', 'failed', 'cancelled'];
-const IN_HISTORY: readonly StepKind[] = ['question', 'answer', 'note'];
+const LAST_OF_STREAM: readonly TaskEventKind[] = ['question', 'done', 'failed', 'cancelled'];
+const IN_HISTORY: readonly TaskEventKind[] = ['question', 'answer', 'note'];
 /** Each answer of the bridge repeats the history. So the history has only the latest messages, and no large ones. */
 const MAX_HISTORY = 100;
 const MAX_MESSAGE_BYTES = 64 * 1024;
@@ -78,17 +78,17 @@ export class TaskView {
     this.#task = task;
   }
 
-  /** The task without artifacts. `step` is its open question or its last step, if that is known. */
-  async brief(step: HttpStep | null): Promise<Task> {
+  /** The task without artifacts. `event` is its open question or its last event, if that is known. */
+  async brief(event: HttpEvent | null): Promise<Task> {
     const task = this.#task;
     // A2A would take `submitted` for a task that has not begun.
     const state = task.state === 'waiting' && task.suspended !== undefined ? 'working' : task.state;
-    const status = await this.#status(state, task.updatedAt, step);
+    const status = await this.#status(state, task.updatedAt, event);
     const metadata = task.worker === null ? undefined : { worker: task.worker };
     return { id: task.address, contextId: contextOf(task), status, artifacts: [], history: [], metadata };
   }
 
-  async whole(step: HttpStep | null, { length = MAX_HISTORY, first }: HistoryOptions = {}): Promise<Task> {
+  async whole(event: HttpEvent | null, { length = MAX_HISTORY, first }: HistoryOptions = {}): Promise<Task> {
     const { id, address } = this.#task;
     const most = Math.min(length, MAX_HISTORY);
     const history: Message[] = [];
@@ -104,39 +104,39 @@ export class TaskView {
       if (this.#restartsAt(earlier)) text = '';
       if (earlier.kind === 'text') text += await this.#take(earlier);
     }
-    const artifacts = [...(text === '' ? [] : [this.#text(text)]), ...(await this.#result(step))];
-    return { ...(await this.brief(step)), artifacts, history };
+    const artifacts = [...(text === '' ? [] : [this.#text(text)]), ...(await this.#result(event))];
+    return { ...(await this.brief(event)), artifacts, history };
   }
 
   /** The result, if the worker has made it a message. */
-  async reply(step: HttpStep | null): Promise<Message | null> {
+  async reply(event: HttpEvent | null): Promise<Message | null> {
     // A large result would be downloaded twice only to find that it is no message.
-    if (step?.kind !== 'done' || step.payload !== undefined) return null;
-    const content = await this.#caller.contentOf(step);
+    if (event?.kind !== 'done' || event.payload !== undefined) return null;
+    const content = await this.#caller.contentOf(event);
     const parts = isMessage(content) ? partsOfPayload(content) : [];
     return parts.length === 0
       ? null
-      : this.#message(`${this.#task.address}#${step.n}`, Role.ROLE_AGENT, parts);
+      : this.#message(`${this.#task.address}#${event.n}`, Role.ROLE_AGENT, parts);
   }
 
   /** The updates that follow `whole`, up to a question or the end. */
   async *updates(): AsyncGenerator<StreamResponse> {
     let after = this.#task.steps;
-    for await (const step of this.#caller.follow(this.#task)) {
-      if (step.n > after + 1) this.#isWhole = false;
-      after = step.n;
+    for await (const event of this.#caller.follow(this.#task)) {
+      if (event.n > after + 1) this.#isWhole = false;
+      after = event.n;
       const hadText = this.#written !== null;
-      if (this.#restartsAt(step) && hadText) yield this.#chunk(this.#text(''), false, false);
-      if (step.kind === 'text') {
+      if (this.#restartsAt(event) && hadText) yield this.#chunk(this.#text(''), false, false);
+      if (event.kind === 'text') {
         const append = this.#written !== null;
-        yield this.#chunk(this.#text(await this.#take(step)), append, false);
+        yield this.#chunk(this.#text(await this.#take(event)), append, false);
       }
-      const state = STATE_AFTER[step.kind];
+      const state = STATE_AFTER[event.kind];
       if (state === undefined) continue;
       if (state === 'done' && this.#written !== null) yield this.#chunk(this.#text(''), true, true);
-      for (const result of await this.#result(step)) yield this.#chunk(result, false, true);
-      yield this.statusUpdate(await this.#status(state, step.at, step));
-      if (LAST_OF_STREAM.includes(step.kind)) return;
+      for (const result of await this.#result(event)) yield this.#chunk(result, false, true);
+      yield this.statusUpdate(await this.#status(state, event.at, event));
+      if (LAST_OF_STREAM.includes(event.kind)) return;
     }
   }
 
@@ -156,7 +156,7 @@ export class TaskView {
   }
 
   /** A new attempt writes from the start. If the broker has dropped its `begin`, it has dropped its first text too. */
-  #restartsAt({ kind, attempt }: HttpStep): boolean {
+  #restartsAt({ kind, attempt }: HttpEvent): boolean {
     if (kind !== 'begin' && (kind !== 'text' || attempt === this.#attempt)) return false;
     this.#written = null;
     this.#attempt = attempt;
@@ -164,9 +164,9 @@ export class TaskView {
     return true;
   }
 
-  async #take(step: HttpStep): Promise<string> {
-    if (step.gap) this.#isWhole = false;
-    const text = Buffer.from((await this.#caller.contentOf(step)).payload).toString();
+  async #take(event: HttpEvent): Promise<string> {
+    if (event.gap) this.#isWhole = false;
+    const text = Buffer.from((await this.#caller.contentOf(event)).payload).toString();
     this.#written = (this.#written ?? createHash('sha256')).update(text);
     return text;
   }
@@ -175,22 +175,22 @@ export class TaskView {
     return artifactOf('text', [textPart(text)], this.#isWhole ? undefined : { incomplete: true });
   }
 
-  async #result(step: HttpStep | null): Promise<Artifact[]> {
-    if (step?.kind !== 'done') return [];
-    const content = await this.#caller.contentOf(step);
+  async #result(event: HttpEvent | null): Promise<Artifact[]> {
+    if (event?.kind !== 'done') return [];
+    const content = await this.#caller.contentOf(event);
     const written = content.encoding === 'text' ? this.#written?.copy().digest() : undefined;
     if (written?.equals(createHash('sha256').update(content.payload).digest())) return [];
     return content.payload.length === 0 ? [] : [artifactOf('result', partsOfPayload(content))];
   }
 
-  async #status(state: State, at: number, step: HttpStep | null): Promise<TaskStatus> {
+  async #status(state: State, at: number, event: HttpEvent | null): Promise<TaskStatus> {
     const parts: Part[] = [];
-    if (step?.kind === 'question' || step?.kind === 'progress')
-      parts.push(...partsOfPayload(await this.#caller.contentOf(step)));
+    if (event?.kind === 'question' || event?.kind === 'progress')
+      parts.push(...partsOfPayload(await this.#caller.contentOf(event)));
     // The stack stays on the bus, because it shows the worker's files.
-    if (state === 'failed') parts.push(textPart(((step?.data ?? this.#task.error) as TaskFailure).message));
-    const messageId = `${this.#task.address}#${step?.n ?? this.#task.steps}`;
-    const metadata = step?.kind === 'question' ? { [QUESTION_KEY]: step.n } : undefined;
+    if (state === 'failed') parts.push(textPart(((event?.data ?? this.#task.error) as TaskFailure).message));
+    const messageId = `${this.#task.address}#${event?.n ?? this.#task.steps}`;
+    const metadata = event?.kind === 'question' ? { [QUESTION_KEY]: event.n } : undefined;
     const message = { ...this.#message(messageId, Role.ROLE_AGENT, parts), metadata };
     const timestamp = new Date(at).toISOString();
     return { state: STATES[state], message: parts.length === 0 ? undefined : message, timestamp };

@@ -9,7 +9,7 @@ import {
   isAskerOf,
   MAX_READ_WAIT,
   MAX_TASK_PAGE,
-  type Step,
+  type TaskEvent,
   type TaskPage,
   type TaskRecord,
 } from '../../../lib/wire/task.js';
@@ -26,15 +26,15 @@ const PATIENCE = 60_000;
 /** Milliseconds between two attempts. */
 const PAUSE = 250;
 
-export interface HttpStep extends Omit<Step, 'data' | 'encoding'>, JsonContent {
-  /** The step as the broker wrote it. Parsing rounds long numbers. */
+export interface HttpEvent extends Omit<TaskEvent, 'data' | 'encoding'>, JsonContent {
+  /** The event as the broker wrote it. Parsing rounds long numbers. */
   readonly json?: string | null;
 }
 
-/** How a task stands. `step` is its open question, or its last step if it has ended. */
+/** How a task stands. `step` is its open question, or its last event if it has ended. */
 export interface Standing {
   readonly task: TaskRecord;
-  readonly step: HttpStep | null;
+  readonly step: HttpEvent | null;
 }
 
 type Query = Readonly<Record<string, string | number | boolean | null | undefined>>;
@@ -111,13 +111,13 @@ export class Caller {
 
   /** Rejects with UNKNOWN_TASK unless the caller asked for the task. The broker also shows it to admins and workers. */
   async read(address: string, wait = 0): Promise<Standing> {
-    type Outcome = { task: TaskRecord; result: HttpStep | null; question: HttpStep | null };
+    type Outcome = { task: TaskRecord; result: HttpEvent | null; question: HttpEvent | null };
     const text = await this.#client.askText('GET', pathOf(address), queryOf({ wait }));
     const { task, result, question } = JSON.parse(text) as Outcome;
     if (!isAskerOf(this.who, task)) throw new FlowbusError('UNKNOWN_TASK');
-    const step = result ?? question;
+    const event = result ?? question;
     const json = text.length > MAX_SCANNED ? null : memberText(text, result ? 'result' : 'question');
-    return { task, step: step && { ...step, json } };
+    return { task, step: event && { ...event, json } };
   }
 
   /** Resolves when the task has ended or asks, or else after `ms`. */
@@ -130,10 +130,10 @@ export class Caller {
     }
   }
 
-  /** The steps of these kinds that `task` had, and still keeps. */
-  async *steps({ address, steps: last }: TaskRecord, only: string): AsyncGenerator<HttpStep> {
+  /** The events of these kinds that `task` had, and still keeps. */
+  async *steps({ address, steps: last }: TaskRecord, only: string): AsyncGenerator<HttpEvent> {
     for (let after = 0; after < last;) {
-      type Page = { steps: HttpStep[]; after: number };
+      type Page = { steps: HttpEvent[]; after: number };
       const page = await this.get<Page>(pathOf(address, '/steps'), { after, only });
       yield* page.steps.filter(({ n }) => n <= last);
       if (page.after <= after) return;
@@ -141,8 +141,8 @@ export class Caller {
     }
   }
 
-  /** The steps that follow those of `task`, which is open. The reader must leave at the last one. */
-  async *follow({ address, steps }: TaskRecord): AsyncGenerator<HttpStep> {
+  /** The events that follow those of `task`, which is open. The reader must leave at the last one. */
+  async *follow({ address, steps }: TaskRecord): AsyncGenerator<HttpEvent> {
     for (let after = steps; ; await sleep(PAUSE, { signal: this.#signal })) {
       const response = await this.#persist(() =>
         this.#client.stream(pathOf(address, '/events'), queryOf({ after }), this.#signal),
@@ -170,7 +170,7 @@ export class Caller {
     payload: large,
     error,
     json,
-  }: JsonContent & Pick<HttpStep, 'json'>): Promise<Content> {
+  }: JsonContent & Pick<HttpEvent, 'json'>): Promise<Content> {
     if (error !== undefined) throw new FlowbusError(error);
     if (large !== undefined) {
       const payload = await this.#persist(() => this.#client.download(large.url, large.size));

@@ -1,13 +1,13 @@
 /**
- * An engine does all long work as chores. A chore is a generator that yields after each small step. The engine
- * runs steps for a fraction of a millisecond, then serves its agents. Anything may change across a `yield`,
+ * An engine does all long work as chores. A chore is a generator that yields after each small stride. The engine
+ * runs strides for a fraction of a millisecond, then serves its agents. Anything may change across a `yield`,
  * so a chore must check its assumptions again.
  */
 import { TimeSlice } from '../../../lib/queues/time-budget.js';
 
-/** A step takes some microseconds. A longer one, such as a write to the disk, yields `LONG_STEP`. */
-export type Steps<T = void> = Generator<typeof LONG_STEP | undefined, T, undefined>;
-export const LONG_STEP = true;
+/** A stride takes some microseconds. A longer one, such as a write to the disk, yields `LONG_STRIDE`. */
+export type Strides<T = void> = Generator<typeof LONG_STRIDE | undefined, T, undefined>;
+export const LONG_STRIDE = true;
 
 /**
  * Milliseconds of each cycle for the chores of one queue. A message that arrives meanwhile waits this long.
@@ -20,13 +20,13 @@ const SLICE = 0.2;
 const PACED: Rests = { quiet: 0, busy: 1 };
 const BACKGROUND: Rests = { quiet: 1, busy: 4 };
 const NO_RESTS: Rests = { quiet: 0, busy: 0 };
-/** Steps that run in the call that starts a chore. So small work ends at once, however busy the machine is. */
-const FIRST_STEPS = 64;
-/** A step that starts another chore counts as this many, plus the first steps of that chore. */
+/** Strides that run in the call that starts a chore. So small work ends at once, however busy the machine is. */
+const FIRST_STRIDES = 64;
+/** A stride that starts another chore counts as this many, plus the first strides of that chore. */
 const START_COST = 4;
-/** Visiting this many agents in a loop takes about as long as a step. */
-const VISITS_PER_STEP = 16;
-/** Items in one step of `inPieces`, by default. */
+/** Visiting this many agents in a loop takes about as long as a stride. */
+const VISITS_PER_STRIDE = 16;
+/** Items in one stride of `inPieces`, by default. */
 const PIECE = 64;
 
 interface Rests {
@@ -36,7 +36,7 @@ interface Rests {
 
 interface Chore {
   readonly name: string;
-  readonly steps: Steps<unknown>;
+  readonly strides: Strides<unknown>;
 }
 
 /** Names the work that runs from now on, see `Cycle.tick`. */
@@ -45,15 +45,15 @@ type Tick = (name: string) => void;
 /** A count that rises with each message that passes the engine. */
 type Traffic = () => number;
 
-/** Only rises. All queues share it, so an inner chore also spends the first steps of the chore that starts it. */
-let stepsSpent = 0;
+/** Only rises. All queues share it, so an inner chore also spends the first strides of the chore that starts it. */
+let stridesSpent = 0;
 
 /**
- * Reports that the current step has visited `count` agents. No clock limits the first steps of a chore, so such a
- * step must count as several.
+ * Reports that the current stride has visited `count` agents. No clock limits the first strides of a chore, so such a
+ * stride must count as several.
  */
 export function countVisits(count: number): void {
-  stepsSpent += Math.floor(count / VISITS_PER_STEP);
+  stridesSpent += Math.floor(count / VISITS_PER_STRIDE);
 }
 
 /** Chores that get a slice each, in turn. Their callers bound how many there are. */
@@ -75,14 +75,14 @@ class ChoreQueue {
     return this.#chores.size;
   }
 
-  start(name: string, steps: Steps<unknown>): void {
-    stepsSpent += START_COST;
-    for (const end = stepsSpent + FIRST_STEPS; stepsSpent < end;) {
-      const { done, value } = steps.next();
+  start(name: string, strides: Strides<unknown>): void {
+    stridesSpent += START_COST;
+    for (const end = stridesSpent + FIRST_STRIDES; stridesSpent < end;) {
+      const { done, value } = strides.next();
       if (done) return;
-      stepsSpent += value === LONG_STEP ? FIRST_STEPS : 1;
+      stridesSpent += value === LONG_STRIDE ? FIRST_STRIDES : 1;
     }
-    this.#chores.add({ name, steps });
+    this.#chores.add({ name, strides });
     this.#goOn();
   }
 
@@ -100,17 +100,18 @@ class ChoreQueue {
   #slice(): void {
     for (const chore of this.#chores) {
       this.#tick(chore.name);
-      let step = chore.steps.next();
-      while (!step.done && step.value !== LONG_STEP && !this.#time.isSpent) step = chore.steps.next();
+      let stride = chore.strides.next();
+      while (!stride.done && stride.value !== LONG_STRIDE && !this.#time.isSpent)
+        stride = chore.strides.next();
       // An unfinished chore goes to the back.
-      if (this.#chores.delete(chore) && !step.done) this.#chores.add(chore);
-      if (!step.done || this.#time.isSpent) break;
+      if (this.#chores.delete(chore) && !stride.done) this.#chores.add(chore);
+      if (!stride.done || this.#time.isSpent) break;
     }
     this.#goOn();
   }
 }
 
-/** The `name` of a chore appears in the log when one of its steps takes long. */
+/** The `name` of a chore appears in the log when one of its strides takes long. */
 export class Chores {
   readonly #awaited: ChoreQueue;
   readonly #paced: ChoreQueue;
@@ -128,13 +129,13 @@ export class Chores {
   }
 
   /** Starts work that a caller waits for. It gets a slice in each cycle. */
-  start(name: string, steps: Steps<unknown>): void {
-    this.#awaited.start(name, steps);
+  start(name: string, strides: Strides<unknown>): void {
+    this.#awaited.start(name, strides);
   }
 
-  /** As `start`. Resolves with the result of the steps, and rejects with their error. */
-  run<T>(name: string, steps: Steps<T>): Promise<T> {
-    return new Promise((resolve, reject) => this.start(name, settling(steps, resolve, reject)));
+  /** As `start`. Resolves with the result of the strides, and rejects with their error. */
+  run<T>(name: string, strides: Strides<T>): Promise<T> {
+    return new Promise((resolve, reject) => this.start(name, settling(strides, resolve, reject)));
   }
 
   /** Resolves in a later cycle: for work that awaits promises, and so cannot be a generator. */
@@ -143,18 +144,18 @@ export class Chores {
   }
 
   /** Starts awaited work that grows with the amount of stored data. It rests while messages pass. */
-  paced(name: string, steps: Steps<unknown>): void {
-    this.#paced.start(name, steps);
+  paced(name: string, strides: Strides<unknown>): void {
+    this.#paced.start(name, strides);
   }
 
-  /** As `paced`. Resolves with the result of the steps, and rejects with their error. */
-  runPaced<T>(name: string, steps: Steps<T>): Promise<T> {
-    return new Promise((resolve, reject) => this.paced(name, settling(steps, resolve, reject)));
+  /** As `paced`. Resolves with the result of the strides, and rejects with their error. */
+  runPaced<T>(name: string, strides: Strides<T>): Promise<T> {
+    return new Promise((resolve, reject) => this.paced(name, settling(strides, resolve, reject)));
   }
 
   /** Starts work that no caller waits for, unless a background chore of this name is running. */
-  background(name: string, steps: Steps<unknown>): void {
-    if (!this.#inBackground.has(name)) this.#background.start(name, this.#alone(name, steps));
+  background(name: string, strides: Strides<unknown>): void {
+    if (!this.#inBackground.has(name)) this.#background.start(name, this.#alone(name, strides));
   }
 
   /** Drops all chores when the engine ends. */
@@ -164,46 +165,46 @@ export class Chores {
     this.#background.clear();
   }
 
-  *#alone(name: string, steps: Steps<unknown>): Steps {
+  *#alone(name: string, strides: Strides<unknown>): Strides {
     this.#inBackground.add(name);
-    yield* steps;
+    yield* strides;
     this.#inBackground.delete(name);
   }
 }
 
-/** Runs all steps in this call, for a caller that cannot wait. Agents wait meanwhile. */
-export function atOnce<T>(steps: Steps<T>): T {
+/** Runs all strides in this call, for a caller that cannot wait. Agents wait meanwhile. */
+export function atOnce<T>(strides: Strides<T>): T {
   for (;;) {
-    const step = steps.next();
-    if (step.done) return step.value;
+    const stride = strides.next();
+    if (stride.done) return stride.value;
   }
 }
 
 /**
- * Calls `use` with up to `size` items in each step. Each step reads its own piece, so `items` may change
- * between steps.
+ * Calls `use` with up to `size` items in each stride. Each stride reads its own piece, so `items` may change
+ * between strides.
  */
-export function* inPieces<T>(items: Iterable<T>, use: (piece: T[]) => void, size: number = PIECE): Steps {
+export function* inPieces<T>(items: Iterable<T>, use: (piece: T[]) => void, size: number = PIECE): Strides {
   const piece: T[] = [];
   for (const item of items) {
     if (piece.push(item) < size) continue;
     use(piece.splice(0));
-    yield LONG_STEP;
+    yield LONG_STRIDE;
   }
   if (piece.length > 0) use(piece);
 }
 
-function* endOfSlice(): Steps {
-  yield LONG_STEP;
+function* endOfSlice(): Strides {
+  yield LONG_STRIDE;
 }
 
 function* settling<T>(
-  steps: Steps<T>,
+  strides: Strides<T>,
   resolve: (result: T) => void,
   reject: (error: unknown) => void,
-): Steps {
+): Strides {
   try {
-    resolve(yield* steps);
+    resolve(yield* strides);
   } catch (error) {
     reject(error);
   }

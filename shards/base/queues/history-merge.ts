@@ -1,6 +1,6 @@
 /**
  * Reads several histories as one. It walks back from their ends to the first wanted message, then forward,
- * merged by arrival time. It works in steps, so a long walk does not block the engine.
+ * merged by arrival time. It works in strides, so a long walk does not block the engine.
  */
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import type { HistoryCursor } from '../../../lib/wire/past.js';
@@ -49,8 +49,8 @@ export class HistoryMerge {
   gap = false;
   /** The last `next` found no record in any history. */
   caughtUp = false;
-  /** Steps that the last `next` did not use. */
-  stepsLeft = 0;
+  /** Strides that the last `next` did not use. */
+  stridesLeft = 0;
   readonly #wanted: Wanted;
   #left: number;
   /** The arrival time of the oldest wanted message. */
@@ -66,11 +66,11 @@ export class HistoryMerge {
   }
 
   /**
-   * Looks at up to `steps` records on the way back. True when the beginning is found, and `next` may be
+   * Looks at up to `strides` records on the way back. True when the beginning is found, and `next` may be
    * called.
    */
-  seek(steps: number): boolean {
-    for (let i = 0; i < steps && !this.#found; i++) {
+  seek(strides: number): boolean {
+    for (let i = 0; i < strides && !this.#found; i++) {
       const source = this.#newest();
       if (source === null) this.#found = true;
       else if (this.#wanted.progress !== null) this.#back(source, this.#wanted.progress);
@@ -102,21 +102,21 @@ export class HistoryMerge {
   }
 
   /**
-   * Looks at up to `steps` records, and returns the source of the next one with its frames copied. Null:
-   * there is no record, or the steps ran out. The same source is returned until the caller clears its
+   * Looks at up to `strides` records, and returns the source of the next one with its frames copied. Null:
+   * there is no record, or the strides ran out. The same source is returned until the caller clears its
    * `ready`.
    */
-  next(steps: number): HistorySource | null {
-    this.stepsLeft = steps;
+  next(strides: number): HistorySource | null {
+    this.stridesLeft = strides;
     let oldest: HistorySource | null = null;
     for (const source of this.sources) {
       while (!source.ready) {
-        if (this.stepsLeft === 0) {
+        if (this.stridesLeft === 0) {
           this.caughtUp = false;
           return null;
         }
         if (!this.#forward(source)) break;
-        this.stepsLeft--;
+        this.stridesLeft--;
       }
       if (source.ready && (oldest === null || source.reader.arrival < oldest.reader.arrival)) oldest = source;
     }

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { LargeMap } from '../../../lib/large-map.js';
-import type { Steps } from './chores.js';
+import type { Strides } from './chores.js';
 import { byText, SortedList } from './sorted-list.js';
 
 /** An undefined field has no list. In a filter, it matches every row. */
@@ -45,7 +45,7 @@ export class Listing<Row, F extends Fields> {
   }
 
   /** The first `count` rows behind `cursor` that have the fields of `filter`, and that `accepts` takes. */
-  *first(count: number, cursor: string | null, filter: F, accepts: (row: Row) => boolean): Steps<Row[]> {
+  *first(count: number, cursor: string | null, filter: F, accepts: (row: Row) => boolean): Strides<Row[]> {
     const lists = namesOf(filter).map((name) => this.#lists.get(name));
     const [shortest] = lists.includes(undefined) ? [] : lists.sort((a, b) => a!.size - b!.size);
     const wanted = Object.entries(filter).filter(([, value]) => value !== undefined);

@@ -76,7 +76,7 @@ export class TimingWheel<T extends Timer<T>> {
     timer.timerNext = null;
   }
 
-  /** Fires the timers due at `now`, in at most `most` steps. False: the steps ran out, so call again soon. */
+  /** Fires the timers due at `now`, in at most `most` strides. False: the strides ran out, so call again soon. */
   advance(now: number, most: number): boolean {
     const present = Math.max(this.#tick, Math.floor(now / TICK));
     for (let left = most; ;) {

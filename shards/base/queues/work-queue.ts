@@ -1,10 +1,10 @@
 /**
  * Spreads a burst of small jobs over several cycles, and keeps their order. A chore for each job would not help,
- * because each would end within its first steps. Jobs are counted, since no clock sees the promises they settle.
+ * because each would end within its first strides. Jobs are counted, since no clock sees the promises they settle.
  */
 
 import { Fifo } from '../../../lib/queues/fifo.js';
-import { type Chores, LONG_STEP, type Steps } from './chores.js';
+import { type Chores, LONG_STRIDE, type Strides } from './chores.js';
 
 /** A job may take some 50 µs. */
 export const JOBS_PER_CYCLE = 32;
@@ -77,10 +77,10 @@ export class WorkQueue {
     return undefined;
   }
 
-  *#laterCycles(): Steps {
+  *#laterCycles(): Strides {
     this.#hasChore = true;
     while (this.#startedInCycle > 0) {
-      yield LONG_STEP;
+      yield LONG_STRIDE;
       this.#startedInCycle = 0;
       this.#serve();
     }

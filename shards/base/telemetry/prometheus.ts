@@ -5,7 +5,7 @@
 import { FINDING_CODES, type Finding } from '../../../lib/telemetry/finding.js';
 import { type SlowAgent, worstOf } from '../../../lib/telemetry/slow-agents.js';
 import { type ModelUsage, NO_USAGE } from '../../../lib/wire/usage.js';
-import { Chores, LONG_STEP, type Steps } from '../queues/chores.js';
+import { Chores, LONG_STRIDE, type Strides } from '../queues/chores.js';
 import {
   ERROR_CODES,
   HISTOGRAM_NAMES,
@@ -29,7 +29,7 @@ import {
 const MICROS = 1e6;
 const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 /** Lines of the page that are written without a pause. */
-const LINES_PER_STEP = 100;
+const LINES_PER_STRIDE = 100;
 
 /**
  * Upper bounds in microseconds. Each is 125 × 2^n or below 128, so it lies on the edge of a cell. The counts
@@ -260,7 +260,7 @@ export class MetricsPage {
     return this.#rendering;
   }
 
-  *#render(): Steps<RenderedMetrics> {
+  *#render(): Strides<RenderedMetrics> {
     this.#attached = this.#reader.blocks().flatMap((region) => {
       const block = readBlock(region);
       if (block === null) return [];
@@ -269,7 +269,7 @@ export class MetricsPage {
     });
     this.#slow = worstOf(this.#attached.flatMap(({ block }) => block.slow.read()));
     for (const { block } of this.#attached) {
-      yield LONG_STEP;
+      yield LONG_STRIDE;
       this.#ledgers.push(block.ledger.read());
     }
     const sections: string[] = [];
@@ -278,7 +278,7 @@ export class MetricsPage {
       let text = `# HELP ${name} ${escaped(help)}\n# TYPE ${name} ${type}\n`;
       for (const sample of read()) {
         text += lineOf(name, sample);
-        if (++lines % LINES_PER_STEP === 0) yield LONG_STEP;
+        if (++lines % LINES_PER_STRIDE === 0) yield LONG_STRIDE;
       }
       sections.push(text);
     }

@@ -7,7 +7,7 @@
  */
 
 import { type Availability, type Changed, jsonFrame } from '../../../lib/wire/directory-frames.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { type AgentRecord, type Directory, isBusy } from '../directory.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { Session } from '../routing/session.js';
@@ -54,7 +54,7 @@ export class CapabilityWatch {
   }
 
   /** Called periodically. */
-  *expire(): Steps {
+  *expire(): Strides {
     for (const [capability, watches] of this.#byCapability)
       for (const [session, { end }] of watches) {
         if (end < this.#exchange.clock) this.#remove(capability, session);
@@ -62,7 +62,7 @@ export class CapabilityWatch {
       }
   }
 
-  *#tell(watches: Map<Session, Watch>, agentId: string, capability: string): Steps {
+  *#tell(watches: Map<Session, Watch>, agentId: string, capability: string): Strides {
     for (const [session, watch] of watches) {
       // Read the directory for each asker, because the chore of a later change may overtake this one.
       const availability = availabilityOf(this.#directory.get(agentId), capability);

@@ -6,7 +6,7 @@
 import type { BrokerConfig } from '../../../lib/config/keys.js';
 import { backoff } from '../../../lib/repeating.js';
 import { ARRIVAL_TIME } from '../../../lib/wire/addresses.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { AgentRecord, Directory } from '../directory.js';
 import type { Session } from '../routing/session.js';
 import { listOnline } from './moves.js';
@@ -51,7 +51,7 @@ export class Invitations {
   }
 
   /** Call this after each round. `far` has the node that each session would be better off on. */
-  *send(far: ReadonlyMap<Session, string>, now: number): Steps {
+  *send(far: ReadonlyMap<Session, string>, now: number): Strides {
     const due = [...far].filter(([session, node]) => this.neighbours.has(node) && this.#isDue(session, now));
     if (due.length === 0) return;
     const names = [this.#settings.node, ...this.neighbours.keys()];

@@ -1,5 +1,5 @@
 /** Sends a gap to all subscribers after a loss between nodes. The number and topics of the lost messages are unknown. */
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Session } from '../routing/session.js';
 
 export class MeshGaps {
@@ -12,7 +12,7 @@ export class MeshGaps {
   }
 
   /** Called periodically, so that many losses make one gap. */
-  *tell(sessions: Iterable<Session>): Steps {
+  *tell(sessions: Iterable<Session>): Strides {
     if (this.#hasNewLoss) {
       this.#hasNewLoss = false;
       for (const session of sessions) {

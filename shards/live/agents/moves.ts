@@ -1,6 +1,6 @@
 /** Asks an agent of this shard to move to another node, and ends its session if it agrees. */
 import { MOVE_ANSWER_TIME } from '../../../lib/wire/addresses.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { type AgentRecord, type Directory, MAX_PAGE } from '../directory.js';
 import type { Exchange } from '../routing/exchange.js';
 import { Session } from '../routing/session.js';
@@ -40,12 +40,12 @@ export function answeredMove(
 }
 
 /** Adds the record of each online agent to the list of its node, if `byNode` has one. */
-export function* listOnline(directory: Directory, byNode: ReadonlyMap<string, AgentRecord[]>): Steps {
+export function* listOnline(directory: Directory, byNode: ReadonlyMap<string, AgentRecord[]>): Strides {
   let cursor: string | null = null;
   do {
     const page = directory.query({ online: true }, cursor, MAX_PAGE);
     for (const record of page.records) byNode.get(record.node)?.push(record);
     cursor = page.cursor;
-    yield LONG_STEP;
+    yield LONG_STRIDE;
   } while (cursor !== null);
 }

@@ -103,11 +103,11 @@ export class Presence {
 
   /** Each shard notifies only its own sessions, so that no subscriber gets an event twice. */
   #gone(node: string, shard: number | null): void {
-    const steps = this.directory.removeNodeShard(node, shard, Date.now(), (record) => {
+    const strides = this.directory.removeNodeShard(node, shard, Date.now(), (record) => {
       this.#moved(record);
       this.#publish(record, FROM_EVERY_SHARD);
     });
-    this.#exchange.chores.start('marking agents as offline', steps);
+    this.#exchange.chores.start('marking agents as offline', strides);
   }
 
   #moved({ agentId }: AgentRecord): void {

@@ -9,7 +9,7 @@ import type { ReadonlyLargeSet } from '../../../lib/large-map.js';
 import { agentAddress } from '../../../lib/topics/topic.js';
 import { type Hello, WHEN_SLOW, type WhenSlow } from '../../../lib/wire/control.js';
 import { LANE_NORMAL } from '../../../lib/wire/frame.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Reason } from '../../base/telemetry/ledger.js';
 import { ADRIFT, GOODBYE, type Leaving, LOST, SEVERED, SILENT } from '../control/leaving.js';
@@ -430,7 +430,7 @@ export class Sessions {
   }
 
   /** Judges all sessions as of `now`, however long the round takes. */
-  *#checkAll(now: number, hasStalled: boolean): Steps {
+  *#checkAll(now: number, hasStalled: boolean): Strides {
     const sinceLastRound = (now - this.#roundAt) >>> 0;
     this.#roundAt = now;
     const backlogged: Session[] = [];
@@ -514,7 +514,7 @@ export class Sessions {
   }
 
   /** Sends the records of all agents of this shard to a peer. */
-  *sync(tell: (bytes: Uint8Array) => void): Steps {
+  *sync(tell: (bytes: Uint8Array) => void): Strides {
     for (const session of this.#byAgent.values()) {
       // An expected session may never come.
       if (!session.isArriving) tell(encodeControlMessage({ t: 'agent', record: session.agent }));

@@ -37,8 +37,8 @@ import type { Session } from '../routing/session.js';
 import type { History } from './history.js';
 import { PatternMatcher } from './pattern-matcher.js';
 
-/** Records that one step of the session's chore examines. */
-const STEPS = 1024;
+/** Records that one stride of the session's chore examines. */
+const STRIDES = 1024;
 const OUT = new Uint8Array(64 * 1024);
 /** Milliseconds that a message may have been in flight to an agent when the agent was last heard. */
 const MAX_IN_FLIGHT = 5000;
@@ -109,15 +109,15 @@ export class Replay {
   feed(allowance: number, socketEmpty: boolean): boolean {
     const merge = this.#merge;
     if (!this.#begun) {
-      if (!merge.seek(STEPS)) return false;
+      if (!merge.seek(STRIDES)) return false;
       this.#begun = true;
       const offsets = merge.places();
       this.#onBegin(offsets);
       this.#announce(Stage.begins, offsets);
     }
     let left = allowance;
-    for (let steps = STEPS; steps > 0 && !this.isPaused; steps = merge.stepsLeft) {
-      const source = merge.next(steps);
+    for (let strides = STRIDES; strides > 0 && !this.isPaused; strides = merge.stridesLeft) {
+      const source = merge.next(strides);
       this.#reportGap();
       if (this.isPaused) return false;
       if (source === null) return merge.caughtUp;

@@ -3,7 +3,7 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import { patternsOverlap } from '../../../lib/topics/topic.js';
 import { MAX_PATTERNS } from '../../../lib/wire/control.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { Sessions } from '../agents/sessions.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -116,7 +116,7 @@ export class Replays {
       if (session.replays?.has(replay)) this.#prepare(session, replay, acknowledge);
   }
 
-  *#join(session: Session, replays: readonly RunningReplay[], running: readonly SessionReplay[]): Steps {
+  *#join(session: Session, replays: readonly RunningReplay[], running: readonly SessionReplay[]): Strides {
     for (const replay of replays)
       for (const pattern of replay.patterns) {
         if (!session.replays?.has(replay)) break;

@@ -11,7 +11,7 @@ import { isOfReplay, PastKind } from '../../../lib/wire/past.js';
 import { retainedOffset, VALUES_LOCK, valueLogLayout, valueLogOffset } from '../../base/memory/layout.js';
 import { Lock } from '../../base/memory/lock.js';
 import type { AttachedSegment } from '../../base/memory/segment.js';
-import { countVisits, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { countVisits, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { HistoryPool } from '../../base/queues/history-pool.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { Exchange } from '../routing/exchange.js';
@@ -256,7 +256,7 @@ export class Retained {
       );
   }
 
-  *#begin(exchange: Exchange, request: SnapshotRequest): Steps {
+  *#begin(exchange: Exchange, request: SnapshotRequest): Strides {
     const { serial } = this;
     this.#startLate(exchange);
     yield* this.order.readLog(serial);
@@ -307,7 +307,7 @@ export class Retained {
   }
 
   /** Gives the last value again if an older one was delivered after it. */
-  *#giveAgain(exchange: Exchange, topics: Iterable<string>): Steps {
+  *#giveAgain(exchange: Exchange, topics: Iterable<string>): Strides {
     for (const topic of topics) {
       const value = this.find(topic);
       if (value !== undefined) yield* this.#giveToAll(exchange, value);
@@ -318,12 +318,12 @@ export class Retained {
   }
 
   /** Gives the overtaken and the late values now, instead of at the next check. */
-  *giveOwed(exchange: Exchange): Steps {
+  *giveOwed(exchange: Exchange): Strides {
     const { lateSerial } = this.#store;
     this.#startLate(exchange);
     yield* this.#giveAgain(exchange, [...this.order.again]);
     // Another chore gives the late values. Wait for it, one cycle at a time.
-    while (this.#givenLateSerial < lateSerial) yield LONG_STEP;
+    while (this.#givenLateSerial < lateSerial) yield LONG_STRIDE;
   }
 
   #startLate(exchange: Exchange): void {
@@ -332,7 +332,7 @@ export class Retained {
   }
 
   /** Gives the values that came late to the sessions that had subscribed before. */
-  *#giveLate(exchange: Exchange): Steps {
+  *#giveLate(exchange: Exchange): Strides {
     while (this.#startedLateSerial < this.#store.lateSerial) {
       const after = this.#startedLateSerial;
       this.#startedLateSerial = this.#store.lateSerial;
@@ -344,7 +344,7 @@ export class Retained {
     }
   }
 
-  *#giveToAll(exchange: Exchange, value: RetainedValue): Steps {
+  *#giveToAll(exchange: Exchange, value: RetainedValue): Strides {
     if (value.hasExpired(exchange.clock)) return;
     yield* this.order.giveOlder(exchange, value);
     const { listeners } = exchange.route(value.topic);
@@ -352,12 +352,12 @@ export class Retained {
     for (const session of listeners) this.#put(exchange, session, value, PastKind.retained, 0);
   }
 
-  *#sweep(now: number): Steps {
+  *#sweep(now: number): Strides {
     let count = 0;
     for (let group = this.#store.nextDue(0, now); group >= 0; group = this.#store.nextDue(group + 1, now)) {
       this.#lock.hold(() => this.#store.sweep(group, now));
       // Other engines get the lock in between.
-      yield ++count % 8 === 0 ? LONG_STEP : undefined;
+      yield ++count % 8 === 0 ? LONG_STRIDE : undefined;
     }
   }
 }

@@ -5,7 +5,7 @@
  */
 
 import { isWildcard } from '../../../lib/topics/topic.js';
-import { type Chores, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { type Chores, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { Session } from '../routing/session.js';
 import { PatternMatcher } from './pattern-matcher.js';
 import type { RetainedValue } from './retained-value.js';
@@ -13,8 +13,8 @@ import type { ValueStore } from './value-store.js';
 
 /** Bytes in the queue of a session at which its last values pause. */
 const WINDOW = 2 * 1024 * 1024;
-/** Giving this many bytes of values counts as a long step, because their checksums are computed again. */
-const LONG_STEP_BYTES = 256 * 1024;
+/** Giving this many bytes of values counts as a long stride, because their checksums are computed again. */
+const LONG_STRIDE_BYTES = 256 * 1024;
 /**
  * Values that may wait for one session, and for all sessions of a shard, at 16 bytes each. A gap reports
  * further ones.
@@ -62,7 +62,7 @@ interface Receiver {
 export class Snapshots {
   readonly #store: ValueStore;
   readonly #chores: Chores;
-  readonly #giveOlder: (value: RetainedValue) => Steps;
+  readonly #giveOlder: (value: RetainedValue) => Strides;
   readonly #receivers = new WeakMap<Session, Receiver>();
   readonly #paused = new Set<Session>();
   /** Snapshots that wait for the next walk. */
@@ -71,14 +71,14 @@ export class Snapshots {
   #waiting = 0;
 
   /** `giveOlder` delivers the predecessors of a value that are still in flight. */
-  constructor(store: ValueStore, chores: Chores, giveOlder: (value: RetainedValue) => Steps) {
+  constructor(store: ValueStore, chores: Chores, giveOlder: (value: RetainedValue) => Strides) {
     this.#store = store;
     this.#chores = chores;
     this.#giveOlder = giveOlder;
   }
 
-  /** Gives the values with serial numbers up to `serial`. Other chores go on after these steps. */
-  *begin(request: SnapshotRequest, serial: number): Steps {
+  /** Gives the values with serial numbers up to `serial`. Other chores go on after these strides. */
+  *begin(request: SnapshotRequest, serial: number): Strides {
     const receiver = this.#receivers.getOrInsert(request.session, { ready: new Set(), waiting: 0, given: 0 });
     const snapshot: Snapshot = {
       request,
@@ -106,14 +106,14 @@ export class Snapshots {
   }
 
   /** Drops the snapshots of sessions that ended during a pause. */
-  *check(): Steps {
+  *check(): Strides {
     for (const session of this.#paused) {
       if (session.ended) this.#resume(session);
       yield;
     }
   }
 
-  *#walk(): Steps {
+  *#walk(): Strides {
     this.#isWalking = true;
     while (this.#next.length > 0) {
       const snapshots = this.#next;
@@ -133,7 +133,7 @@ export class Snapshots {
     this.#isWalking = false;
   }
 
-  *#search(patterns: PatternMatcher<Snapshot>): Steps {
+  *#search(patterns: PatternMatcher<Snapshot>): Strides {
     const store = this.#store;
     for (const cell of store.candidates(patterns)) {
       const topic = cell < 0 ? null : store.topicAt(cell);
@@ -142,7 +142,7 @@ export class Snapshots {
     }
   }
 
-  *#addToAll(matching: readonly Snapshot[], topic: string, cell: number): Steps {
+  *#addToAll(matching: readonly Snapshot[], topic: string, cell: number): Strides {
     for (const snapshot of matching) {
       if (snapshot.lastCell !== cell && !snapshot.exact.has(topic)) this.#add(snapshot, cell);
       snapshot.lastCell = cell;
@@ -170,13 +170,13 @@ export class Snapshots {
 
   #resume(session: Session): void {
     session.onFlushed = null;
-    const steps = this.#give(session, this.#paused.delete(session));
-    this.#chores.start(`last values for ${session.agent.agentId}`, steps);
+    const strides = this.#give(session, this.#paused.delete(session));
+    this.#chores.start(`last values for ${session.agent.agentId}`, strides);
   }
 
-  *#give(session: Session, wasPaused: boolean): Steps {
+  *#give(session: Session, wasPaused: boolean): Strides {
     // Many sessions may be flushed in one cycle.
-    if (wasPaused) yield LONG_STEP;
+    if (wasPaused) yield LONG_STRIDE;
     const receiver = this.#receivers.get(session)!;
     if (wasPaused) receiver.given = session.window.handed + windowOf(session) / 2;
     let bytes = 0;
@@ -187,8 +187,8 @@ export class Snapshots {
           session.lanes.bytes > windowOf(session)
         )
           return this.#pause(session, receiver);
-        bytes = (bytes % LONG_STEP_BYTES) + (yield* this.#giveNext(snapshot));
-        yield bytes >= LONG_STEP_BYTES ? LONG_STEP : undefined;
+        bytes = (bytes % LONG_STRIDE_BYTES) + (yield* this.#giveNext(snapshot));
+        yield bytes >= LONG_STRIDE_BYTES ? LONG_STRIDE : undefined;
       }
       this.#waiting -= snapshot.found.size;
       snapshot.request.onEnd();
@@ -197,7 +197,7 @@ export class Snapshots {
   }
 
   /** Returns the bytes that it has queued. */
-  *#giveNext({ request, receiver, found, serial, exact, matcher }: Snapshot): Steps<number> {
+  *#giveNext({ request, receiver, found, serial, exact, matcher }: Snapshot): Strides<number> {
     receiver.waiting--;
     this.#waiting--;
     const value = this.#store.at(found.pop());
@@ -233,7 +233,7 @@ function windowOf(session: Session): number {
   return Math.min(WINDOW, session.pressure.high / 2);
 }
 
-/** Orders the cells of last values by time. It is a binary heap, so that sorting takes many small steps. */
+/** Orders the cells of last values by time. It is a binary heap, so that sorting takes many small strides. */
 class OldestFirst {
   /** Pairs of time and cell. */
   #pairs: Float64Array = new Float64Array(8);

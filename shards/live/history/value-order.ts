@@ -6,7 +6,7 @@
  * this engine fell behind the log. The engine then delivers the older value, and repeats the newest.
  */
 
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { HistoryPool } from '../../base/queues/history-pool.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { ValueState } from '../routing/inbound.js';
@@ -19,8 +19,8 @@ import { ValueHolds } from './value-holds.js';
 import { ValueLog } from './value-log.js';
 import type { ValueStore } from './value-store.js';
 
-/** Records of the log that are read with each message, and in a step of a chore. */
-const LOG_STEP = 4;
+/** Records of the log that are read with each message, and in a stride of a chore. */
+const LOG_STRIDE = 4;
 /** Records that are read at a time while a value waits for them. */
 const LOG_PIECE = 16;
 /** One call of `mustWait` delivers older values for this long (ms). */
@@ -65,8 +65,8 @@ export class ValueOrder {
   }
 
   /** Ends when a local agent may publish a value of `topic`. Start it after `mustWait` has returned true. */
-  *catchUp(exchange: Exchange, topic: string): Steps {
-    do yield LONG_STEP;
+  *catchUp(exchange: Exchange, topic: string): Strides {
+    do yield LONG_STRIDE;
     while (this.mustWait(exchange, topic));
   }
 
@@ -82,7 +82,7 @@ export class ValueOrder {
 
   /**
    * Call when the last value in the publish frame at `src[start…]` arrives from another engine. Call it again
-   * as long as the value waits: each call takes a step towards the older values of its topic.
+   * as long as the value waits: each call takes a stride towards the older values of its topic.
    */
   arrives(exchange: Exchange, topic: string, from: SenderId, src: Uint8Array, start: number): ValueState {
     const store = this.#store;
@@ -90,9 +90,9 @@ export class ValueOrder {
     exchange.cycle.work += VALUE_WORK;
     this.#holds.arrives(topic, from, exchange.clock);
     // Each message reads a little ahead, because a link holds more messages than the log.
-    log.read(from.engine, Number.POSITIVE_INFINITY, LOG_STEP);
+    log.read(from.engine, Number.POSITIVE_INFINITY, LOG_STRIDE);
     const logged = this.#inFlight.find(topic, from.bytes, src, start);
-    if (logged === null && log.read(from.engine, store.serialOf(topic), LOG_STEP) > 0) return 'waits';
+    if (logged === null && log.read(from.engine, store.serialOf(topic), LOG_STRIDE) > 0) return 'waits';
     // The log may have dropped the record before it was read here.
     const value = logged ?? store.find(topic);
     if (value === undefined || (logged === null && !value.isOf(from.bytes, src, start))) {
@@ -112,11 +112,11 @@ export class ValueOrder {
   }
 
   /** Delivers the predecessors of `value` that are in flight. */
-  *giveOlder(exchange: Exchange, value: RetainedValue): Steps {
+  *giveOlder(exchange: Exchange, value: RetainedValue): Strides {
     const { topic } = value;
-    if (this.#readLogStep(topic, value) && this.#inFlight.missing(topic, value) === null) return;
-    // The first steps of a chore have no time limit, and one record of a link can take a millisecond.
-    yield LONG_STEP;
+    if (this.#readLogStride(topic, value) && this.#inFlight.missing(topic, value) === null) return;
+    // The first strides of a chore have no time limit, and one record of a link can take a millisecond.
+    yield LONG_STRIDE;
     while (this.#advance(exchange, topic, value)) yield;
   }
 
@@ -129,11 +129,11 @@ export class ValueOrder {
   }
 
   /**
-   * Takes one step towards delivering the values of `topic` before `value`, or all if that is null. Returns
+   * Takes one stride towards delivering the values of `topic` before `value`, or all if that is null. Returns
    * false if none is missing.
    */
   #advance(exchange: Exchange, topic: string, value: RetainedValue | null): boolean {
-    if (!this.#readLogStep(topic, value)) return true;
+    if (!this.#readLogStride(topic, value)) return true;
     const next = this.#inFlight.missing(topic, value);
     if (next === null) return false;
     // A message that is not in its link is held up by a full link or a stalled engine.
@@ -142,7 +142,7 @@ export class ValueOrder {
   }
 
   /** Reads a piece of the log. Returns true once it is read up to `value`, or else to the stored value of `topic`. */
-  #readLogStep(topic: string, value: RetainedValue | null): boolean {
+  #readLogStride(topic: string, value: RetainedValue | null): boolean {
     const store = this.#store;
     const log = this.#log;
     if (value !== null) return log.readAll(value.serial, LOG_PIECE);
@@ -197,7 +197,7 @@ export class ValueOrder {
   }
 
   /** Whether a value with a serial number above `after`, up to `upTo`, is on its way to the session. */
-  *lacks(exchange: Exchange, session: Session, after: number, upTo: number): Steps<boolean> {
+  *lacks(exchange: Exchange, session: Session, after: number, upTo: number): Strides<boolean> {
     yield* this.readLog(upTo);
     for (const topic of this.#inFlight.between(after, upTo)) {
       if (topic !== null && exchange.route(topic).listeners.includes(session)) return true;
@@ -206,8 +206,8 @@ export class ValueOrder {
     return false;
   }
 
-  *readLog(serial: number): Steps {
-    while (!this.#log.readAll(serial, LOG_STEP)) yield;
+  *readLog(serial: number): Strides {
+    while (!this.#log.readAll(serial, LOG_STRIDE)) yield;
   }
 
   /** Call several times a second. */
@@ -217,7 +217,7 @@ export class ValueOrder {
   }
 
   /** Delivers values from the log when their messages were lost between two engines. */
-  *#giveLost(exchange: Exchange): Steps {
+  *#giveLost(exchange: Exchange): Strides {
     yield* this.readLog(this.#store.serial);
     for (const value of this.#inFlight.lost(exchange.clock)) {
       if (value !== null) this.#giveEarly(exchange, value);

@@ -50,7 +50,7 @@ const CONTROL_BYTES = 1024;
 
 /** Cells that a walk looks at, or skips, together. */
 const GROUP = 128;
-/** Groups in one step of a search. A step costs more than the fingerprints of one group. */
+/** Groups in one stride of a search. A stride costs more than the fingerprints of one group. */
 const SEARCHED_GROUPS = 8;
 /** A cell has a link, a serial number, a fingerprint and an entry of the index. A group has two doubles. */
 const GROUP_BYTES = GROUP * (LINKED_CELL + 8 + 4 + 4) + 16;

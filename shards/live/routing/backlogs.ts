@@ -1,6 +1,6 @@
 /** The memory for all backlogs. Stuck subscribers must not use it up, or healthy ones would lose messages. */
 
-import { type Chores, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { type Chores, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { ChunkPool } from '../../base/queues/chunks.js';
 import { type LimitTables, Pool } from '../../base/runtime/budget.js';
 import { releasePages } from '../../base/runtime/release-pages.js';
@@ -85,7 +85,7 @@ export class Backlogs {
     if (this.#shedsStuck) chores.background('shedding stuck backlogs', this.#shedding(sessions));
   }
 
-  *#releasing(): Steps {
+  *#releasing(): Strides {
     for (const { bytes } of this.#chunks.surplus(this.isShort)) {
       releasePages(bytes);
       yield;
@@ -93,7 +93,7 @@ export class Backlogs {
   }
 
   /** While memory is tight, stuck sessions drop a little each, in rounds. */
-  *#shedding(sessions: Sessions): Steps {
+  *#shedding(sessions: Sessions): Strides {
     for (let hasShed = true; hasShed;) {
       hasShed = false;
       for (const session of sessions()) {
@@ -101,7 +101,7 @@ export class Backlogs {
         if (session.queue.shedIfStuck()) {
           hasShed = true;
           this.#settle();
-          yield LONG_STEP;
+          yield LONG_STRIDE;
         } else yield;
       }
     }

@@ -7,7 +7,7 @@
  */
 
 import { MAX_ENGINES } from '../../base/memory/layout.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { IdList } from '../control/messages.js';
 
 export const INDEX_BITS = 20;
@@ -91,7 +91,7 @@ export class FormerIds {
   }
 
   /** Frees the ids whose sessions have all ended. */
-  *sweep(): Steps {
+  *sweep(): Strides {
     for (const [user, ranges] of this.#users) {
       if (user.ended) {
         this.#users.delete(user);

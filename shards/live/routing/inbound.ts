@@ -1,7 +1,7 @@
 /** Reads the links from other engines: messages for this engine's subscribers, and control messages. */
 
 import { decodeTopic, isAddress, REPLY_PREFIX } from '../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { checksumSeed } from '../../../lib/wire/checksum.js';
 import {
   copyOf,
@@ -19,7 +19,7 @@ import {
 import { readUtf8 } from '../../../lib/wire/text.js';
 import { spellOut } from '../../../lib/wire/writer.js';
 import { type LinkReader, type Links, RecordKind } from '../../base/links/links.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Reason } from '../../base/telemetry/ledger.js';
 import {
@@ -53,7 +53,7 @@ export interface ControlHandler {
   /** A last value has arrived. Returns true if the engine has passed it on itself. */
   retained(run: Run): boolean;
   /** Sends a newly started peer all it must know, other than subscriptions. */
-  sync(peer: Peer): Steps;
+  sync(peer: Peer): Strides;
   /** The peer has sent its whole state. */
   up(peer: Peer): void;
   /** The peer's process has ended or restarted. */
@@ -91,7 +91,7 @@ export class Inbound implements LinkReader {
   /** For each peer, the last incarnation that has ended. */
   readonly #ended: number[] = [];
   /** For each peer, the chore that sends it this engine's state. */
-  readonly #syncs: (Steps | undefined)[] = [];
+  readonly #syncs: (Strides | undefined)[] = [];
   /** The peers that have this engine's whole state, and still wait for its `synced`. */
   readonly #owedSynced = new Set<Peer>();
   /** Room to rewrite a frame whose topic has no id here. */
@@ -175,7 +175,7 @@ export class Inbound implements LinkReader {
     const path = this.#path(slot, urgent);
     if (slot < exchange.settings.shards) this.lastFrames = exchange.now;
     reader.open(src, start, end, end - start);
-    if (reader.next() !== Step.frame) exchange.counters[C.protocolErrors]++;
+    if (reader.next() !== Found.frame) exchange.counters[C.protocolErrors]++;
     else if (reader.type === FrameType.publish) return this.#readMessages(path, src, start, end);
     else if (reader.type === FrameType.topic) {
       const text = decodeTopic(src, reader.topicStart, reader.extensionsStart);
@@ -343,7 +343,7 @@ export class Inbound implements LinkReader {
   // Control messages.
 
   #onControl(peer: Peer, urgent: boolean, message: ControlMessage): void {
-    // A message of a hundred bytes can start a chore, whose first steps take a millisecond.
+    // A message of a hundred bytes can start a chore, whose first strides take a millisecond.
     this.#exchange.cycle.work += WORK_PER_CLOCK_READ;
     switch (message.t) {
       case 'agent':
@@ -473,12 +473,12 @@ export class Inbound implements LinkReader {
     peer.listening = true;
     this.#syncs[peer.slot]?.return();
     this.#owedSynced.delete(peer);
-    const steps = this.#tellEverything(peer);
-    this.#syncs[peer.slot] = steps;
-    this.#exchange.chores.start('informing a new shard', steps);
+    const strides = this.#tellEverything(peer);
+    this.#syncs[peer.slot] = strides;
+    this.#exchange.chores.start('informing a new shard', strides);
   }
 
-  *#tellEverything(peer: Peer): Steps {
+  *#tellEverything(peer: Peer): Strides {
     yield* this.#interest.sync(peer, this.#handler.sync(peer));
     this.#owedSynced.add(peer);
     this.#endSync(peer);

@@ -6,7 +6,7 @@
 import { LargeMap, LargeSet } from '../../../lib/large-map.js';
 import type { WhenSlow } from '../../../lib/wire/control.js';
 import { RecordKind } from '../../base/links/links.js';
-import { inPieces, type Steps } from '../../base/queues/chores.js';
+import { inPieces, type Strides } from '../../base/queues/chores.js';
 import { type ControlMessage, encodeControlMessage, TEXTS_PER_MESSAGE } from '../control/messages.js';
 import { PendingRequests } from '../control/pending-requests.js';
 import type { Exchange } from './exchange.js';
@@ -19,8 +19,8 @@ import type { Session, SkippingSubscription } from './session.js';
  * for it until it answers again. It still gets every change in order, and is restarted if it stays stalled.
  */
 const BARRIER_LIMIT = { checks: 8 };
-/** How many patterns one step of a chore handles. */
-const PATTERNS_PER_STEP = 128;
+/** How many patterns one stride of a chore handles. */
+const PATTERNS_PER_STRIDE = 128;
 
 type Parts = Pick<Exchange, 'trie' | 'topics' | 'peers' | 'chores' | 'tick'>;
 
@@ -98,10 +98,10 @@ export class Interest {
   /** Removes all subscriptions of a session that has ended. New routes leave it out at once. */
   leave(session: Session): void {
     const { topics, chores } = this.#exchange;
-    if (session.patterns.size > PATTERNS_PER_STEP) topics.invalidateAll();
+    if (session.patterns.size > PATTERNS_PER_STRIDE) topics.invalidateAll();
     chores.start(
       'removing subscriptions',
-      inPieces(session.patterns, (patterns) => this.unsubscribe(session, patterns), PATTERNS_PER_STEP),
+      inPieces(session.patterns, (patterns) => this.unsubscribe(session, patterns), PATTERNS_PER_STRIDE),
     );
   }
 
@@ -151,20 +151,20 @@ export class Interest {
         if (!peer.interest.has(pattern) && trie.remove(pattern, peer)) topics.invalidate(pattern);
       this.#onHeard(patterns);
     };
-    chores.start('removing the subscriptions of a lost shard', inPieces(stale, remove, PATTERNS_PER_STEP));
+    chores.start('removing the subscriptions of a lost shard', inPieces(stale, remove, PATTERNS_PER_STRIDE));
     this.#barriers.lost(peer.slot);
   }
 
   /**
-   * Runs the steps `before`, then sends a peer all patterns. Meanwhile it gets changes like any other peer.
+   * Runs the strides `before`, then sends a peer all patterns. Meanwhile it gets changes like any other peer.
    */
-  *sync(peer: Peer, before: Steps): Steps {
+  *sync(peer: Peer, before: Strides): Strides {
     this.#unsynced.add(peer);
     yield* before;
     yield* inPieces(
       this.#counts.keys(),
       (add) => peer.tell(encodeControlMessage({ t: 'interest', add, remove: [] })),
-      PATTERNS_PER_STEP,
+      PATTERNS_PER_STRIDE,
     );
     this.#unsynced.delete(peer);
   }

@@ -1,7 +1,7 @@
 /** The messages that wait for one subscriber. The queue bounds them, sheds some when it is full, and reorders them. */
 import { Flag, FrameType, LANE_COUNT, LANE_CRITICAL, OFFSET_TYPE } from '../../../lib/wire/frame.js';
 import type { SoughtTopic } from '../../base/queues/advance.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { Chunk, ChunkPool } from '../../base/queues/chunks.js';
 import { Lane } from '../../base/queues/lane.js';
 import { AHEAD, type Lanes } from '../../base/queues/lanes.js';
@@ -23,8 +23,8 @@ import type { Cycle } from './turn.js';
 const MAX_VALUE_LANES = 65_536;
 /** This many bytes of expedited replies may wait beyond a full backlog. */
 const MAX_EXPEDITED = 1024 * 1024;
-/** How many messages of a discarded backlog are counted in one step. */
-const LOST_PER_STEP = 500;
+/** How many messages of a discarded backlog are counted in one stride. */
+const LOST_PER_STRIDE = 500;
 
 /** The parts of an engine that all its queues share. */
 export interface QueueParts {
@@ -247,15 +247,15 @@ export class OutgoingQueue {
   }
 
   /** The ledger counts lost messages one by one. */
-  *#countLost(lost: Lane, reason: Reason): Steps {
+  *#countLost(lost: Lane, reason: Reason): Strides {
     let frames = 0;
     for (let chunk = lost.shiftChunk(); chunk !== null; chunk = lost.shiftChunk()) {
       frames += chunk.frames;
       this.#parts.traffic.droppedChunk(chunk, reason);
       this.#parts.pool.give(chunk);
-      if (frames < LOST_PER_STEP) continue;
+      if (frames < LOST_PER_STRIDE) continue;
       frames = 0;
-      yield LONG_STEP;
+      yield LONG_STRIDE;
     }
   }
 }

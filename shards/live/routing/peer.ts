@@ -5,7 +5,7 @@ import { topicRuns } from '../../../lib/wire/batch.js';
 import { copyOf, FIRST_BULK_LANE } from '../../../lib/wire/frame.js';
 import { type LinkOut, RecordKind } from '../../base/links/links.js';
 import { Bits } from '../../base/queues/bits.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { PressureState } from '../../base/queues/pressure.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Reason } from '../../base/telemetry/ledger.js';
@@ -222,7 +222,7 @@ export class Peer {
     this.holding.releaseAll();
   }
 
-  *#discard(records: readonly Waiting[]): Steps {
+  *#discard(records: readonly Waiting[]): Strides {
     for (const { bytes, frames } of records) {
       if (frames > 0) this.#traffic.dropped(bytes, 0, Reason.shardDown, frames);
       yield;

@@ -18,7 +18,7 @@ import {
   readU32,
   URGENT_ALLOWANCE,
 } from '../../../lib/wire/frame.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { Chunk } from '../../base/queues/chunks.js';
 import { Lanes, type LanesOwner } from '../../base/queues/lanes.js';
 import { PressureState } from '../../base/queues/pressure.js';
@@ -420,10 +420,10 @@ export class Session implements LanesOwner, Flushable {
   }
 
   /** Ends when the replays have to wait. The next flush starts it again. */
-  *#feedReplays(): Steps {
+  *#feedReplays(): Strides {
     this.#isReplaying = true;
     // Many sessions may be flushed in one cycle.
-    yield LONG_STEP;
+    yield LONG_STRIDE;
     while (this.sink !== null && this.#replay(this.sink, this.#host.cycle.now)) yield;
     this.#isReplaying = false;
   }

@@ -4,7 +4,7 @@
  */
 
 import { OFFSET_TOTAL, readU32, URGENT_ALLOWANCE } from '../../../lib/wire/frame.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { ChunkPool } from '../../base/queues/chunks.js';
 import { PressureState } from '../../base/queues/pressure.js';
 import { type Latest, LatestMessages } from './latest-messages.js';
@@ -65,12 +65,12 @@ export class Skipping {
   }
 
   /** Queues all kept messages, because only the lanes go along in a handover. */
-  *queueAll(): Steps {
+  *queueAll(): Strides {
     const latest = this.#latest;
     this.passBacklog();
     for (let queued = 1; latest.oldest !== null; queued++) {
       this.#queue(latest.oldest);
-      if (queued % KEPT_PER_FLUSH === 0) yield LONG_STEP;
+      if (queued % KEPT_PER_FLUSH === 0) yield LONG_STRIDE;
     }
   }
 

@@ -5,7 +5,7 @@
 import { contradictionsOf } from '../../../lib/config/contradictions.js';
 import type { BrokerConfig } from '../../../lib/config/keys.js';
 import type { ClusterNode } from '../../../lib/mesh.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import {
   blocksOf,
   obstaclesOf,
@@ -77,7 +77,7 @@ export class ObstacleWatch {
     return isSilent ? silenceOf(slot) : obstacles.read()?.sick;
   }
 
-  *#scan(): Steps {
+  *#scan(): Strides {
     const { shard, block } = this.#parts;
     const blocked = new Map<string, { count: number; names: string[] }>();
     let count = 0;

@@ -1,7 +1,7 @@
 /** Runs in a shard, and keeps the `Usage` in its telemetry block up to date. */
 
 import type { JsonCell } from '../../../lib/telemetry/json-cell.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { partition } from '../../base/queues/partition.js';
 import { C } from '../../base/telemetry/counters.js';
 import {
@@ -45,7 +45,7 @@ export class UsageWatch {
       this.#parts.exchange.chores.background('scanning mailboxes', this.#scan());
   }
 
-  *#scan(): Steps {
+  *#scan(): Strides {
     const { exchange, table, tasks } = this.#parts;
     const mailboxes: Usage['mailboxes'][number][] = [];
     const capabilities: CapabilityUsage[] = [];

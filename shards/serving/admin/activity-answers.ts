@@ -7,7 +7,7 @@ import {
   type HeldJobs,
 } from '../../../lib/telemetry/activity.js';
 import { isOfTask } from '../../../lib/wire/task-mark.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { activityOf, type Verdict, verdictOn } from '../../live/agents/session-activity.js';
 import type { Sessions } from '../../live/agents/sessions.js';
 import type { Answer, Query } from '../../live/control/query.js';
@@ -70,7 +70,7 @@ export class ActivityAnswers {
   }
 
   /** Builds no rows, because most agents of a crowd are not listed. */
-  *#rank({ search, limit, onlyStuck, also }: AgentsQuery, overdue: ReadonlySet<string>): Steps<Ranking> {
+  *#rank({ search, limit, onlyStuck, also }: AgentsQuery, overdue: ReadonlySet<string>): Strides<Ranking> {
     this.#exchange.tick();
     const worst = new Shortlist<Ranked>(limit, byTrouble);
     const troubled: Session[] = [];
@@ -96,7 +96,7 @@ export class ActivityAnswers {
     return { listed: worst.items.map(({ session }) => session), troubled, totals, matched };
   }
 
-  *#list({ listed, totals, matched }: Ranking, overdue: ReadonlySet<string>): Steps<Answer> {
+  *#list({ listed, totals, matched }: Ranking, overdue: ReadonlySet<string>): Strides<Answer> {
     // An agent's state may have changed since the ranking.
     const rows = new Shortlist<AgentActivity>(listed.length, byTrouble);
     for (const session of listed) {
@@ -122,7 +122,7 @@ export class ActivityAnswers {
     );
   }
 
-  *#jobs({ agents, withIdle, withBreakers }: Query<'activity' | 'tasks'> & { op: 'tasks' }): Steps<Answer> {
+  *#jobs({ agents, withIdle, withBreakers }: Query<'activity' | 'tasks'> & { op: 'tasks' }): Strides<Answer> {
     const wanted = agents === null ? null : new Set(agents);
     const { stuckAfter } = this.#exchange.settings;
     const found = new Shortlist<HeldJobs>(MAX_HOLDINGS, byHolder);

@@ -6,7 +6,7 @@
  * and some others in rotation. An agent warns of a hanging handler by itself, and heartbeats find a blocked one.
  */
 import { sleep } from '../../../lib/repeating.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { SLOW_ANSWER } from '../../live/agents/session-activity.js';
 import type { Sessions } from '../../live/agents/sessions.js';
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -72,7 +72,7 @@ export class Checkups {
     while (open.some(({ checkedAt }) => checkedAt !== 0) && performance.now() < end) await sleep(POLL);
   }
 
-  *#rotate(): Steps<Session[]> {
+  *#rotate(): Strides<Session[]> {
     const { size } = this.#sessions;
     const chosen: Session[] = [];
     let index = 0;

@@ -347,8 +347,8 @@ export class ClusterQuery {
       return this.#taps.answer(query);
     }
     const { chores, settings } = this.#exchange;
-    const steps = searchRoute(query, this.#sessions, this.#table, settings);
-    return { op: 'route', report: await chores.run('finding receivers', steps) };
+    const strides = searchRoute(query, this.#sessions, this.#table, settings);
+    return { op: 'route', report: await chores.run('finding receivers', strides) };
   }
 
   /** Answers from the data of this whole node. */

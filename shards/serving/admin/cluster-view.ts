@@ -3,7 +3,7 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode, NodeLoss } from '../../../lib/mesh.js';
 import { type Feature, lacksFeature } from '../../../lib/wire/protocol.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
 import { PendingRequests } from '../../live/control/pending-requests.js';
 import type { Reach } from '../../live/control/placement.js';
@@ -146,14 +146,14 @@ export class ClusterView {
     this.#exchange.chores.paced('telling the addresses of the nodes', this.#tell(urls, sessions));
   }
 
-  *#warn(trouble: string): Steps {
+  *#warn(trouble: string): Strides {
     for (const listener of [...this.onTrouble]) {
       listener(trouble);
       yield;
     }
   }
 
-  *#tell(urls: readonly string[], sessions: Iterable<Session>): Steps {
+  *#tell(urls: readonly string[], sessions: Iterable<Session>): Strides {
     for (const session of sessions) {
       // A newer list has its own round.
       if (urls !== this.addresses) return;

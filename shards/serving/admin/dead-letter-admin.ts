@@ -15,7 +15,7 @@ import type {
 } from '../../../lib/dead-letter.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import { type AdminScope, insideOf } from '../../../lib/security/admin-rights.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { type LetterLocation, letterId, parseLetterId } from '../../live/control/queries/letters.js';
 import type { Answer, Query, QueryTo } from '../../live/control/query.js';
@@ -114,7 +114,7 @@ const MAX_RESTORED = 8 * 1024 * 1024;
 const SEND_TIME = 1500;
 /** A search within a scope starts no further round after this time (ms), or its caller would give up. */
 const SCOPED_SEARCH_TIME = 2000;
-/** One step replays or purges at most this many letters, and roughly this many bytes. */
+/** One stride replays or purges at most this many letters, and roughly this many bytes. */
 const BATCH_LETTERS = 32;
 const BATCH_BYTES = 256 * 1024;
 const REPLAYING = 'replaying dead letters';
@@ -204,7 +204,7 @@ export class LetterAnswers {
   }
 
   /** Like `DeadLetters.select`, for the letters inside the query's scope. */
-  *#select({ filter, cursor, scope }: Search, take: (letter: DeadLetter) => boolean): Steps<number> {
+  *#select({ filter, cursor, scope }: Search, take: (letter: DeadLetter) => boolean): Strides<number> {
     const { letters } = this.#mailboxes;
     let end = this.#before(cursor);
     if (scope === undefined) return yield* letters.select(filter, end, take);
@@ -221,7 +221,7 @@ export class LetterAnswers {
     return end;
   }
 
-  *#page(query: QueryTo<'letters'> & { op: 'list' }): Steps<Answer> {
+  *#page(query: QueryTo<'letters'> & { op: 'list' }): Strides<Answer> {
     const page = new PageWriter<LetterSummary>(query.limit);
     const end = yield* this.#select(query, (letter) => {
       if (page.isFull) return false;
@@ -241,7 +241,7 @@ export class LetterAnswers {
   }
 
   /** Selects letters, newest first. `end` is the result of `DeadLetters.select`. */
-  *#chosen(query: Choice): Steps<{ chosen: DeadLetter[]; end: number }> {
+  *#chosen(query: Choice): Strides<{ chosen: DeadLetter[]; end: number }> {
     if ('place' in query) return { chosen: [this.#find(query)], end: 0 };
     const chosen: DeadLetter[] = [];
     let restored = 0;
@@ -253,12 +253,12 @@ export class LetterAnswers {
     return { chosen, end };
   }
 
-  *#purge(query: Choice): Steps<Answer> {
+  *#purge(query: Choice): Strides<Answer> {
     const { letters } = this.#mailboxes;
     const { chosen, end } = yield* this.#chosen(query);
     let count = 0;
     for (const batch of batchesOf(chosen)) {
-      if (count > 0) yield LONG_STEP;
+      if (count > 0) yield LONG_STRIDE;
       const purged = batch.filter((letter) => letters.has(letter));
       const read = purged.map((letter) => letter.read());
       for (const letter of purged) letters.remove(letter);
@@ -274,11 +274,11 @@ export class LetterAnswers {
    * Puts letters back into mailboxes of this shard, oldest first. Returns the letters for other mailboxes,
    * and promises that resolve after the calls of `settle`.
    */
-  *#revive(chosen: readonly DeadLetter[], settle: Settle): Steps<[DeadLetter[], Promise<void>[]]> {
+  *#revive(chosen: readonly DeadLetter[], settle: Settle): Strides<[DeadLetter[], Promise<void>[]]> {
     const elsewhere: DeadLetter[] = [];
     const writes: Promise<void>[] = [];
     for (const batch of batchesOf(chosen)) {
-      if (writes.length > 0) yield LONG_STEP;
+      if (writes.length > 0) yield LONG_STRIDE;
       if (!this.#mailboxes.isOpen) throw new FlowbusError('NO_JOURNAL');
       const here = batch.flatMap((letter) => {
         // Another request may have replayed or purged it since it was chosen.

@@ -2,7 +2,7 @@
 import type { Attempt, LetterDetail, LetterSummary } from '../../../lib/dead-letter.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import { decodeTopic } from '../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { Extensions } from '../../../lib/wire/extensions.js';
 import { Encoding, Flag, HEADER_SIZE, LANES, OFFSET_TOPIC_LENGTH } from '../../../lib/wire/frame.js';
 import { dataOf } from '../../../lib/wire/json.js';
@@ -61,7 +61,7 @@ export function detailOf(id: string, letter: PackedLetter, address?: string): Le
   const reader = new BatchReader();
   reader.open(b, 0, b.length, b.length);
   // A damaged message may not parse as a frame. Show its raw bytes.
-  if (reader.next() !== Step.frame)
+  if (reader.next() !== Found.frame)
     return { ...known, headers: {}, messageId: null, key: null, ...dataOf(Encoding.bytes, b, 0, b.length) };
   const extensions = new Extensions();
   if ((reader.flags & Flag.extensions) !== 0) extensions.read(b, reader.extensionsStart, reader.payloadStart);

@@ -1,6 +1,6 @@
 /**
  * Emergency mode at the doors of a shard: only messages of the named priorities enter. Work that is under way must be
- * able to finish, so replies pass. Acks, steps of tasks and the bus's own messages never come this way.
+ * able to finish, so replies pass. Acks, events of tasks and the bus's own messages never come this way.
  */
 import { FlowbusError } from '../../../lib/errors.js';
 import { REPLY_PREFIX } from '../../../lib/topics/topic.js';

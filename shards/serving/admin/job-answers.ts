@@ -14,7 +14,7 @@ import {
 import { standInOf } from '../../../lib/wire/stand-in.js';
 import { markOf } from '../../../lib/wire/task-mark.js';
 import { textOrHex } from '../../../lib/wire/text.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Answer, Query } from '../../live/control/query.js';
 import { EntryState, type MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import type { Home } from '../../stored/mailboxes/home.js';
@@ -44,7 +44,7 @@ export function* listJobs(
   { wall, tasks }: Mailboxes,
   home: Home,
   { state: wanted, after, limit }: Query<'jobs' | 'remove-job'> & { op: 'jobs' },
-): Steps<Answer> {
+): Strides<Answer> {
   const backlog = after === 0 ? yield* tasks.backlogOf(home) : undefined;
   const page = new PageWriter<JobSummary>(limit);
   const until = performance.now() + SEARCH_TIME;

@@ -11,7 +11,7 @@ import type { ClusterNode, MailboxBalance } from '../../../lib/mesh.js';
 import { type AdminScope, insideOf } from '../../../lib/security/admin-rights.js';
 import type { Release } from '../../../lib/telemetry/activity.js';
 import type { JobPage, JobRemoval, JobState } from '../../../lib/telemetry/jobs.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { isOfBus } from '../../live/control/mailbox-notice.js';
 import type { Answer, Query, QueryTo } from '../../live/control/query.js';
@@ -175,7 +175,7 @@ export class MailboxAnswers {
     }
   }
 
-  *#page({ kind, cursor, limit, scope }: QueryTo<'mailboxes'> & { op: 'mailboxes' }): Steps<Answer> {
+  *#page({ kind, cursor, limit, scope }: QueryTo<'mailboxes'> & { op: 'mailboxes' }): Strides<Answer> {
     const isInside = insideOf(scope);
     // Collect the first names in order. One extra name shows that more follow.
     const names: string[] = [];

@@ -15,7 +15,7 @@ import {
   matches,
   topicProblem,
 } from '../../../lib/topics/topic.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Sessions } from '../../live/agents/sessions.js';
 import type { MailboxNotice } from '../../live/control/mailbox-notice.js';
 import type { Query } from '../../live/control/query.js';
@@ -56,7 +56,7 @@ export function* searchRoute(
   sessions: Sessions,
   table: MailboxTable,
   { node, slot }: { readonly node: string; readonly slot: number },
-): Steps<RouteReport> {
+): Strides<RouteReport> {
   const report = emptyReport(topic);
   const sees = sightOf(viewer);
   const fits = new Map<string, MissReason | 'match' | null>();

@@ -81,7 +81,7 @@ export class Verdict {
     }
   }
 
-  *#withStranded(nodes: readonly ClusterNode[]): Steps<readonly ClusterNode[]> {
+  *#withStranded(nodes: readonly ClusterNode[]): Strides<readonly ClusterNode[]> {
     const { table, exchange } = this.#parts;
     // A node without a link reports nothing, not even its version.
     const away = nodes.filter(

@@ -3,7 +3,7 @@ import { FlowbusError } from '../../../lib/errors.js';
 import { insideOf } from '../../../lib/security/admin-rights.js';
 import { isInTrouble, type WorkRow } from '../../../lib/telemetry/work.js';
 import { mailboxOfTask, TASK_STATES, topicOfTarget } from '../../../lib/wire/task.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { WaitOf } from '../../live/control/queries/work.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -51,7 +51,7 @@ export async function answerWork(
 function* waitsOf(
   { table, mailboxes, tasks, quotas }: WorkParts,
   query: QueryTo<'work'> & { op: 'task-waits' },
-): Steps<Answer<'work' | 'task-waits'>> {
+): Strides<Answer<'work' | 'task-waits'>> {
   const waits: WaitOf[] = [];
   const workers = new Map<string, string | null>();
   for (const { address, state, worker } of query.tasks) {
@@ -76,7 +76,7 @@ function* summarize(
   parts: WorkParts,
   { scope }: QueryTo<'work'> & { op: 'work' },
   outcomes: ReadonlyMap<string, Outcomes> | null,
-): Steps<Summary> {
+): Strides<Summary> {
   const { exchange, table, tasks } = parts;
   const { slot, node } = exchange.settings;
   const isInside = insideOf(scope);

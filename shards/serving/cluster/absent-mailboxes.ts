@@ -9,7 +9,7 @@
 import { appendFileSync, existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { draftOf, flush, replaceByDraft } from '../../../lib/flush.js';
-import { inPieces, type Steps } from '../../base/queues/chores.js';
+import { inPieces, type Strides } from '../../base/queues/chores.js';
 import { lineOf, valueIn } from '../../stored/journal/checked-lines.js';
 import type { MailboxTable } from '../../stored/mailboxes/mailbox-table.js';
 import { type ForeignLocation, type ForeignMailboxes, MAX_KNOWN } from './foreign-mailboxes.js';
@@ -108,7 +108,7 @@ export class AbsentMailboxes {
   }
 
   /** Writes the file if a write is due. An unfinished call must not continue once the next one has begun. */
-  *keep(now: number): Steps {
+  *keep(now: number): Strides {
     const changes = this.#changes;
     if (changes === this.#written || this.#path === null || now < this.#dueAt || this.saving !== null) return;
     // A flush opens `mailboxes-new` by its name, so the file must not be renamed meanwhile.

@@ -6,7 +6,7 @@
 
 import type { ErrorCode } from '../../../lib/errors.js';
 import { decodeTopic, publishProblem } from '../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { DELIVERY_MARGIN } from '../../../lib/wire/delivery.js';
 import { EXTENSION_FLAGS, Extensions } from '../../../lib/wire/extensions.js';
 import {
@@ -21,7 +21,7 @@ import {
 } from '../../../lib/wire/frame.js';
 import { isUtf8 } from '../../../lib/wire/text.js';
 import { RecordKind } from '../../base/links/links.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { handleOf, numberOfHandle, slotOfHandle } from '../../live/control/mailbox-notice.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import { MAX_RUN } from '../../stored/mailboxes/assured-run.js';
@@ -218,11 +218,11 @@ export class AssuredRelay {
   }
 
   /** Refuses the messages that wait for a failing node although their mailbox has left it. Retries reach the new home. */
-  refuseStranded(hasMoved: (location: ForeignLocation) => boolean): Steps {
+  refuseStranded(hasMoved: (location: ForeignLocation) => boolean): Strides {
     return this.#refuseAll(({ node, locations }) => node?.isFailing === true && locations.some(hasMoved));
   }
 
-  *#refuseAll(isOver: (sent: Sent) => boolean): Steps {
+  *#refuseAll(isOver: (sent: Sent) => boolean): Strides {
     for (const token of [...this.#sent.keys()]) {
       const sent = this.#sent.get(token);
       if (sent !== undefined && isOver(sent)) this.#refused(token);
@@ -252,8 +252,8 @@ export class AssuredRelay {
     const reader = this.#reader;
     const isSpelled = topic === frame;
     reader.open(src, frame, end, this.#largest);
-    let step = reader.next();
-    for (let frames = 0; step === Step.frame && frames < MAX_RUN; frames++) {
+    let found = reader.next();
+    for (let frames = 0; found === Found.frame && frames < MAX_RUN; frames++) {
       if (reader.type !== FrameType.publish || isSpelled === (reader.topicLength === 0)) return false;
       // The frames of a run share one topic, which the record holds outside the frames.
       const text = isSpelled
@@ -263,9 +263,9 @@ export class AssuredRelay {
           : '';
       if (text === null || (text !== '' && publishProblem(text) !== null)) return false;
       if (!this.#hasValidExtensions(reader)) return false;
-      step = reader.next();
+      found = reader.next();
     }
-    return step === Step.end;
+    return found === Found.end;
   }
 
   #hasValidExtensions({ bytes, extensionsStart, payloadStart, flags }: BatchReader): boolean {

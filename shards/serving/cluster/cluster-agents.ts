@@ -20,7 +20,7 @@ import {
 } from '../../../lib/wire/control.js';
 import { Fields } from '../../../lib/wire/fields.js';
 import { MAX_SENDER } from '../../../lib/wire/frame.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { WorkQueue } from '../../base/queues/work-queue.js';
 import { Newcomers } from '../../live/agents/presence.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
@@ -39,9 +39,9 @@ class NodePart {
   }
 }
 
-function* each<T>(items: Iterable<T>, step: (item: T) => void): Steps {
+function* each<T>(items: Iterable<T>, stride: (item: T) => void): Strides {
   for (const item of items) {
-    step(item);
+    stride(item);
     yield;
   }
 }
@@ -122,7 +122,7 @@ export class ClusterAgents {
   }
 
   /** Sends all remote agents to a shard that has just started. */
-  *sync(tell: (bytes: Uint8Array) => void): Steps {
+  *sync(tell: (bytes: Uint8Array) => void): Strides {
     for (const [node, part] of this.#parts) {
       yield* each(part.records.values(), (record) => {
         if (!part.isGone && this.#isCurrent(record))
@@ -193,10 +193,10 @@ export class ClusterAgents {
   }
 
   #nodeBack(part: NodePart): void {
-    const steps = each(part.records.values(), (record) => {
+    const strides = each(part.records.values(), (record) => {
       if (part.state === 'alive') this.#apply(record);
     });
-    this.#exchange.chores.start('marking agents as online', steps);
+    this.#exchange.chores.start('marking agents as online', strides);
   }
 
   /** The agents of a silent node stay suspect. `#nodeBack` reports them again. */
@@ -214,12 +214,12 @@ export class ClusterAgents {
   }
 
   #remove(node: string, shard: number | null): void {
-    const steps = this.directory.removeNodeShard(node, shard, Date.now(), ({ agentId }) => {
+    const strides = this.directory.removeNodeShard(node, shard, Date.now(), ({ agentId }) => {
       this.#moved(agentId);
       if (node === this.#node) this.#withdraw(agentId);
       this.#restoreOutranked(agentId);
     });
-    this.#exchange.chores.start('marking agents as offline', steps);
+    this.#exchange.chores.start('marking agents as offline', strides);
   }
 
   #partOf(node: string): NodePart {

@@ -5,7 +5,7 @@
  */
 
 import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { ACK_SIZE, DeliveryReader, isRepeated, NACK_HEADER } from '../../../lib/wire/delivery.js';
 import {
   copyBytes,
@@ -19,7 +19,7 @@ import {
   writeU32,
 } from '../../../lib/wire/frame.js';
 import { RecordKind } from '../../base/links/links.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { type ConsumeSpec, nameOf } from '../../live/control/consume-spec.js';
 import { ADRIFT } from '../../live/control/leaving.js';
 import { type MailboxNotice, slotOfHandle } from '../../live/control/mailbox-notice.js';
@@ -165,17 +165,17 @@ export class ConsumerRelay {
 
   /** Relays the acks, nack or returned message of a local agent to the nodes of the mailboxes. */
   settle(kind: RecordKind, src: Uint8Array, start: number, end: number): void {
-    const step = kind === RecordKind.acks ? ACK_SIZE : end - start - SESSION_PREFIX;
+    const found = kind === RecordKind.acks ? ACK_SIZE : end - start - SESSION_PREFIX;
     for (let at = start + SESSION_PREFIX; at < end;) {
       const location = this.#foreign.reachable(readU32(src, at));
       const out = this.#out.bytes;
       copyBytes(src, start, start + SESSION_PREFIX, out, HEADER_SIZE);
       let to = HEADER_SIZE + SESSION_PREFIX;
       // Consecutive acks for the same shard of the same node share a record.
-      for (; at < end; at += step, to += step) {
+      for (; at < end; at += found, to += found) {
         const next = this.#foreign.reachable(readU32(src, at));
         if (next?.node !== location?.node || !isSameSlot(next?.handle, location?.handle)) break;
-        copyBytes(src, at, at + step, out, to);
+        copyBytes(src, at, at + found, out, to);
         if (next !== undefined) writeU32(out, to, next.handle);
       }
       const node = location === undefined ? undefined : this.#mailboxes.connected(location.node);
@@ -341,7 +341,7 @@ export class ConsumerRelay {
   }
 
   /** Lets the shards repeat their agents' requests that wait for a failing node, although the mailbox lives elsewhere now. */
-  *redirectStranded(): Steps {
+  *redirectStranded(): Strides {
     for (const [question, { ref, tag, from, sent }] of this.#questions) {
       if (sent?.to.isFailing && sent.spec.of === undefined && 'tell' in from) {
         const home = this.#mailboxes.table.named(nameOf(sent.spec));
@@ -375,8 +375,8 @@ export class ConsumerRelay {
     const reader = this.#reader;
     reader.open(src, start, Math.max(start, end), this.#exchange.settings.maxPayload);
     let frames = 0;
-    for (let step = reader.next(); step !== Step.end; step = reader.next(), frames++) {
-      if (step !== Step.frame || reader.type !== FrameType.deliver) return false;
+    for (let found = reader.next(); found !== Found.end; found = reader.next(), frames++) {
+      if (found !== Found.frame || reader.type !== FrameType.deliver) return false;
       if (!this.#delivery.read(src, reader.payloadStart, reader.end)) return false;
     }
     return frames > 0;

@@ -143,7 +143,7 @@ export class ForeignMailboxes {
   }
 
   /**
-   * The node has ended its complete list. Each step looks at one mailbox. It forgets an unlisted mailbox and
+   * The node has ended its complete list. Each stride looks at one mailbox. It forgets an unlisted mailbox and
    * yields its handles, or yields null for a listed one.
    */
   end(node: string): Iterable<Unlisted | null> {

@@ -19,11 +19,11 @@ import type {
 import type { RightsFile } from '../../../lib/security/rights-file.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
 import { abilitiesAt } from '../../../lib/wire/abilities.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { FrameType, HEADER_SIZE, OFFSET_SEQUENCE, OFFSET_TOTAL, readU32 } from '../../../lib/wire/frame.js';
 import { OLDEST_PROTOCOL, PROTOCOL } from '../../../lib/wire/protocol.js';
 import type { Links, RecordKind } from '../../base/links/links.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { TelemetryBlock } from '../../base/telemetry/block.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Reason } from '../../base/telemetry/ledger.js';
@@ -484,11 +484,11 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
   }
 
   /** Counts the messages of unacknowledged batches as dropped. They may or may not have arrived. */
-  *#lose(batches: readonly Uint8Array[]): Steps {
+  *#lose(batches: readonly Uint8Array[]): Strides {
     const reader = new BatchReader();
     for (const batch of batches) {
       reader.open(batch, 0, batch.length, batch.length);
-      while (reader.next() === Step.frame) {
+      while (reader.next() === Found.frame) {
         if (reader.type === FrameType.publish)
           this.exchange.traffic.dropped(batch, reader.start, Reason.nodeDown, 1);
         yield;
@@ -529,7 +529,7 @@ export class Gateway implements MeshGateway, ExchangeHost, ControlHandler {
     return this.values.pass(run);
   }
 
-  *sync(peer: Peer): Steps {
+  *sync(peer: Peer): Strides {
     peer.tell(encodeControlMessage({ t: 'not-ready', reason: this.mailboxes.own.notReady }));
     this.#addresses.sync(peer);
     yield* this.mailboxes.sync(peer);

@@ -6,7 +6,7 @@
  * - An agent that had come to the shard has ended with it. The gateway leaves its mailboxes for it.
  */
 
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { ADRIFT } from '../../live/control/leaving.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -53,7 +53,7 @@ export class LocalConsumers {
     chores.start('consumers of a lost shard', this.#leaveAll(arrived));
   }
 
-  *#leaveAll(consumers: readonly [session: number, mailboxes: Set<string>][]): Steps {
+  *#leaveAll(consumers: readonly [session: number, mailboxes: Set<string>][]): Strides {
     for (const [session, mailboxes] of consumers)
       for (const name of mailboxes) {
         const handle = this.#table.named(name)?.notice.handle;

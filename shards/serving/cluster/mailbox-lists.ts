@@ -1,6 +1,6 @@
 /** Tells the shards and the other nodes where each mailbox lives, and keeps `table` up to date with their lists. */
 
-import { atOnce, inPieces, type Steps } from '../../base/queues/chores.js';
+import { atOnce, inPieces, type Strides } from '../../base/queues/chores.js';
 import { type MailboxNotice, slotOfHandle } from '../../live/control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage, mailboxMessages } from '../../live/control/messages.js';
 import { supersedes } from '../../live/control/placement.js';
@@ -129,7 +129,7 @@ export class MailboxLists {
   // The shards.
 
   /** Sends all remote mailboxes to a shard that has just started. */
-  *sync(peer: Peer): Steps {
+  *sync(peer: Peer): Strides {
     const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeControlMessage({ t: 'mailboxes', add, remove: [], renew, last }));
     this.#synced.delete(peer);
@@ -324,7 +324,7 @@ export class MailboxLists {
     node.tellManyMailboxes(this.#foreign.absent());
   }
 
-  *#forgetUnnamed(node: string): Steps {
+  *#forgetUnnamed(node: string): Strides {
     const wasGivenUp = this.#foreign.wasGivenUp(node);
     for (const unlisted of this.#foreign.end(node)) {
       if (unlisted !== null) this.#bury(unlisted, wasGivenUp);

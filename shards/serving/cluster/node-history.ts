@@ -17,7 +17,7 @@ import {
 import { PAST_HEADER, type Past, PastKind, writePast } from '../../../lib/wire/past.js';
 import { utf8 } from '../../../lib/wire/text.js';
 import { encodeControl } from '../../../lib/wire/writer.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { HistoryReader } from '../../base/queues/history-ring.js';
 import type { History } from '../../live/history/history.js';
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -54,7 +54,7 @@ export class NodeHistory {
     return this.#exchange.chores.run(CHORE, this.#answer(node, pattern));
   }
 
-  *#answer(node: RemoteNode, pattern: string): Steps {
+  *#answer(node: RemoteNode, pattern: string): Strides {
     const { clock, settings } = this.#exchange;
     for (const [slot, reader] of this.#history.readers().entries()) {
       const latest = slot === settings.slot ? clock - IN_TRANSIT : Number.POSITIVE_INFINITY;
@@ -79,7 +79,7 @@ export class NodeHistory {
     this.#exchange.chores.start(CHORE, this.#compare(src, past));
   }
 
-  *#compare(src: Uint8Array, { from, topic, age, start }: Past): Steps {
+  *#compare(src: Uint8Array, { from, topic, age, start }: Past): Strides {
     if (!this.#history.keeps(topic)) return;
     const arrival = this.#exchange.clock - age;
     const name = utf8(from);
@@ -111,7 +111,7 @@ export class NodeHistory {
 /**
  * Walks back to the newest record that satisfies `isWanted` and copies its frames. False if there is none.
  */
-function* find(reader: HistoryReader, isWanted: () => boolean): Steps<boolean> {
+function* find(reader: HistoryReader, isWanted: () => boolean): Strides<boolean> {
   while (reader.back()) {
     if (isWanted()) return reader.copy();
     yield;

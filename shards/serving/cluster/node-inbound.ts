@@ -13,7 +13,7 @@ import {
   REPLY_PREFIX,
   topicProblem,
 } from '../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { batchChecksumHolds, forgetBatch } from '../../../lib/wire/batch-checksum.js';
 import { checksumHolds, Seeds, seedOn } from '../../../lib/wire/checksum.js';
 import { EXTENSION_FLAGS, Extensions, SINGLE } from '../../../lib/wire/extensions.js';
@@ -100,15 +100,15 @@ export class NodeInbound {
     forgetBatch();
     const reader = this.#reader;
     reader.open(copy, 0, copy.length, copy.length);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      if (step === Step.frame && reader.type === FrameType.publish) {
+    for (let found = reader.next(); found !== Found.end; found = reader.next()) {
+      if (found === Found.frame && reader.type === FrameType.publish) {
         if (this.#extends(node, reader)) continue;
         this.#finish();
         this.#begin(node, reader);
         continue;
       }
       this.#finish();
-      if (step !== Step.frame) counters[C.protocolErrors]++;
+      if (found !== Found.frame) counters[C.protocolErrors]++;
       else if (reader.type === FrameType.timing) this.#timeNextRun(node, reader);
       else this.#onControl(node, reader);
     }

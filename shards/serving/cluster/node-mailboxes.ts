@@ -16,7 +16,7 @@ import type { BatchReader } from '../../../lib/wire/batch.js';
 import { HEADER_SIZE } from '../../../lib/wire/frame.js';
 import { HURRY_PROTOCOL } from '../../../lib/wire/protocol.js';
 import { RecordKind } from '../../base/links/links.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { nameOf, nameOfStandby } from '../../live/control/consume-spec.js';
 import type { MailboxNotice } from '../../live/control/mailbox-notice.js';
 import { type ControlMessage, encodeControlMessage } from '../../live/control/messages.js';
@@ -160,7 +160,7 @@ export class NodeMailboxes {
    * A request to a suspect or sick node waits until its mailbox has failed over, or until the node answers after all.
    * tasks/router.ts does the same for the calls of tasks.
    */
-  *#releaseStranded(): Steps {
+  *#releaseStranded(): Strides {
     yield* this.#assured.refuseStranded((location) => this.#lists.hasMoved(location));
     yield* this.#consumers.redirectStranded();
   }
@@ -168,7 +168,7 @@ export class NodeMailboxes {
   *#declareLost(
     peer: Peer,
     { ref, nodes, isDryRun, awaited }: ControlMessage & { t: 'declare-lost' },
-  ): Steps {
+  ): Strides {
     const answer =
       this.membership === null
         ? 'This node runs with replicas 1. It forgets the mailboxes of a lost node after an hour.'
@@ -259,7 +259,7 @@ export class NodeMailboxes {
   }
 
   /** Sends the current state to a shard that has just started. */
-  *sync(peer: Peer): Steps {
+  *sync(peer: Peer): Strides {
     this.own.sync(peer);
     this.#queries.sync(peer.slot);
     yield* this.#lists.sync(peer);

@@ -8,13 +8,13 @@ import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode } from '../../../lib/mesh.js';
 import type { Logger } from '../../../lib/telemetry/log.js';
 import { isReserved, MAX_AGENT_ID_BYTES, publishProblem } from '../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { checksumHolds, checksumSeed } from '../../../lib/wire/checksum.js';
 import { Encoding, FrameType, LANE_COUNT } from '../../../lib/wire/frame.js';
 import { PastKind, readPast } from '../../../lib/wire/past.js';
 import { utf8 } from '../../../lib/wire/text.js';
 import { controlFrame } from '../../../lib/wire/writer.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { encodeControlMessage, TEXTS_PER_MESSAGE } from '../../live/control/messages.js';
 import type { Retained } from '../../live/history/retained.js';
 import type { RetainedValue } from '../../live/history/retained-value.js';
@@ -118,7 +118,7 @@ export class NodeValues {
       );
   }
 
-  *#tell(node: RemoteNode, sync: Sync): Steps {
+  *#tell(node: RemoteNode, sync: Sync): Strides {
     node.awaitsValues = false;
     while (!node.session.ended) {
       if (sync.walk === null && !sync.wantsAll && sync.owesEnd)
@@ -175,7 +175,7 @@ export class NodeValues {
   }
 
   /** Asks the shards to deliver the last value again on topics where an older one arrived late. */
-  *#repeatOvertaken(): Steps {
+  *#repeatOvertaken(): Strides {
     const { again } = this.#retained.order;
     while (again.size > 0) {
       const topics: string[] = [];
@@ -185,7 +185,7 @@ export class NodeValues {
       }
       const bytes = encodeControlMessage({ t: 'again', topics });
       for (const peer of this.#exchange.peers) peer?.tell(bytes);
-      if (again.size > 0) yield LONG_STEP;
+      if (again.size > 0) yield LONG_STRIDE;
     }
   }
 
@@ -245,7 +245,7 @@ export class NodeValues {
     const size = past.end - past.start;
     const reader = this.#reader;
     reader.open(src, past.start, past.end, size);
-    const isMessage = reader.next() === Step.frame && reader.type === FrameType.publish;
+    const isMessage = reader.next() === Found.frame && reader.type === FrameType.publish;
     if (!isMessage || reader.end !== past.end || from.length > MAX_AGENT_ID_BYTES)
       throw new FlowbusError('BAD_CONTROL');
     if (!checksumHolds(src, past.start, size, checksumSeed(past.from, topic)))

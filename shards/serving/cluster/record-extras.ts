@@ -7,7 +7,7 @@
 import { MAX_AGENT_ID } from '../../../lib/wire/control.js';
 import { jsonFields, jsonFrame } from '../../../lib/wire/directory-frames.js';
 import { offersFrom, offersText } from '../../../lib/wire/offers.js';
-import { type Chores, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { type Chores, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { AgentRecord } from '../../live/directory.js';
 import type { RemoteNode } from './remote-node.js';
 
@@ -77,13 +77,13 @@ export class RecordExtras {
     if (!this.#isSending) this.#chores.start('telling nodes about agents', this.#send());
   }
 
-  *#send(): Steps {
+  *#send(): Strides {
     this.#isSending = true;
     for (const { node, untold, untoldOffers } of this.#partners.values())
       while (untold.size + untoldOffers.size > 0 && node.session.lanes.control.bytes < MAX_WAITING) {
         const payload = untold.size > 0 ? this.#takeStates(untold) : this.#takeOffers(untoldOffers);
         node.tell(jsonFrame('busy', 0, payload));
-        if (untold.size + untoldOffers.size > 0) yield LONG_STEP;
+        if (untold.size + untoldOffers.size > 0) yield LONG_STRIDE;
       }
     this.#isSending = false;
   }

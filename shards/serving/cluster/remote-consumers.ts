@@ -4,7 +4,7 @@
  */
 
 import { LargeMap } from '../../../lib/large-map.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { ADRIFT, type Leaving } from '../../live/control/leaving.js';
 import { slotOfHandle } from '../../live/control/mailbox-notice.js';
 import { encodeControlMessage } from '../../live/control/messages.js';
@@ -133,7 +133,7 @@ export class RemoteConsumers {
     if (!isRunning) this.#exchange.chores.start('consumers of another node that leave', this.#leaveAll());
   }
 
-  *#leaveAll(): Steps {
+  *#leaveAll(): Strides {
     for (const consumer of this.#leaving) {
       if (consumer.isAgent)
         for (const handle of consumer.mailboxes.handles()) {

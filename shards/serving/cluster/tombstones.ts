@@ -45,7 +45,7 @@ export class Tombstones {
   }
 
   /**
-   * Yields each handle that may now be forgotten, and null for every other step. `knowsCluster` says whether
+   * Yields each handle that may now be forgotten, and null for every other stride. `knowsCluster` says whether
    * every live node has reported its mailboxes. While `isCutOff` from some node, the new home may be there.
    */
   *due(now: number, knowsCluster: () => boolean, isCutOff: boolean): Generator<number | null> {

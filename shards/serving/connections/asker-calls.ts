@@ -1,6 +1,6 @@
 /** Adds the door's part to three calls of askers: a submission under a chosen id, an answer and a fork. */
 import type { FlowbusError } from '../../../lib/errors.js';
-import type { AskCall, ReadCall, StepCall, TaskCall } from '../../../lib/wire/calls/tasks.js';
+import type { AskCall, EventCall, ReadCall, TaskCall } from '../../../lib/wire/calls/tasks.js';
 import type { TaskAnswer } from '../../../lib/wire/task.js';
 import { isGeneratedId } from '../../../lib/wire/task-ids.js';
 import { type Reply, replyWith } from '../../live/control/task-query.js';
@@ -31,7 +31,7 @@ export function callForClient(
   );
 }
 
-async function fork(context: ConnectionContext, client: TaskClient, call: StepCall): Promise<TaskAnswer> {
+async function fork(context: ConnectionContext, client: TaskClient, call: EventCall): Promise<TaskAnswer> {
   context.cluster.checkFeature('forks');
   return callTaskOnce(context, client, call);
 }
@@ -40,10 +40,10 @@ async function fork(context: ConnectionContext, client: TaskClient, call: StepCa
 class CheckingReply implements Reply {
   readonly #context: ConnectionContext;
   readonly #client: TaskClient;
-  readonly #call: AskCall | StepCall;
+  readonly #call: AskCall | EventCall;
   readonly #reply: Reply;
 
-  constructor(context: ConnectionContext, client: TaskClient, call: AskCall | StepCall, reply: Reply) {
+  constructor(context: ConnectionContext, client: TaskClient, call: AskCall | EventCall, reply: Reply) {
     this.#context = context;
     this.#client = client;
     this.#call = call;

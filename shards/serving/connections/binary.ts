@@ -12,7 +12,7 @@ import {
   isOldSdk,
 } from '../../../lib/wire/abilities.js';
 import { addressesFrame, INVITING_PROTOCOL } from '../../../lib/wire/addresses.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { forgetBatch } from '../../../lib/wire/batch-checksum.js';
 import { checksumHolds } from '../../../lib/wire/checksum.js';
 import type { BreakerChange, Hello, MailboxPressure } from '../../../lib/wire/control.js';
@@ -98,9 +98,9 @@ export class BinaryConnection extends SocketConnection implements Sink {
     let published = 0;
     let runs = 0;
     let rest: Buffer | null = null;
-    let step = reader.next();
-    while (step !== Step.end && this.state === State.open) {
-      if (step === Step.frame && reader.type === FrameType.publish) {
+    let found = reader.next();
+    while (found !== Found.end && this.state === State.open) {
+      if (found === Found.frame && reader.type === FrameType.publish) {
         if (reader.sender !== session.sender.number) {
           this.fail('FORGED_SENDER', null, 0);
           break;
@@ -111,18 +111,19 @@ export class BinaryConnection extends SocketConnection implements Sink {
           rest = data.subarray(start);
           break;
         }
-        step = next;
-        published += (step === Step.end ? data.length : reader.start) - start;
+        found = next;
+        published += (found === Found.end ? data.length : reader.start) - start;
         if (++runs % RUNS_PER_CLOCK_READ !== 0 && session.rate === null && !exchange.cycle.isClockDue())
           continue;
       } else {
-        if (step === Step.refused && reader.type === FrameType.publish) exchange.countRefusal(reader.error!);
-        if (step === Step.frame) this.#control.handle(session, reader);
-        else this.fail(reader.error!, null, step === Step.refused ? referenceOf(reader) : 0);
-        step = reader.next();
+        if (found === Found.refused && reader.type === FrameType.publish)
+          exchange.countRefusal(reader.error!);
+        if (found === Found.frame) this.#control.handle(session, reader);
+        else this.fail(reader.error!, null, found === Found.refused ? referenceOf(reader) : 0);
+        found = reader.next();
       }
       exchange.tick();
-      if (step === Step.end || step === Step.broken || !scheduler.isSpent(this)) continue;
+      if (found === Found.end || found === Found.broken || !scheduler.isSpent(this)) continue;
       rest = data.subarray(reader.start);
       break;
     }
@@ -144,8 +145,8 @@ export class BinaryConnection extends SocketConnection implements Sink {
   }
 
   #greet(reader: BatchReader): void {
-    const step = reader.next();
-    if (step === Step.broken || step === Step.refused) {
+    const found = reader.next();
+    if (found === Found.broken || found === Found.refused) {
       this.fail(reader.error!, null, 0);
       return;
     }
@@ -153,7 +154,7 @@ export class BinaryConnection extends SocketConnection implements Sink {
       this.fail('HELLO_REQUIRED', TOO_EARLY, 0);
       return;
     }
-    if (step === Step.end || reader.type !== FrameType.hello) {
+    if (found === Found.end || reader.type !== FrameType.hello) {
       this.fail('HELLO_REQUIRED', null, 0);
       return;
     }
@@ -171,7 +172,7 @@ export class BinaryConnection extends SocketConnection implements Sink {
       return;
     }
     hello.replace = (reader.flags & Flag.retain) === 0;
-    if (reader.next() !== Step.end) {
+    if (reader.next() !== Found.end) {
       this.fail('HELLO_REQUIRED', TOO_EARLY, reference);
       return;
     }

@@ -26,7 +26,7 @@ import { listEarlierTurns, listTasksOrTurns, readTurn } from './turn-calls.js';
 const MAX_READS = 16_384;
 /** One step answers all reads of its task in one cycle, each with a copy. Lists count like the reads of one task. */
 const MAX_READS_OF_TASK = 64;
-/** Asks and steps have a bound of their own, so that waiting reads never keep a worker from finishing. */
+/** Asks and events have a bound of their own, so that waiting reads never keep a worker from finishing. */
 const MAX_WRITE_BYTES = 16 * 1024 * 1024;
 /** For service calls that may wait, and again for the others. So waiting takes never hold up a renewal. */
 const MAX_SERVICE_CALLS = 16_384;

@@ -1,5 +1,5 @@
 /** Turns delivered frames into the JSON objects of the JSON protocol and of event streams. */
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { DeliveryReader } from '../../../lib/wire/delivery.js';
 import { Extensions } from '../../../lib/wire/extensions.js';
 import { Flag, LANES } from '../../../lib/wire/frame.js';
@@ -52,7 +52,7 @@ export function deliveredOf(
   const { bytes, payloadStart, end } = reader;
   if (!delivery.read(bytes, payloadStart, end)) return null;
   inner.open(bytes, delivery.start, end, end - delivery.start);
-  if (inner.next() !== Step.frame) return null;
+  if (inner.next() !== Found.frame) return null;
   const topic =
     delivery.topic === '' ? readUtf8(bytes, inner.topicStart, inner.extensionsStart) : delivery.topic;
   const { mailbox, offset, attempt, repeated, lease } = delivery;
@@ -80,7 +80,7 @@ export function pastOf(outer: BatchReader): Past | null {
 export function pastMessageOf(bytes: Uint8Array, past: Past | null): JsonMessageOut | null {
   if (past === null) return null;
   inner.open(bytes, past.start, past.end, past.end - past.start);
-  if (inner.next() !== Step.frame) return null;
+  if (inner.next() !== Found.frame) return null;
   const message = toJson(past.topic, past.from, inner);
   if (past.kind === PastKind.retained) message.retained = true;
   else message.replayed = true;

@@ -1,6 +1,6 @@
 /** Translates the JSON protocol's operations on tasks into calls, and their answers back. See "Tasks" in docs/json.md. */
 import { randomUUID } from 'node:crypto';
-import { askCallFrom, readCallFrom, stepCallFrom } from '../../../lib/wire/calls/rules.js';
+import { askCallFrom, eventCallFrom, readCallFrom } from '../../../lib/wire/calls/rules.js';
 import { type ClientCall, withBehalf } from '../../../lib/wire/client-call.js';
 import { Fields } from '../../../lib/wire/fields.js';
 import type { JsonAnswer, JsonPayload, JsonTaskOp } from '../../../lib/wire/json.js';
@@ -9,7 +9,7 @@ import { isService, SERVICE_PARSERS, type ServiceName } from '../../../lib/wire/
 import type { Body, TaskAnswer } from '../../../lib/wire/task.js';
 import { generatedId } from '../../../lib/wire/task-ids.js';
 import { jsonPieceCallFrom, listCallFrom, signatureFrom } from '../../../lib/wire/task-parser.js';
-import { bodyAsJson, stepsAsJson } from '../../stored/payloads/json-content.js';
+import { bodyAsJson, eventsAsJson } from '../../stored/payloads/json-content.js';
 import type { OpenCall } from './client-calls.js';
 import { binaryMessage } from './json-message.js';
 import type { WaitingMessage } from './moved-socket.js';
@@ -59,8 +59,8 @@ export function withDigest(operation: JsonTaskOp, upload: Upload | undefined): J
   const { op, given } = operation;
   const isChild =
     (op === 'task' || op === 'onCancel') && given.parent != null && given.id != null && given.digest !== null;
-  const isNamedStep = op === 'step' && (given.token != null || given.kind === 'question');
-  if (upload === undefined || !(isChild || isNamedStep || op === 'share')) return operation;
+  const isNamedEvent = op === 'step' && (given.token != null || given.kind === 'question');
+  if (upload === undefined || !(isChild || isNamedEvent || op === 'share')) return operation;
   return { ...operation, given: { ...given, digest: digestOfUpload(upload) ?? given.digest } };
 }
 
@@ -88,10 +88,10 @@ function callOf(op: JsonTaskOp['op'], payload: Body | undefined, f: Fields): Cli
   const body = payload && { ...payload, signature: signatureFrom(f) };
   if (isService(op)) return SERVICE_PARSERS[op](f, body);
   if (op === 'piece') return jsonPieceCallFrom(f, body);
-  return op === 'step' ? stepCallFrom(f, body) : askCallFrom(f, body ?? f.refuse('data', 'given'));
+  return op === 'step' ? eventCallFrom(f, body) : askCallFrom(f, body ?? f.refuse('data', 'given'));
 }
 
-/** A page of packed steps may end early. Then so does the read. */
+/** A page of packed events may end early. Then so does the read. */
 function asJson(call: ClientCall, answer: TaskAnswer, ref: number | undefined): [JsonAnswer, TaskAnswer] {
   const { task, after, input, timeLeft, onDemand, isRepeat: duplicate } = answer;
   if (call.call === 'ask') return [{ op: call.onCancel ? 'onCancel' : 'task', ref, task, duplicate }, answer];
@@ -100,7 +100,7 @@ function asJson(call: ClientCall, answer: TaskAnswer, ref: number | undefined): 
     const receipt = { op: 'step', ref, n: after, onDemand, duplicate } as const;
     return [brief ? receipt : { ...receipt, task, kind, run, timeLeft }, answer];
   }
-  const page = stepsAsJson(answer);
+  const page = eventsAsJson(answer);
   const more = page.after === after ? answer.more : undefined;
   return [
     { op: 'read', ref, task, ...page, more, input: input && bodyAsJson(input, task.to) },

@@ -6,7 +6,7 @@
 import { ERRORS, type ErrorCode, type ErrorDetails, FlowbusError } from '../../../lib/errors.js';
 import { completionIn } from '../../../lib/security/name-offer.js';
 import { REPLY_PREFIX } from '../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { isCancelAddress } from '../../../lib/wire/cancel.js';
 import type { BreakerChange, MailboxPressure } from '../../../lib/wire/control.js';
 import { ALL_OFFSETS, NO_OFFSET, type Recall, ROLL_CALL } from '../../../lib/wire/delivery.js';
@@ -241,7 +241,7 @@ export class JsonConnection extends SocketConnection implements Sink {
     reader.open(chunk.bytes, chunk.start, chunk.end, chunk.size);
     // One system call for all messages of the chunk.
     this.socket.cork();
-    for (let step = reader.next(); step === Step.frame; step = reader.next()) {
+    for (let found = reader.next(); found === Found.frame; found = reader.next()) {
       if (reader.type === FrameType.deliver) {
         const message = deliveredOf(reader, this.#nameOfMailbox);
         if (message !== null) this.#write(message);

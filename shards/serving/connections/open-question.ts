@@ -1,6 +1,6 @@
 /** Shows the open question in the refusal of an answer. The door reads it, so the caller sees only what it may read. */
 import { FlowbusError } from '../../../lib/errors.js';
-import type { ReadCall, StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall, ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import type { TaskAnswer } from '../../../lib/wire/task.js';
 import { ignoreRefusal } from '../../live/control/task-query.js';
@@ -13,7 +13,7 @@ type Read = (call: ReadCall) => Promise<TaskAnswer>;
 /** Rejects with `refusal`, or with a copy that shows the open question. */
 export async function refuseAnswer(
   refusal: FlowbusError,
-  answer: Pick<StepCall, 'task' | 'parent'>,
+  answer: Pick<EventCall, 'task' | 'parent'>,
   read: Read,
 ): Promise<never> {
   if (refusal.code !== 'NO_QUESTION') throw refusal;
@@ -22,7 +22,7 @@ export async function refuseAnswer(
 
 async function withQuestion(
   { code, message }: FlowbusError,
-  { task: name, parent }: Pick<StepCall, 'task' | 'parent'>,
+  { task: name, parent }: Pick<EventCall, 'task' | 'parent'>,
   read: Read,
 ): Promise<FlowbusError | undefined> {
   // Without `input`, this would mark the result of a finished task as read.
@@ -36,9 +36,9 @@ async function withQuestion(
     after: question - 1,
     only: ['question'],
   });
-  const step = steps.find(({ n }) => n === question);
-  const isReadable = step?.encoding === Encoding.text || step?.encoding === Encoding.json;
-  const text = isReadable ? Buffer.from(step.data).toString() : '';
+  const event = steps.find(({ n }) => n === question);
+  const isReadable = event?.encoding === Encoding.text || event?.encoding === Encoding.json;
+  const text = isReadable ? Buffer.from(event.data).toString() : '';
   const quote = text && `: ${JSON.stringify(text.length > SHOWN ? `${text.slice(0, SHOWN)}…` : text)}`;
   return new FlowbusError(code, `${message} Question ${question} is open${quote}.`, {
     details: { question },

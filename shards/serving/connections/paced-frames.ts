@@ -1,6 +1,6 @@
 /** Publishes the frames of a binary connection at its agent's rate. Frames beyond the rate wait in blocks. */
 import { Fifo } from '../../../lib/queues/fifo.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { forgetBatch } from '../../../lib/wire/batch-checksum.js';
 import { frameChecksum } from '../../../lib/wire/checksum.js';
 import { Extension, Extensions, findExtension, readTimeToLive } from '../../../lib/wire/extensions.js';
@@ -22,7 +22,7 @@ import type { Session } from '../../live/routing/session.js';
 import type { Sink } from '../../live/routing/sink.js';
 import type { ConnectionContext } from './context.js';
 import { isPublishOf } from './publishing.js';
-import { MESSAGES_PER_STEP, timeLeft, WaitingPublishes } from './waiting-publishes.js';
+import { MESSAGES_PER_STRIDE, timeLeft, WaitingPublishes } from './waiting-publishes.js';
 
 /** A block has at least this many bytes, so that small messages share an allocation. */
 const BLOCK_BYTES = 16 * 1024;
@@ -59,27 +59,27 @@ export class PacedFrames extends WaitingPublishes {
    * Like `Publishing.publishRun`: publishes or queues the frame that `reader` stands on, and some that follow
    * it. `inTransit` is the time that the batch has spent in the network (ms).
    */
-  take(reader: BatchReader, rate: Rate, inTransit: number): Step {
+  take(reader: BatchReader, rate: Rate, inTransit: number): Found {
     const { agent } = this.session;
     const { pacer } = this.context.limiter;
     const { bytes, start } = reader;
     let paidEnd = start;
-    let step: Step;
+    let found: Found;
     let frames = 0;
     do {
       if (paidEnd === reader.start && pacer.admit(agent.agentId, rate, reader.end - paidEnd))
         paidEnd = reader.end;
       else this.#keep(reader, inTransit);
-      step = reader.next();
+      found = reader.next();
     } while (
-      ++frames < MESSAGES_PER_STEP &&
-      isPublishOf(this.session, reader, step) &&
+      ++frames < MESSAGES_PER_STRIDE &&
+      isPublishOf(this.session, reader, found) &&
       // The gate must see these frames first. They may have to wait, or have expired in the network.
       (reader.flags & Flag.retain) === 0 &&
       (inTransit === 0 || !expires(reader.flags))
     );
     this.#publish(bytes, start, paidEnd);
-    return step;
+    return found;
   }
 
   #keep({ bytes, start, end, flags }: BatchReader, inTransit: number): void {
@@ -105,7 +105,7 @@ export class PacedFrames extends WaitingPublishes {
     let from = start;
     // The checksum cache may hold an older state of this block.
     forgetBatch();
-    for (let frames = 0; frames < MESSAGES_PER_STEP && block.start < block.end; frames++) {
+    for (let frames = 0; frames < MESSAGES_PER_STRIDE && block.start < block.end; frames++) {
       const at = block.start;
       const size = readU32(bytes, at + OFFSET_TOTAL);
       const flags = bytes[at + OFFSET_FLAGS];
@@ -142,8 +142,8 @@ export class PacedFrames extends WaitingPublishes {
   #publish(bytes: Uint8Array, start: number, end: number): void {
     const sink = this.isLeftover ? NOBODY : this.#door;
     READER.open(bytes, start, end, end - start);
-    for (let step = READER.next(); step === Step.frame && !this.session.ended;)
-      step = this.context.publishing.publishRun(this.session, READER, sink);
+    for (let found = READER.next(); found === Found.frame && !this.session.ended;)
+      found = this.context.publishing.publishRun(this.session, READER, sink);
   }
 
   protected override bequeath(heir: Session): void {

@@ -5,7 +5,7 @@ import type { Rate } from '../../live/routing/rate.js';
 import type { Session } from '../../live/routing/session.js';
 import type { ConnectionContext } from './context.js';
 import { MAX_WAITING_BYTES, MESSAGE_OVERHEAD } from './held-publishes.js';
-import { MESSAGES_PER_STEP, messageTimeLeft, type Publish, WaitingPublishes } from './waiting-publishes.js';
+import { MESSAGES_PER_STRIDE, messageTimeLeft, type Publish, WaitingPublishes } from './waiting-publishes.js';
 
 /** Takes a message that has paid or expired. It does not throw. */
 type OnDue = (session: Session, publish: Publish) => void;
@@ -28,7 +28,7 @@ export class PacedMessages extends WaitingPublishes {
 
   protected publishOldest(rate: Rate): number {
     let released = 0;
-    for (let count = 0; count < MESSAGES_PER_STEP && this.#queue.length > 0; count++) {
+    for (let count = 0; count < MESSAGES_PER_STRIDE && this.#queue.length > 0; count++) {
       const { publish, bytes } = this.#queue.first()!;
       const { topic, retain } = publish.message;
       const left = messageTimeLeft(publish, this.context.exchange.clock);

@@ -11,7 +11,7 @@
  * instead of queued, and pays the `Limiter` before its body is read.
  */
 import { type ErrorCode, FlowbusError } from '../../../lib/errors.js';
-import type { BatchReader, Step } from '../../../lib/wire/batch.js';
+import type { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { passesHolds } from '../../../lib/wire/flow.js';
 import { HEADER_SIZE } from '../../../lib/wire/frame.js';
 import type { Transit } from '../../../lib/wire/transit.js';
@@ -78,10 +78,10 @@ export class PublishGate {
   // Frames.
 
   /**
-   * Takes the frame that `reader` stands on, and some that follow it. Returns the reader's step for the next frame,
+   * Takes the frame that `reader` stands on, and some that follow it. Returns the reader's result for the next frame,
    * or null if this one must be offered again in a later cycle. Frames that need not wait are not copied.
    */
-  takeFrames(reader: BatchReader, door: FrameDoor, transit: Transit | null): Step | null {
+  takeFrames(reader: BatchReader, door: FrameDoor, transit: Transit | null): Found | null {
     const { exchange, publishing } = this.#context;
     const session = this.#session;
     const topic = publishing.valueTopicOf(reader.bytes, reader.start);

@@ -12,7 +12,7 @@ import {
   publishProblem,
   REPLY_PREFIX,
 } from '../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { batchChecksumHolds } from '../../../lib/wire/batch-checksum.js';
 import { checksumHolds, Seeds } from '../../../lib/wire/checksum.js';
 import { EXTENSION_FLAGS, Extension, Extensions, SINGLE } from '../../../lib/wire/extensions.js';
@@ -73,27 +73,27 @@ export class Publishing {
 
   /**
    * Publishes the frame that `reader` stands on, and all following frames that fit into the same run.
-   * Refusals go to `sink`. Leaves the reader on the first frame after the run, and returns its `Step`.
+   * Refusals go to `sink`. Leaves the reader on the first frame after the run, and returns its `Found`.
    */
-  publishRun(session: Session, reader: BatchReader, sink: Pick<Sink, 'refuse'>): Step {
+  publishRun(session: Session, reader: BatchReader, sink: Pick<Sink, 'refuse'>): Found {
     if (session.hasMoved && this.#publishByFormerId(session, reader, sink)) return reader.next();
     const run = this.#run.open(session.sender, reader.bytes, reader.start, reader.end);
     // A plain frame names its topic by id, and needs no further checks. Only plain frames are gathered.
     const isPlain = (run.flags & SINGLE) === 0 && reader.topicId !== 0 && !this.#verify;
     let refused = isPlain ? this.#findTopicById(session, reader, run) : this.#check(session, reader, run);
-    let step: Step;
-    if (refused !== null) step = reader.next();
+    let found: Found;
+    if (refused !== null) found = reader.next();
     else if ((run.flags & Flag.assured) === 0) {
-      step = isPlain ? this.#gather(session, reader, run) : reader.next();
+      found = isPlain ? this.#gather(session, reader, run) : reader.next();
       const code = this.sendFor(session, run, false);
       if (code !== null) refused = refusal(code, null, run.topic, isPlain ? null : this.#correlation());
     } else {
       refused = this.#tryAssured(session, reader, run);
-      step = this.#gatherAssured(session, reader);
+      found = this.#gatherAssured(session, reader);
     }
     if ((run.flags & ANSWERED_FLAGS) === 0) session.taken += run.frames;
     if (refused !== null) sink.refuse?.(refused);
-    return step;
+    return found;
   }
 
   #findTopicById(session: Session, reader: BatchReader, run: Run): Refusal | null {
@@ -109,17 +109,17 @@ export class Publishing {
     return why === null ? null : refusal('FORBIDDEN_TOPIC', why, run.topic);
   }
 
-  /** Adds frames to the run until one does not fit. Returns the reader's step for that frame. */
-  #gather(session: Session, reader: BatchReader, run: Run): Step {
+  /** Adds frames to the run until one does not fit. Returns the reader's result for that frame. */
+  #gather(session: Session, reader: BatchReader, run: Run): Found {
     let { id } = run.topicId!;
     // `routeOf` would count a hit of the cache, and `send` counts that.
     const { maxRunFrames } = this.#exchange.topics.routeOf(run.entry!) ?? this.#exchange.routeOf(run.entry!);
     for (;;) {
       while (run.frames < maxRunFrames && reader.nextAlike()) run.extend(reader.end);
-      const step = reader.next();
-      if (run.frames === maxRunFrames || !isPublishOf(session, reader, step)) return step;
-      if (reader.lane !== run.lane || reader.topicLength !== 0 || (reader.flags & SINGLE) !== 0) return step;
-      if (reader.topicId !== id && !this.#changeTopic(session, run, reader.topicId)) return step;
+      const found = reader.next();
+      if (run.frames === maxRunFrames || !isPublishOf(session, reader, found)) return found;
+      if (reader.lane !== run.lane || reader.topicLength !== 0 || (reader.flags & SINGLE) !== 0) return found;
+      if (reader.topicId !== id && !this.#changeTopic(session, run, reader.topicId)) return found;
       id = reader.topicId;
       run.extend(reader.end);
     }
@@ -337,10 +337,10 @@ export class Publishing {
   }
 
   /** Like `#gather`, for the frames behind an assured message. Then sends them all to their mailboxes. */
-  #gatherAssured(session: Session, reader: BatchReader): Step {
+  #gatherAssured(session: Session, reader: BatchReader): Found {
     const assured = this.#assured;
-    let step = reader.next();
-    for (; isPublishOf(session, reader, step) && assured.continues(session, reader); step = reader.next()) {
+    let found = reader.next();
+    for (; isPublishOf(session, reader, found) && assured.continues(session, reader); found = reader.next()) {
       const { bytes, start, end } = reader;
       // Sender and topic are those of the previous message, so the seed is too.
       if (!batchChecksumHolds(bytes, start, end - start, this.#seeds.last)) break;
@@ -348,7 +348,7 @@ export class Publishing {
       assured.extend(end);
     }
     assured.finish();
-    return step;
+    return found;
   }
 
   #countAssured({ tally }: Session, lane: number, bytes: number): void {
@@ -388,8 +388,10 @@ export class Publishing {
   }
 }
 
-export function isPublishOf(session: Session, reader: BatchReader, step: Step): boolean {
-  return step === Step.frame && reader.type === FrameType.publish && reader.sender === session.sender.number;
+export function isPublishOf(session: Session, reader: BatchReader, found: Found): boolean {
+  return (
+    found === Found.frame && reader.type === FrameType.publish && reader.sender === session.sender.number
+  );
 }
 
 /** Whether the publisher must hear of this message's loss: it awaits a reply, or an older last value stays. */

@@ -6,7 +6,7 @@ import type { Identity } from '../../../lib/security/identity.js';
 import { followsFromName } from '../../../lib/security/names.js';
 import type { Rights } from '../../../lib/security/rights.js';
 import { HTTP_SENDER } from '../../../lib/topics/topic.js';
-import type { AskCall, ReadCall, StepCall, TaskCall } from '../../../lib/wire/calls/tasks.js';
+import type { AskCall, EventCall, ReadCall, TaskCall } from '../../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import { extensionsSize } from '../../../lib/wire/outgoing-extensions.js';
 import { STAND_IN_BODY, standInOfBody } from '../../../lib/wire/stand-in.js';
@@ -94,7 +94,7 @@ function passWhen(
 async function withAddress(
   context: ConnectionContext,
   client: TaskClient,
-  call: ReadCall | StepCall,
+  call: ReadCall | EventCall,
 ): Promise<TaskCall> {
   return { ...call, task: await addressOfId(context, client, call) };
 }
@@ -157,7 +157,7 @@ function ownerIn({ name, owner }: TaskClient, call: TaskCall): string | undefine
   return isNamed || !followsFromName(name, owner) ? owner : undefined;
 }
 
-/** Pieces count towards no rate. The step that repeats them does, and the home takes only so many without one. */
+/** Pieces count towards no rate. The event that repeats them does, and the home takes only so many without one. */
 export function writePieces(context: ConnectionContext, { name }: TaskClient, call: PiecesCall): void {
   context.taskRouter.sendPieces({ mailbox: call.to, caller: { name }, call });
 }
@@ -271,7 +271,7 @@ export function pay(
 function checkStandIn(
   { payloads }: ConnectionContext,
   { name, session }: TaskClient,
-  call: AskCall | StepCall,
+  call: AskCall | EventCall,
 ): void {
   if (call.call === 'step' && (call.kind === 'text' || call.kind === 'progress'))
     throw new FlowbusError('PAYLOAD_TOO_LARGE', `An event of the kind ${call.kind} must fit into a frame.`);
@@ -343,7 +343,7 @@ function withoutPayloads({ task, steps, input, ...answer }: TaskAnswer): TaskAns
   return {
     task: withoutReason(task),
     ...answer,
-    steps: steps.map((step) => (step.kind === 'child' || isCleanUp(step) ? step : emptied(step))),
+    steps: steps.map((event) => (event.kind === 'child' || isCleanUp(event) ? event : emptied(event))),
     input: input && emptied(input),
     hidden: true,
   };

@@ -100,7 +100,7 @@ export class Pooled {
   };
 }
 
-/** The body of an ask or a step. Call `free` when the call has ended. Throws POOL_FULL. */
+/** The body of an ask or an event. Call `free` when the call has ended. Throws POOL_FULL. */
 export function taskBodyOf(
   context: ConnectionContext,
   client: PayloadClient,

@@ -17,7 +17,7 @@ import type { ConnectionContext } from './context.js';
 import type { UnframedMessage } from './framer.js';
 
 /** The most messages that are published between two reads of the clock. */
-export const MESSAGES_PER_STEP = 32;
+export const MESSAGES_PER_STRIDE = 32;
 /** The most ended connections of a shard whose messages wait. The messages of further ones are dropped. */
 const MAX_LEFTOVERS = 4096;
 
@@ -114,7 +114,7 @@ export abstract class WaitingPublishes implements Waiting {
     this.context.limiter.pacer.leftovers++;
   }
 
-  /** Publishes up to MESSAGES_PER_STEP messages, as far as `rate` allows. Returns their bytes, as in `added`. */
+  /** Publishes up to MESSAGES_PER_STRIDE messages, as far as `rate` allows. Returns their bytes, as in `added`. */
   protected abstract publishOldest(rate: Rate): number;
 
   /** Prepares the messages to go out through `heir`. */

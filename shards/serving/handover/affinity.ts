@@ -9,7 +9,7 @@
  * The rounds also find the busy agents whose mailbox is on another node. See agents/invitations.ts.
  */
 
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Invitations } from '../../live/agents/invitations.js';
 import type { Session } from '../../live/routing/session.js';
 import { MajorityVote } from './majority-vote.js';
@@ -109,7 +109,7 @@ export class Affinity {
   }
 
   /** Call this periodically. It ends the rounds that are due. */
-  *judge(now: number): Steps {
+  *judge(now: number): Strides {
     const time = now - this.#judgedAt;
     if (time < ROUND_TIME) return;
     this.#judgedAt = now;

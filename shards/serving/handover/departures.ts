@@ -22,7 +22,7 @@
 import { sleep } from '../../../lib/repeating.js';
 import type { WhenSlow } from '../../../lib/wire/control.js';
 import { MAX_RECORD } from '../../base/links/links.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Sessions } from '../../live/agents/sessions.js';
 import { encodeControlMessage, type Offer } from '../../live/control/messages.js';
 import { PendingRequests } from '../../live/control/pending-requests.js';
@@ -125,7 +125,7 @@ export class Departures {
     for (const departure of this.#frozen) if (departure.to.slot === slot) this.#giveUp(departure);
   }
 
-  *#misplaced(active: number, terms: TurnTerms | undefined): Steps<Departure[]> {
+  *#misplaced(active: number, terms: TurnTerms | undefined): Strides<Departure[]> {
     const { sessions, exchange, affinity } = this.#parts;
     const spare = terms && [...terms.spare];
     const placement = Placement.over(active, terms?.sparesFirst);
@@ -223,7 +223,7 @@ export class Departures {
   }
 
   /** Sends each new shard the topic ids that it lacks. Returns false if there were none. */
-  *#tellIds(departures: readonly Departure[]): Steps<boolean> {
+  *#tellIds(departures: readonly Departure[]): Strides<boolean> {
     const { topicIds } = this.#parts.exchange;
     /** By slot and origin, so that no id is sent twice. */
     const sent = new Map<string, number>();

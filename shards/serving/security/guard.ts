@@ -8,7 +8,7 @@ import { listenRefusal } from '../../../lib/security/event-rights.js';
 import type { Identity } from '../../../lib/security/identity.js';
 import { Rights } from '../../../lib/security/rights.js';
 import { NO_RIGHTS_FILE, type RightsFile } from '../../../lib/security/rights-file.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Sessions } from '../../live/agents/sessions.js';
 import type { ConsumeSpec } from '../../live/control/consume-spec.js';
 import { Access, type AccessState } from '../../live/routing/access.js';
@@ -91,7 +91,7 @@ export class Guard {
     if (session.access !== null) this.#parts.exchange.chores.start('checking rights', this.#review(session));
   }
 
-  *#grantAll(): Steps {
+  *#grantAll(): Strides {
     for (const session of this.#parts.sessions.all()) {
       if (session.identity !== null) this.grant(session, this.rightsOf(session.identity));
       // A session that awaits its welcome is reviewed after it.
@@ -100,7 +100,7 @@ export class Guard {
     }
   }
 
-  *#review(session: Session): Steps {
+  *#review(session: Session): Strides {
     const { access } = session;
     if (access === null || isUnlimited(access.rights)) return;
     let refusal = access.rights.admissionRefusal();

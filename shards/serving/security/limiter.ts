@@ -16,7 +16,7 @@ import {
   ownerOf,
   type RightsFile,
 } from '../../../lib/security/rights-file.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { keyOf, type SharedNumbers } from '../../base/runtime/shared-numbers.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -234,7 +234,7 @@ export class Limiter {
       this.#exchange.chores.background('counting for limits', this.#recount());
   }
 
-  *#recount(): Steps {
+  *#recount(): Strides {
     for (const [session, holding] of this.#holdings) {
       if (session.ended) this.#forget(session);
       else this.#setSubscriptions(holding, subscriptionsOf(session));

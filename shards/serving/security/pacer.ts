@@ -4,7 +4,7 @@
  */
 
 import { Fifo } from '../../../lib/queues/fifo.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import { type Bucket, type Rate, UNLIMITED } from '../../live/routing/rate.js';
 
@@ -112,13 +112,13 @@ export class Pacer {
     setTimeout(serve, Math.min(Math.max(wait, 1), LONGEST_WAIT)).unref();
   }
 
-  *#serve(bucket: Bucket | null, lines: Set<Line>): Steps {
+  *#serve(bucket: Bucket | null, lines: Set<Line>): Strides {
     // A line that has to wait again goes to the back of the set, and this loop reaches it there.
     for (const line of lines) {
       if (bucket?.isReady(this.#exchange.clock) === false) return this.#serveLater(bucket, lines);
       this.#release(line);
       if (line.queues.length > 0) this.#park(line);
-      yield LONG_STEP;
+      yield LONG_STRIDE;
     }
     this.#parked.delete(bucket);
   }

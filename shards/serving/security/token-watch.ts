@@ -15,7 +15,7 @@ import { type KeySet, nameOfKey } from '../../../lib/security/public-keys.js';
 import { type Revocation, RevocationTable } from '../../../lib/security/revocations.js';
 import type { Rights } from '../../../lib/security/rights.js';
 import { isEvent } from '../../../lib/topics/events.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Sessions } from '../../live/agents/sessions.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import { Session } from '../../live/routing/session.js';
@@ -160,7 +160,7 @@ export class TokenWatch {
     this.#due = Math.min(this.#due, warnAt);
   }
 
-  *#endRevoked(): Steps {
+  *#endRevoked(): Strides {
     for (const session of this.#sessions.all()) {
       // A session that awaits its welcome, or is on its way to another shard, passes `watch` next.
       if (session.liveness.lostAt !== 0 || this.#sinkOf(session) !== null) {
@@ -184,7 +184,7 @@ export class TokenWatch {
     return session.agent.shard === this.#exchange.settings.slot ? session.sink : null;
   }
 
-  *#visitAll(): Steps {
+  *#visitAll(): Strides {
     this.#due = NEVER;
     for (const session of this.#sessions.all()) {
       const expiry = session.identity === null ? undefined : this.#expiries.get(session.identity);

@@ -13,7 +13,7 @@
 import { describe, FlowbusError } from '../../../lib/errors.js';
 import type { ArchiveLoss } from '../../../lib/mesh.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { ignoreRefusal } from '../../live/control/task-query.js';
 import { unavailable } from '../mailboxes/errors.js';
 import { Database, isDamage, isOfSqlite } from './database.js';
@@ -188,7 +188,7 @@ export class Archive {
     return (this.read(mailboxNamed, mailbox)?.tasks ?? 0) > 0;
   }
 
-  *forEachMailbox(visit: (mailbox: ArchivedMailbox) => void): Steps {
+  *forEachMailbox(visit: (mailbox: ArchivedMailbox) => void): Strides {
     for (let one = this.read(mailboxAfter, 0); one !== null; one = this.read(mailboxAfter, one.id)) {
       visit(one);
       yield;

@@ -82,7 +82,7 @@ export class Changes {
     return change;
   }
 
-  /** Returns the `seq` of each task's row, or 0 if the task was deleted. Of two versions, the one with more steps stays. */
+  /** Returns the `seq` of each task's row, or 0 if the task was deleted. Of two versions, the one with more events stays. */
   add(rows: readonly Row<Uint8Array>[]): number[] {
     const records = rows.map(({ record }) => recordOfBytes(record));
     this.#findUsedKeys(records);
@@ -215,7 +215,7 @@ export class Changes {
     this.#db.run('DELETE FROM parts WHERE seq = ? AND secret = ?', [seq, secret]);
     const parts = Buffer.concat(partsOf(this.#db, seq));
     this.remove(seq);
-    // The input has the task's record, so the last step takes that over.
+    // The input has the task's record, so the last event takes that over.
     const last = [...framesIn(content.messages)].at(-1)!;
     const head = readMark(input);
     const whole = head && new MarkWriter().rewriteWhole(last, head);

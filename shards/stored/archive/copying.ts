@@ -1,5 +1,5 @@
 /**
- * Decides which nodes need which archived tasks. Of two rows of one task, the one with more steps wins, and storing
+ * Decides which nodes need which archived tasks. Of two rows of one task, the one with more events wins, and storing
  * a row twice is harmless. So the archive needs no vote, and three rules make it follow its mailbox:
  *
  * 1. A home sends its rows to the node of its copy. A new row goes there before the task's messages leave the copy.
@@ -11,7 +11,7 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode } from '../../../lib/mesh.js';
 import { Semaphore } from '../../../lib/queues/semaphore.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { nodeOf } from '../../live/control/placement.js';
 import { ignoreRefusal } from '../../live/control/task-query.js';
@@ -158,7 +158,7 @@ export class Copying {
   }
 
   /** Run this periodically in a cluster. */
-  *check(): Steps {
+  *check(): Strides {
     const { archive, exchange, table } = this.#parts;
     const outdated = new Set(this.#progress.keys());
     const recalls = table.isComplete ? this.#recalls : 0;

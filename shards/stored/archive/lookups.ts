@@ -31,7 +31,7 @@ export function newestAt(
   return row ? { address, seq: row[0], createdAt: row[1], endedAt: row[2], steps: row[3] } : null;
 }
 
-/** The row of this task, with any number of steps. */
+/** The row of this task, with any number of events. */
 export function rowOf(
   db: Database,
   mailbox: string,
@@ -138,7 +138,7 @@ export function recordIn(bytes: Uint8Array, checksum: number): TaskRecord | null
   return crc32(bytes) === checksum ? recordOfBytes(bytes) : null;
 }
 
-/** The record of the newest task with this address. Unlike `contentOf`, it reads no steps. */
+/** The record of the newest task with this address. Unlike `contentOf`, it reads no events. */
 export function recordAt(db: Database, address: string): TaskRecord | null {
   const found = newestAt(db, mailboxOfTask(address)!, address);
   return found && recordOfRow(db, found.seq);

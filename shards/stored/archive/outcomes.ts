@@ -2,7 +2,7 @@
 import type { ErrorGroup, WorkRow } from '../../../lib/telemetry/work.js';
 import { LIKE, patternOf } from '../../../lib/wire/error-pattern.js';
 import type { TaskRecord, TaskState } from '../../../lib/wire/task.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Database } from './database.js';
 import { frequentErrors, type Matches, type Search, search } from './search.js';
 
@@ -57,7 +57,7 @@ export function archivedOutcomes(db: Database, wanted: Search): Map<string, Outc
 export function* withRecords(
   outcomes: Map<string, Outcomes>,
   records: readonly TaskRecord[],
-): Steps<Map<string, Outcomes>> {
+): Strides<Map<string, Outcomes>> {
   for (const record of records) {
     if (!outcomes.has(record.to)) outcomes.set(record.to, noOutcomes());
     addOutcome(outcomes.get(record.to)!, record);

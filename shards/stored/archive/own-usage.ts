@@ -118,7 +118,7 @@ function rowsBehind(
   );
 }
 
-/** The tallies come before the steps, so few marks are read. */
+/** The tallies come before the events, so few marks are read. */
 function ownModelsIn(record: TaskRecord, head: Head, messages: Uint8Array): ByModel | undefined {
   for (const frame of framesIn(messages)) {
     const mark = intactMark(record, head, frame);

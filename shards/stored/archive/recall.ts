@@ -11,7 +11,7 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import type { ClusterNode } from '../../../lib/mesh.js';
 import { mailboxOfTask } from '../../../lib/wire/task.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { ArchiveGap } from '../../live/control/consume-spec.js';
 import { isAmong, type Member, nodeOf, type Reach } from '../../live/control/placement.js';
 import type { Answer, Query } from '../../live/control/query.js';
@@ -120,7 +120,7 @@ export class ArchiveRecall {
     }
   }
 
-  *#findKeepers(): Steps {
+  *#findKeepers(): Strides {
     const { exchange, table } = this.#parts;
     for (const { home } of table.inSlot(exchange.settings.slot)) {
       const { copy, witness } = home?.notice.placement ?? {};

@@ -9,7 +9,7 @@
  * The sender does not know which shard has a copy. So each shard stores the rows that it can complete, and lists them.
  */
 import { OFFSET_CHECKSUM, readU32, readU64, writeU32, writeU64 } from '../../../lib/wire/frame.js';
-import { atOnce, type Steps } from '../../base/queues/chores.js';
+import { atOnce, type Strides } from '../../base/queues/chores.js';
 import type { Answer, Query } from '../../live/control/query.js';
 import type { Frame } from '../marks/mark.js';
 import type { CopyingParts } from './copying.js';
@@ -77,7 +77,7 @@ export class References {
   }
 
   /** Encodes the rows of which this shard has every frame. `stored` are their indexes. */
-  *#complete(data: Uint8Array): Steps<{ stored: number[]; batch: Uint8Array }> {
+  *#complete(data: Uint8Array): Strides<{ stored: number[]; batch: Uint8Array }> {
     const rows = new Map<number, Row>();
     for (const [index, row] of [...decodeRows(data)].entries()) {
       const { to } = recordOfBytes(row.record);

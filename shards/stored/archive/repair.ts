@@ -7,7 +7,7 @@
 
 import type { ArchiveLoss } from '../../../lib/mesh.js';
 import { sleep } from '../../../lib/repeating.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { nodeOf } from '../../live/control/placement.js';
 import { ignoreRefusal } from '../../live/control/task-query.js';
 import type { CopyingParts } from './copying.js';
@@ -118,7 +118,7 @@ export class Repair {
     this.#scrubAt = exchange.clock + DAY;
   }
 
-  *#closeGaps(): Steps {
+  *#closeGaps(): Strides {
     const { archive } = this.#parts;
     const { generation } = archive;
     const lost: string[] = [];

@@ -16,7 +16,7 @@ import type { TaskFilter, TaskRecord } from '../../../lib/wire/task.js';
 import { ownerOf } from '../../../lib/wire/task.js';
 import { MarkForm } from '../../../lib/wire/task-mark.js';
 import { readUtf8, utf8 } from '../../../lib/wire/text.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { claimOf } from '../mailboxes/kept-payloads.js';
 import { inPartsOf } from '../mailboxes/part-frames.js';
 import { type Frame, formOf, type Head, readMark } from '../marks/mark.js';
@@ -25,14 +25,14 @@ import type { RemovedTurn } from './removed-turns.js';
 const HEADER = 13;
 /** About the bytes of a row's other columns and of its index entries. Stored sizes include it, so it must not change. */
 const ROW_OVERHEAD = 400;
-const BYTES_PER_STEP = 2 * 1024 * 1024;
+const BYTES_PER_STRIDE = 2 * 1024 * 1024;
 
 /** A deletion is stored as a row of this mailbox, so it is copied and expires like a task. */
 export const TOMBSTONES = '';
 /** The tombstone with this start of an address stands for all tasks of a removed mailbox. */
 export const ALL_TASKS = `${'0'.repeat(20)}@`;
 
-/** Up to 0.5.0, an id made a new task after `taskAge`, so an address is not unique. A retry gives the same task more steps. */
+/** Up to 0.5.0, an id made a new task after `taskAge`, so an address is not unique. A retry gives the same task more events. */
 export type Version = Pick<TaskRecord, 'address' | 'createdAt' | 'steps'>;
 
 export interface Row<Frames = readonly Uint8Array[]> {
@@ -160,10 +160,10 @@ export function claimsIn(messages: Uint8Array): Map<string, string> {
 }
 
 /** The batch has its own memory, which can move to a thread. */
-export function* encodeRows(rows: readonly Row[]): Steps<Uint8Array> {
+export function* encodeRows(rows: readonly Row[]): Strides<Uint8Array> {
   const batch = Buffer.allocUnsafeSlow(rows.reduce((sum, row) => sum + sizeOf(row), 0));
   let at = 0;
-  let pauseAt = BYTES_PER_STEP;
+  let pauseAt = BYTES_PER_STRIDE;
   for (const { record, isRead, messages, parts } of rows) {
     const { length } = record;
     batch.set(record, at + HEADER);
@@ -176,8 +176,8 @@ export function* encodeRows(rows: readonly Row[]): Steps<Uint8Array> {
       batch.set(frame, at);
       at += frame.length;
       if (at < pauseAt) continue;
-      pauseAt = at + BYTES_PER_STEP;
-      yield LONG_STEP;
+      pauseAt = at + BYTES_PER_STRIDE;
+      yield LONG_STRIDE;
     }
   }
   return batch;

@@ -1,5 +1,5 @@
 /**
- * Reads the whole archive in small steps, to find damage that no call has met. A damaged index is the worst kind: SQLite
+ * Reads the whole archive in small strides, to find damage that no call has met. A damaged index is the worst kind: SQLite
  * reports nothing, and the task seems not to exist. `PRAGMA integrity_check` would hold up the thread for minutes.
  */
 import { placeOfPart } from '../mailboxes/part-frames.js';
@@ -14,8 +14,8 @@ import { claimsIn, differsByRelease, framesIn, recordOfBytes, storedSizeOf, tags
  */
 export type ScrubPlace = readonly [mailbox: number, after: number, upTo?: number];
 
-/** A step ends after this many bytes. */
-const STEP = 2 * 1024 * 1024;
+/** A stride ends after this many bytes. */
+const STRIDE = 2 * 1024 * 1024;
 /** A mailbox or a small row counts as this many bytes. */
 const LEAST_COST = 8 * 1024;
 
@@ -41,12 +41,12 @@ const ADDS_UP = `SELECT tasks = (SELECT count(*) FROM tasks INDEXED BY by_seq WH
 
 /** Returns where to go on, or null at the end. Throws at any damage. Call this within a transaction. */
 export function scrub(db: Database, place: ScrubPlace): ScrubPlace | null {
-  return blamingSchema(() => step(db, place));
+  return blamingSchema(() => stride(db, place));
 }
 
-function step(db: Database, [from, after, upTo]: ScrubPlace): ScrubPlace | null {
+function stride(db: Database, [from, after, upTo]: ScrubPlace): ScrubPlace | null {
   upTo ??= db.number('SELECT max(seq) FROM tasks');
-  for (let left = STEP; left > 0; from++, after = 0) {
+  for (let left = STRIDE; left > 0; from++, after = 0) {
     const [id, name] = db.get<[number, Text]>(NEXT_MAILBOX, [from]) ?? [];
     if (id === undefined) return null;
     const mailbox = mailboxNamed(db, `${name}`);

@@ -8,7 +8,7 @@
 
 import { LETTER_KINDS, type LetterFilter, type LetterKind } from '../../../lib/dead-letter.js';
 import { LargeMap } from '../../../lib/large-map.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import { DeadLetter, type LetterBox } from './dead-letter.js';
@@ -154,7 +154,7 @@ export class DeadLetters {
    * Passes matching letters numbered below `before` to `take`, newest first, until it returns false. Returns
    * the `before` for the next page, or 0 if the search reached the end.
    */
-  *select(filter: LetterFilter, before: number, take: (letter: DeadLetter) => boolean): Steps<number> {
+  *select(filter: LetterFilter, before: number, take: (letter: DeadLetter) => boolean): Strides<number> {
     const until = performance.now() + LONGEST_SEARCH;
     let looks = 0;
     for (let letter = this.#all.below(before); letter !== null;) {

@@ -3,7 +3,7 @@
  * segment.
  */
 
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import type { Journal } from './journal.js';
 import type { Held } from './segments.js';
@@ -23,7 +23,7 @@ export interface KeptMessage extends Held {
 export interface Keeper<M extends KeptMessage> {
   /**
    * Yields the messages in one segment, and null for every few skipped messages. Messages may come and go
-   * between two steps.
+   * between two strides.
    */
   entries(segment: number): Iterable<M | null>;
   /** Called after the message was written at its new location. */
@@ -41,18 +41,18 @@ export interface MailboxKeeper extends Keeper<MailboxEntry> {
 }
 
 /**
- * The work of one step, in bytes written. Each record, and each look at a mailbox or a few messages, costs extra.
- * Live messages wait for a step, and one of 64 KiB takes 0.9 ms.
+ * The work of one stride, in bytes written. Each record, and each look at a mailbox or a few messages, costs extra.
+ * Live messages wait for a stride, and one of 64 KiB takes 0.9 ms.
  */
-const STEP_WORK = 24 * 1024;
+const STRIDE_WORK = 24 * 1024;
 const MESSAGE_WORK = 512;
 const MAILBOX_WORK = 2048;
 const LOOK_WORK = 256;
 /**
- * Compaction must keep up with publishers. A step grows by `STEP_WORK` each time the files grow by this many
+ * Compaction must keep up with publishers. A stride grows by `STRIDE_WORK` each time the files grow by this many
  * bytes. The growth from copying one segment does not count.
  */
-const GROWTH_PER_STEP = 3 * 1024 * 1024;
+const GROWTH_PER_STRIDE = 3 * 1024 * 1024;
 const EXPECTED_GROWTH = 16 * 1024 * 1024;
 const MAX_WORK = 1024 * 1024;
 
@@ -95,9 +95,9 @@ export function appendWithAttempts(journal: Journal, mailbox: number, entry: Mai
   else if (entry.failures > 0) journal.failed(mailbox, entry);
 }
 
-/** The records of one step. They are written together, or all stay in the old segment. */
+/** The records of one stride. They are written together, or all stay in the old segment. */
 class Batch {
-  /** The work that the step may still do. */
+  /** The work that the stride may still do. */
   room = 0;
   readonly #journal: Journal;
   readonly #segment: number;
@@ -159,7 +159,7 @@ class Batch {
  * Rewrites and drops the oldest segment for as long as the journal has a `segmentToCompact`. Only one
  * compaction may run on a journal.
  *
- * `flush` runs before each step and writes the records that others have gathered. It returns false if that
+ * `flush` runs before each stride and writes the records that others have gathered. It returns false if that
  * fails or the journal is closed.
  *
  * The result is false if a segment had to stay: the disk is full, or one of its messages has no keeper.
@@ -168,7 +168,7 @@ export function* compact(
   journal: Journal,
   keepers: () => Iterable<Keeper<KeptMessage> | MailboxKeeper>,
   flush: () => boolean,
-): Steps<boolean> {
+): Strides<boolean> {
   let leastBytes = journal.fileBytes;
   for (let segment = journal.segmentToCompact; segment !== null; segment = journal.segmentToCompact) {
     const batch = new Batch(journal, segment);
@@ -179,16 +179,16 @@ export function* compact(
       leastBytes = Math.min(leastBytes, fileBytes);
       batch.room = Math.min(
         MAX_WORK,
-        STEP_WORK * Math.max(1, (fileBytes - leastBytes - EXPECTED_GROWTH) / GROWTH_PER_STEP),
+        STRIDE_WORK * Math.max(1, (fileBytes - leastBytes - EXPECTED_GROWTH) / GROWTH_PER_STRIDE),
       );
       isDone = records.next().done === true;
       if (!batch.write()) return false;
-      if (!isDone) yield LONG_STEP;
+      if (!isDone) yield LONG_STRIDE;
     }
     if (!journal.isOldestEmpty) return false;
     journal.drop();
     journal.roll();
-    if (journal.segmentToCompact !== null) yield LONG_STEP;
+    if (journal.segmentToCompact !== null) yield LONG_STRIDE;
   }
   return true;
 }

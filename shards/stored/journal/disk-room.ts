@@ -1,11 +1,11 @@
 /**
- * The room of a journal on its disk. A job leaves with a tiny record, but a task must write its steps and its result
+ * The room of a journal on its disk. A job leaves with a tiny record, but a task must write its events and its result
  * before it frees anything, and then compaction needs space too. So the journals of a node never take new work into
  * the last quarter of the space that they have. As free space shrinks, these things happen in turn:
  *
  * 1. Compaction starts early, finished tasks begin to be evicted, and begun tasks go before new ones.
  * 2. New messages and tasks are refused.
- * 3. Running tasks keep only their latest text, and their steps wait for compaction.
+ * 3. Running tasks keep only their latest text, and their events wait for compaction.
  */
 
 import { freeBytesIn } from '../../../lib/config/disk.js';
@@ -24,7 +24,7 @@ const FOR_FINISHED = 1 / 16;
 /** Space comes back a segment at a time, so each shard divides a small disk into this many. */
 const SEGMENTS = 32;
 const MIN_SEGMENT = 256 * 1024;
-/** Steps leave this many bytes for the records that remove messages. */
+/** Events leave this many bytes for the records that remove messages. */
 const FOR_REMOVALS = 256 * 1024;
 /** A disk with fewer free bytes is full, however little the journals hold. */
 const LEAST_FREE = 8 * 1024 * 1024;
@@ -113,16 +113,16 @@ export class DiskRoom {
     return size <= this.room;
   }
 
-  /** Whether a step fits. It needs its size twice, because compaction may have to write it again. */
-  takesStep(size: number): boolean {
+  /** Whether an event fits. It needs its size twice, because compaction may have to write it again. */
+  takesEvent(size: number): boolean {
     this.#evictable += EVICTED_PER_BYTE * size;
     const free = this.#free;
-    // Steps could outrun compaction, and take the space that it needs.
+    // Events could outrun compaction, and take the space that it needs.
     if (this.wantsCompaction && free - size < this.#space * CRAMPED) return false;
     return 2 * size + FOR_REMOVALS <= free;
   }
 
-  /** Not even a small step fits. */
+  /** Not even a small event fits. */
   get isExhausted(): boolean {
     return this.#free < 2 * FOR_REMOVALS;
   }

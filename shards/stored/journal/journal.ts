@@ -203,15 +203,15 @@ export class Journal {
     return false;
   }
 
-  /** Like `hasRoom`, for a step of a task. Steps end tasks, so they may use the rest of the disk and the reserve. */
-  hasRoomForStep(size: number, overdraft: number): boolean {
+  /** Like `hasRoom`, for an event of a task. Events end tasks, so they may use the rest of the disk and the reserve. */
+  hasRoomForEvent(size: number, overdraft: number): boolean {
     const { disk } = this;
     if (disk.isExhausted && this.#reserve.release()) disk.measure();
     // The other shards must see these bytes before the next check, or each would use the whole overdraft.
     if (!this.#pool.covers(this.#charged + size)) this.#pool.settle(this.#charged);
     // Tasks must be able to end however full the journal is. So each check allows another overdraft.
     return (
-      disk.takesStep(size) && size <= overdraft + Math.max(this.room, this.#checkedBytes - this.liveBytes)
+      disk.takesEvent(size) && size <= overdraft + Math.max(this.room, this.#checkedBytes - this.liveBytes)
     );
   }
 

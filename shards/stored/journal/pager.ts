@@ -5,7 +5,7 @@
 import { open } from 'node:fs/promises';
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import { readU32, readU64 } from '../../../lib/wire/frame.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { giveMemoryBack, noteBatch } from '../../base/runtime/collector.js';
 import type { Keeper, KeptMessage } from './compaction.js';
 import { MappedFile } from './mapped-file.js';
@@ -62,7 +62,7 @@ export class Pager {
   }
 
   /** `keeperOf` finds a mailbox, a copy or a standby by its number. */
-  *pageOut(segment: Segment, keeperOf: (number: number) => PagedKeeper<KeptMessage> | undefined): Steps {
+  *pageOut(segment: Segment, keeperOf: (number: number) => PagedKeeper<KeptMessage> | undefined): Strides {
     const file = this.map(segment);
     if (file === null) return;
     for (const record of messagesIn(file)) {

@@ -11,7 +11,7 @@
  *   gone     8 count (u32) · 12 mailbox (u32) · 16 first offset (u64). These messages have left.
  *   failed   8 failures (u32) · 12 mailbox (u32) · 16 offset (u64) · 24 the last failure, as JSON
  *   lives    12 mailbox (u32) · 16 offset (u64) · 24 the earlier lives of a replayed message, as JSON
- *   taken    5 is 1 if tasks among them may have begun without a step. Only releases up to 0.5.0 set it.
+ *   taken    5 is 1 if tasks among them may have begun without an event. Only releases up to 0.5.0 set it.
  *            8 count (u32) · 12 mailbox (u32) · 16 first offset (u64) · 24 agentId of the consumer that got
  *            these messages (empty: they were given back).
  *   mailbox  12 mailbox (u32) · 16 its description, as JSON

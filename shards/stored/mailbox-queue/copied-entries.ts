@@ -2,7 +2,7 @@
  * The messages of a mailbox's copy, by offset. A large copy packs them into blocks as a long lane does,
  * because each garbage collection slows down with the size of the heap.
  */
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { type ChecksumVisitor, EntryBlock, ROWS, visitChecksums } from './entry-block.js';
 import { isPlain, type MailboxEntry, spareEntry } from './mailbox-entry.js';
 import { OffsetIndex, type OffsetWindow } from './offset-index.js';
@@ -52,7 +52,7 @@ export class CopiedEntries {
     return this.#index.window(from, to, most);
   }
 
-  visitChecksums(visit: ChecksumVisitor): Steps {
+  visitChecksums(visit: ChecksumVisitor): Strides {
     return visitChecksums(this.#index, visit);
   }
 

@@ -6,7 +6,7 @@
  *            7 lane + 8 × repeated + 16 × copiedTo · 8 checksum
  *   values   0 bytes, or the object · 1 sender · 2 topic · 3 ordering key
  */
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { blankEntry, isPlain, MailboxEntry, spareEntry } from './mailbox-entry.js';
 import type { OffsetIndex } from './offset-index.js';
 import type { Party } from './party.js';
@@ -20,7 +20,7 @@ const COPIED_TO = 16;
 const MAX_SPARE = 64;
 const spare: EntryBlock[] = [];
 /** Reading this many checksums takes about as long as a slice of a chore. */
-export const CHECKSUMS_PER_STEP = 4096;
+export const CHECKSUMS_PER_STRIDE = 4096;
 
 export class EntryBlock {
   /** Rows `[first, end)` are in use, except the cleared ones. */
@@ -217,11 +217,11 @@ export type ChecksumVisitor = (offset: number, checksum: number) => void;
 export function* visitChecksums(
   index: OffsetIndex<MailboxEntry | EntryBlock>,
   visit: ChecksumVisitor,
-): Steps {
+): Strides {
   const { end } = index;
   for (let offset = index.next(0), count = 1; offset < end; offset = index.next(offset + 1), count++) {
     const found = index.get(offset)!;
     visit(offset, found instanceof EntryBlock ? found.checksumOf(found.rowOf(offset)) : found.checksum);
-    if (count % CHECKSUMS_PER_STEP === 0) yield LONG_STEP;
+    if (count % CHECKSUMS_PER_STRIDE === 0) yield LONG_STRIDE;
   }
 }

@@ -42,7 +42,7 @@ import type { Balance } from '../../../lib/wire/control.js';
 import { NO_RETRY, RETRY_AS_USUAL } from '../../../lib/wire/delivery.js';
 import { LANE_COUNT } from '../../../lib/wire/frame.js';
 import type { Stickiness } from '../../../lib/wire/sticky.js';
-import { atOnce, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { atOnce, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { TimingWheel } from '../../base/queues/timing-wheel.js';
 import {
   causeOfDeath,
@@ -96,7 +96,7 @@ const MAX_BYPASSED_PER_TAKE = 1024;
  */
 const MAX_SUSPECTS = 256;
 /** Requeueing this many messages takes about half a millisecond. */
-const REQUEUED_PER_STEP = 256;
+const REQUEUED_PER_STRIDE = 256;
 /**
  * A mailbox may hold this many times the free bytes of its journal. A single mailbox thus gets three quarters
  * of the journal, and the next one still finds room. These are the dynamic thresholds of Choudhury and Hahne
@@ -137,8 +137,8 @@ export interface MailboxOwner {
   onReturned(entries: readonly MailboxEntry[]): void;
   /** There may be messages to hand out: a timer fired, messages came back, or `take` stopped at its skip limit. */
   onDue(): void;
-  /** Runs the first step at once, and further long steps in later cycles. */
-  startChore(name: string, steps: Steps): void;
+  /** Runs the first stride at once, and further long strides in later cycles. */
+  startChore(name: string, strides: Strides): void;
 }
 
 /** The messages of a copy, see copied-entries.ts. */
@@ -167,7 +167,7 @@ export class Mailbox {
   spareBytes = 0;
   spareMessages = 0;
   unloaded: Unloaded | null = null;
-  /** Null until a task has stored a step that lasts. */
+  /** Null until a task has stored an event that lasts. */
   gate: Gate | null = null;
   /** By name: the consumers that are not superseded. Null until the first. */
   #latest: Map<string, Consumer> | null = null;
@@ -198,7 +198,7 @@ export class Mailbox {
   /** Messages to send again to their consumers, which came back. */
   readonly #owed = new Fifo<MailboxEntry>();
   /** The running calls of `#requeue`, or null. Nothing is delivered meanwhile, or it would overtake their messages. */
-  #requeues: Map<Consumer, Steps> | null = null;
+  #requeues: Map<Consumer, Strides> | null = null;
   /** The consumers that have asked for a certain message, by its offset. Null until the first. */
   #claims: Map<number, Consumer> | null = null;
   /** Null until the first refusal. */
@@ -1096,26 +1096,26 @@ export class Mailbox {
   }
 
   /**
-   * Drops expired messages in at most `most` steps. Returns the steps taken. If that is `most`, more may be
+   * Drops expired messages in at most `most` strides. Returns the strides taken. If that is `most`, more may be
    * left.
    */
   expire(wall: number, most: number): number {
-    let steps = 0;
+    let strides = 0;
     if (this.#isBarring) this.restartAges(wall);
-    for (; steps < most; steps++) {
+    for (; strides < most; strides++) {
       const entry = this.#lanes.popOver(wall - this.#owner.clockShift);
       if (entry === null) break;
       // A consumer may still ack a leased message. If it does not, the message is dropped when it returns.
       if (entry.state !== EntryState.leased) this.#expire(entry);
     }
     for (let lane = 0; lane < LANE_COUNT; lane++) {
-      for (; steps < most; steps++) {
+      for (; strides < most; strides++) {
         const entry = this.#lanes.oldest(lane);
         if (entry === null || this.#endOf(entry) > wall) break;
         this.#expire(entry);
       }
     }
-    return steps;
+    return strides;
   }
 
   /**
@@ -1164,7 +1164,7 @@ export class Mailbox {
     for (const offset of this.#index.keys(from, to)) yield this.#find(offset);
   }
 
-  visitChecksums(visit: ChecksumVisitor): Steps {
+  visitChecksums(visit: ChecksumVisitor): Strides {
     return visitChecksums(this.#index, visit);
   }
 
@@ -1350,21 +1350,21 @@ export class Mailbox {
     }
     // A blamed message may have become a dead letter.
     const alive = back.filter((entry) => entry.consumer === consumer);
-    const steps = this.#requeue(consumer, alive);
+    const strides = this.#requeue(consumer, alive);
     this.#requeues ??= new Map();
-    this.#requeues.set(consumer, steps);
-    this.#owner.startChore('requeueing the jobs of a consumer', steps);
+    this.#requeues.set(consumer, strides);
+    this.#owner.startChore('requeueing the jobs of a consumer', strides);
   }
 
   /** Puts the messages back at the front of their lanes, newest first. */
-  *#requeue(consumer: Consumer, back: MailboxEntry[]): Steps {
+  *#requeue(consumer: Consumer, back: MailboxEntry[]): Strides {
     consumer.isRequeueing = true;
-    if (back.length > REQUEUED_PER_STEP) yield LONG_STEP;
+    if (back.length > REQUEUED_PER_STRIDE) yield LONG_STRIDE;
     back.sort((a, b) => a.offset - b.offset);
     while (back.length > 0) {
-      const some = back.splice(-REQUEUED_PER_STEP).reverse();
+      const some = back.splice(-REQUEUED_PER_STRIDE).reverse();
       for (const entry of some) {
-        // It was withdrawn between two steps.
+        // It was withdrawn between two strides.
         if (entry.consumer !== consumer) continue;
         if (entry.isDone) this.#doneLate(entry);
         else {
@@ -1374,7 +1374,7 @@ export class Mailbox {
         }
       }
       this.#owner.onReturned(some);
-      if (back.length > 0) yield LONG_STEP;
+      if (back.length > 0) yield LONG_STRIDE;
     }
     consumer.isRequeueing = false;
     this.#requeues!.delete(consumer);

@@ -7,8 +7,8 @@ import { partition } from '../../base/queues/partition.js';
 
 /** Offsets in a page. */
 const PAGE = 128;
-/** `select` passes over this many values in one step. */
-const SKIPPED_PER_STEP = 8;
+/** `select` passes over this many values in one stride. */
+const SKIPPED_PER_STRIDE = 8;
 
 interface Page<T> {
   readonly first: number;
@@ -90,7 +90,7 @@ export class OffsetIndex<T> {
     let skipped = 0;
     for (let offset = this.next(0); offset < end; offset = this.next(offset + 1)) {
       const picked = pick(this.get(offset)!, offset);
-      if (picked !== null || ++skipped % SKIPPED_PER_STEP === 0) yield picked;
+      if (picked !== null || ++skipped % SKIPPED_PER_STRIDE === 0) yield picked;
     }
   }
 

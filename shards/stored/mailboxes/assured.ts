@@ -15,7 +15,7 @@ import { DELIVERY_MARGIN } from '../../../lib/wire/delivery.js';
 import { Extension, type Extensions, MAX_MESSAGE_ID } from '../../../lib/wire/extensions.js';
 import { copyBytes, FIRST_BULK_LANE, OFFSET_TOTAL, readU32, writeU32 } from '../../../lib/wire/frame.js';
 import { RecordKind } from '../../base/links/links.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { numberOfHandle } from '../../live/control/mailbox-notice.js';
 import type { History } from '../../live/history/history.js';
@@ -48,7 +48,7 @@ import { STORED_REFUSAL } from './stored-limit.js';
 const MAX_PENDING = 262_144;
 /** If a live engine has not answered after this time (ms), its answer was lost on a full link. */
 const ANSWER_LIMIT = 30_000;
-/** Refusing a longer run is a long step of a chore. */
+/** Refusing a longer run is a long stride of a chore. */
 const SHORT_RUN = 16;
 /** The most mailboxes that one error names. */
 const MAX_NAMED = 4;
@@ -360,12 +360,12 @@ export class Assured {
     );
   }
 
-  *#refuseTokens(tokens: readonly number[], slot: number): Steps {
+  *#refuseTokens(tokens: readonly number[], slot: number): Strides {
     for (const token of tokens) {
       const frames = this.#pending.get(token)?.frames ?? 0;
       while (this.#pending.get(token)?.slots.includes(slot))
         this.settle(slot, token, 0, 'MAILBOX_UNAVAILABLE');
-      yield frames > SHORT_RUN ? LONG_STEP : undefined;
+      yield frames > SHORT_RUN ? LONG_STRIDE : undefined;
     }
   }
 
@@ -374,7 +374,7 @@ export class Assured {
     this.#exchange.chores.background('refusing overdue publishes', this.#refuseOverdue(now));
   }
 
-  *#refuseOverdue(now: number): Steps {
+  *#refuseOverdue(now: number): Strides {
     for (const [token, { since, slots }] of this.#pending) {
       // The oldest publishes come first. `| 0` allows for the clock wrapping around.
       if (((now - since) | 0) < ANSWER_LIMIT) return;

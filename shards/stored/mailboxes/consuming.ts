@@ -10,7 +10,7 @@ import { type ErrorCode, FlowbusError, isErrorCode } from '../../../lib/errors.j
 import { LargeMap } from '../../../lib/large-map.js';
 import { type BreakerChange, MAX_CONSUMED } from '../../../lib/wire/control.js';
 import type { Recall } from '../../../lib/wire/delivery.js';
-import type { LONG_STEP, Steps } from '../../base/queues/chores.js';
+import type { LONG_STRIDE, Strides } from '../../base/queues/chores.js';
 import { WorkQueue } from '../../base/queues/work-queue.js';
 import { type ConsumeSpec, type MailboxSettings, nameOf } from '../../live/control/consume-spec.js';
 import { ADRIFT, GOODBYE, type Leaving } from '../../live/control/leaving.js';
@@ -317,7 +317,7 @@ export class Consuming {
    * Other nodes have dropped the consumers that began on a lost shard. Those that live here return. After a hang, this
    * shard may be the lost one, and then all its consumers return.
    */
-  *consumeAgainAfterLoss(slot: number, sessions: Iterable<Session>): Steps {
+  *consumeAgainAfterLoss(slot: number, sessions: Iterable<Session>): Strides {
     const { gateway } = this.#exchange;
     for (const session of sessions) {
       if (firstEngineOf(session.sender.number) === slot || slot === this.#slot)
@@ -513,19 +513,19 @@ export class Consuming {
     if (!isRunning) this.#exchange.chores.start('consumers that leave', this.#sendPendingLeaves());
   }
 
-  *#sendPendingLeaves(): Steps {
+  *#sendPendingLeaves(): Strides {
     for (const [session, leaves] of this.#pendingLeaves) {
       for (const handle of leaves.keys()) yield this.#sendPendingLeave(session, handle);
       this.#pendingLeaves.delete(session);
     }
   }
 
-  #sendPendingLeave(session: number, handle: number): typeof LONG_STEP | undefined {
+  #sendPendingLeave(session: number, handle: number): typeof LONG_STRIDE | undefined {
     const leaving = this.#pendingLeaves.get(session)?.get(handle);
     return leaving === undefined ? undefined : this.#sendLeave(session, handle, leaving);
   }
 
-  #sendLeave(session: number, handle: number, leaving: Leaving): typeof LONG_STEP | undefined {
+  #sendLeave(session: number, handle: number, leaving: Leaving): typeof LONG_STRIDE | undefined {
     this.#pendingLeaves.get(session)?.delete(handle);
     const outranked = this.#mailboxes.relocation.nextLowerHome(handle);
     if (outranked !== null) this.#sendLeave(session, outranked, leaving);

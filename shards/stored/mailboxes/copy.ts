@@ -4,7 +4,7 @@
  */
 
 import { Fifo } from '../../../lib/queues/fifo.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { RecentIds } from '../../base/queues/recent-ids.js';
 import type { ClockChange } from '../../base/runtime/wall-clock.js';
 import type { HomeRecord } from '../../live/control/consume-spec.js';
@@ -60,8 +60,8 @@ export class Copy implements MailboxKeeper, Destination {
   outcome: Promise<boolean> | null = null;
   /** It has refused a message since its home's last request. Later ones may depend on that, so it refuses them too. */
   hasRefused = false;
-  /** It has had a message of the bus itself, such as a step of a task. Only those can exceed the mailbox's limit. */
-  #hasSteps = false;
+  /** It has had a message of the bus itself, such as an event of a task. Only those can exceed the mailbox's limit. */
+  #hasEvents = false;
   /** The mean size of a message's record without its frame, in bytes. */
   overhead = 0;
   /** Offsets that still have to be removed. */
@@ -112,11 +112,13 @@ export class Copy implements MailboxKeeper, Destination {
   /** See `Home.excessOver`. */
   excessOver(maxBytes: number): number {
     const { bytes, size } = this.byOffset;
-    return this.#hasSteps && bytes > maxBytes ? (bytes - maxBytes) * (1 + (size * this.overhead) / bytes) : 0;
+    return this.#hasEvents && bytes > maxBytes
+      ? (bytes - maxBytes) * (1 + (size * this.overhead) / bytes)
+      : 0;
   }
 
   add(entry: MailboxEntry): void {
-    this.#hasSteps ||= entry.from === BUS_NAME;
+    this.#hasEvents ||= entry.from === BUS_NAME;
     this.byOffset.add(entry);
     this.overhead += (entry.stored - entry.size - this.overhead) / this.byOffset.size;
     this.catalog?.add(entry);
@@ -219,7 +221,7 @@ export class Copy implements MailboxKeeper, Destination {
   }
 
   /** Removes the unwanted messages. Two chores may run this at the same time. */
-  *trim(): Steps {
+  *trim(): Strides {
     for (let range = this.#unwanted.first(); range !== undefined; range = this.#unwanted.first()) {
       range.from = this.byOffset.next(range.from);
       if (range.from >= range.to) this.#unwanted.shift();
@@ -236,7 +238,7 @@ export class Copy implements MailboxKeeper, Destination {
   }
 
   /** Releases the journal room of a closed copy. */
-  *discard(): Steps {
+  *discard(): Strides {
     this.#unwanted.clear();
     for (const entry of this.drain()) {
       entry.state = EntryState.gone;

@@ -18,7 +18,7 @@ import {
 } from '../../../lib/wire/delivery.js';
 import { HEADER_SIZE, OFFSET_TOTAL, readU32, viewOf } from '../../../lib/wire/frame.js';
 import type { JobMark } from '../../../lib/wire/task-mark.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import { isSuspect } from '../mailbox-queue/attempts.js';
@@ -354,10 +354,10 @@ export class Expiry {
     this.#exchange.chores.background('expiry of messages', this.#expire());
   }
 
-  *#expire(): Steps {
-    // Leave the periodic check first. The first steps of a chore would run inside it, without a time limit.
+  *#expire(): Strides {
+    // Leave the periodic check first. The first strides of a chore would run inside it, without a time limit.
     // They take 7 ms until V8 has compiled this code.
-    yield LONG_STEP;
+    yield LONG_STRIDE;
     for (const home of this.#due) {
       let count = 0;
       for (; count < IN_A_ROW && home.expire(this.#exchange.wall.now(), 1) > 0; count++) {

@@ -9,7 +9,7 @@
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { shortNameOf } from '../../../lib/wire/promise-waits.js';
 import type { TaskState } from '../../../lib/wire/task.js';
-import { LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { DeadlineHeap } from '../../base/queues/deadline-heap.js';
 import type { Mailbox, Unloaded } from '../mailbox-queue/mailbox.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
@@ -18,10 +18,10 @@ import type { TaskCatalog, TaskSummary } from './task-catalog.js';
 
 /** A task is loaded this long (ms) before it is due. */
 const LEAD = 1000;
-/** Loading a task with more messages is a long step. */
+/** Loading a task with more messages is a long stride. */
 const FEW_MESSAGES = 8;
-/** Looking at a task takes less time than the end of a step. */
-const TASKS_PER_STEP = 128;
+/** Looking at a task takes less time than the end of a stride. */
+const TASKS_PER_STRIDE = 128;
 
 /** What a dormant task may share with other messages. */
 type Tie = 'key' | 'payload' | 'promise' | 'conversation';
@@ -48,7 +48,7 @@ export class DormantTasks implements Unloaded {
   jobs = 0;
   delayed = 0;
   readonly byState = new Map<TaskState, number>();
-  /** The number of their steps, and the size of their messages. */
+  /** The number of their events, and the size of their messages. */
   steps = 0;
   bytes = 0;
   readonly #home: DormantHome;
@@ -90,7 +90,7 @@ export class DormantTasks implements Unloaded {
   }
 
   /** Leaves only the dormant tasks in the catalog. Returns the offsets of all other messages, in order. */
-  *selectDormant(): Steps<number[]> {
+  *selectDormant(): Strides<number[]> {
     const { tasks, payloads, others, hasLimits } = this.#catalog;
     const toLoadNow = [this.#catalog.offsetsOf(others)];
     const limitSetters = hasLimits ? yield* limitSettersAmong(tasks.values()) : null;
@@ -103,7 +103,7 @@ export class DormantTasks implements Unloaded {
         toLoadNow.push(this.#catalog.offsetsOf(task));
         tasks.delete(task.name);
       }
-      if (++count % TASKS_PER_STEP === 0) yield;
+      if (++count % TASKS_PER_STRIDE === 0) yield;
     }
     for (const parts of payloads.values()) {
       if (!this.#ties.has(`payload ${parts.name}`)) toLoadNow.push(this.#catalog.offsetsOf(parts));
@@ -206,13 +206,13 @@ export class DormantTasks implements Unloaded {
   }
 
   /** Run this once the home serves. */
-  *loadAll(): Steps {
+  *loadAll(): Strides {
     const rest = this.#catalog.tasks.values();
     const next = (): TaskSummary | undefined => this.#nextUrgent() ?? rest.next().value;
     for (let task = next(); task !== undefined && !this.#isDropped; task = next())
-      yield this.load(task.name) && task.count > FEW_MESSAGES ? LONG_STEP : undefined;
+      yield this.load(task.name) && task.count > FEW_MESSAGES ? LONG_STRIDE : undefined;
     if (this.#isDropped) return;
-    // These are parts whose step had left the copy before them.
+    // These are parts whose event had left the copy before them.
     this.#enter(this.#catalog.offsets());
     this.#end();
   }
@@ -245,7 +245,7 @@ function onlyWaits(task: TaskSummary, now: number): boolean {
 }
 
 /** The newest job of a tenant sets its limit. That job cannot be dormant if the tenant's jobs have different limits. */
-function* limitSettersAmong(tasks: Iterable<TaskSummary>): Steps<Set<TaskSummary>> {
+function* limitSettersAmong(tasks: Iterable<TaskSummary>): Strides<Set<TaskSummary>> {
   const tenants = new Map<string, { newest: TaskSummary; differs: boolean }>();
   let count = 0;
   for (const task of tasks) {
@@ -256,7 +256,7 @@ function* limitSettersAmong(tasks: Iterable<TaskSummary>): Steps<Set<TaskSummary
       tenant.differs ||= party.concurrency !== newest.party!.concurrency;
       if (!party.isRetry && (job > newest.job || newest.party!.isRetry)) tenant.newest = task;
     }
-    if (++count % TASKS_PER_STEP === 0) yield;
+    if (++count % TASKS_PER_STRIDE === 0) yield;
   }
   return new Set(tenants.values().flatMap(({ newest, differs }) => (differs ? [newest] : [])));
 }

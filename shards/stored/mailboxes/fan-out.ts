@@ -7,7 +7,7 @@
 
 import { Fifo } from '../../../lib/queues/fifo.js';
 import { copyOf } from '../../../lib/wire/frame.js';
-import { atOnce, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { atOnce, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Homes } from './homes.js';
 import type { MailboxWriter } from './mailbox-writer.js';
@@ -15,8 +15,8 @@ import { NOBODY, type PendingWrite } from './pending-write.js';
 
 /** Storing a small message in one mailbox is one unit of work. This many bytes add another unit. */
 const BYTES_PER_WORK = 2048;
-/** The work of one step, which takes about half a millisecond. */
-export const STEP_WORK = 128;
+/** The work of one stride, which takes about half a millisecond. */
+export const STRIDE_WORK = 128;
 /**
  * The bound of all queues together. A message weighs its remaining work, and 1 for each `BYTES_PER_WEIGHT` of
  * its memory. So the queues hold at most a few seconds of work, and 32 MiB.
@@ -27,7 +27,7 @@ const BYTES_PER_WEIGHT = 64;
 const OVERHEAD = 512;
 
 interface WaitingMessage {
-  /** Has a copy of the frame, and sums up the results of all steps. */
+  /** Has a copy of the frame, and sums up the results of all strides. */
   readonly write: PendingWrite;
   readonly size: number;
   /** The numbers of the mailboxes that do not have it yet. */
@@ -47,7 +47,7 @@ export class FanOut {
   readonly #exchange: Exchange;
   readonly #homes: Homes;
   readonly #writer: MailboxWriter;
-  /** By publisher and lane, in the order of their next steps. No queue is empty. */
+  /** By publisher and lane, in the order of their next strides. No queue is empty. */
   readonly #queues = new Map<string, Fifo<WaitingMessage>>();
   #weight = 0;
   #isRunning = false;
@@ -64,7 +64,7 @@ export class FanOut {
 
   /** Whether a message of `size` bytes for this many mailboxes must go through `add`. */
   mustQueue(from: string, lane: number, size: number, mailboxes: number): boolean {
-    return mailboxes * workOf(size) > STEP_WORK || (!this.isEmpty && this.#queues.has(keyOf(from, lane)));
+    return mailboxes * workOf(size) > STRIDE_WORK || (!this.isEmpty && this.#queues.has(keyOf(from, lane)));
   }
 
   /** Stores the message of `write` in the mailboxes with these numbers, and answers it. */
@@ -87,10 +87,10 @@ export class FanOut {
     const work = mailboxes.length * workOf(size);
     this.#weight += work + memoryWeightOf(size);
     if (write.slot === NOBODY) for (const number of mailboxes) this.#homes.find(number)?.expect(1, size);
-    // Advance by twice the added work, up to one step. So the queue of a fast publisher still empties.
-    this.#advance(key, Math.min(2 * work, STEP_WORK));
+    // Advance by twice the added work, up to one stride. So the queue of a fast publisher still empties.
+    this.#advance(key, Math.min(2 * work, STRIDE_WORK));
     // Beyond the bound, store at once. That delays the whole shard, but loses nothing.
-    while (this.#weight > MAX_WEIGHT && queue.length > 0) this.#advance(key, STEP_WORK);
+    while (this.#weight > MAX_WEIGHT && queue.length > 0) this.#advance(key, STRIDE_WORK);
     if (!this.#isRunning) chores.start('storing a message in many mailboxes', this.#drain());
   }
 
@@ -108,12 +108,12 @@ export class FanOut {
       }
   }
 
-  *#drain(): Steps {
+  *#drain(): Strides {
     this.#isRunning = true;
-    // `add` has done the step of this cycle.
-    yield LONG_STEP;
+    // `add` has done the stride of this cycle.
+    yield LONG_STRIDE;
     for (const key of this.#queues.keys()) {
-      this.#advance(key, STEP_WORK);
+      this.#advance(key, STRIDE_WORK);
       yield;
     }
     this.#isRunning = false;

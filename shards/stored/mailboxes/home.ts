@@ -23,7 +23,7 @@ import type { LaneWeights } from '../../../lib/mailbox.js';
 import { Breaker } from '../../../lib/queues/breaker.js';
 import { OFFSET_LANE } from '../../../lib/wire/frame.js';
 import { isOfTask } from '../../../lib/wire/task-mark.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { EMERGENCY, Fullness, FullnessState, HIGH } from '../../base/queues/fullness.js';
 import { type IdAllowance, RecentIds } from '../../base/queues/recent-ids.js';
 import type { TimingWheel } from '../../base/queues/timing-wheel.js';
@@ -542,7 +542,7 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
   }
 
   /** Takes the messages of a copy. Returns those that the caller must `takeBack`, which leaves out the dormant tasks. */
-  *inherit(copy: Copy): Steps<Iterable<MailboxEntry>> {
+  *inherit(copy: Copy): Strides<Iterable<MailboxEntry>> {
     const { catalog, byOffset } = copy;
     // A damaged message may seem to belong to any task.
     if (catalog === null || !copy.isVerified) return copy.drain();
@@ -695,24 +695,24 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
     lateAcks.died(this.mailbox, entry, letterWriter.add(this, entry, cause));
   }
 
-  /** Expires old messages, or all messages of a shut mailbox. Returns the steps taken, at most `most`. */
+  /** Expires old messages, or all messages of a shut mailbox. Returns the strides taken, at most `most`. */
   expire(wall: number, most: number): number {
     if (this.#isPurged || (this.#mailboxes.letterWriter.isBehind && !this.isLetterBox)) return 0;
     if (!this.role.isClosed) return this.mailbox.expire(wall, most);
     this.mailbox.forsakeAll(wall);
-    let steps = 0;
+    let strides = 0;
     // Only kept messages remain after the jobs. Dead messages and their parts must stay until their letters are safe.
-    for (; steps < most && (this.mailbox.jobs > 0 || this.dying === 0); steps++) {
+    for (; strides < most && (this.mailbox.jobs > 0 || this.dying === 0); strides++) {
       const entry = this.mailbox.evict();
       if (entry === null) break;
       if (isKept(entry)) this.left(entry);
       else this.onDead(entry, 'expired');
     }
-    return steps;
+    return strides;
   }
 
   /** Deletes all messages and returns their number. The journal must have a `closed` record for the mailbox. */
-  *purge(): Steps<number> {
+  *purge(): Strides<number> {
     this.#isPurged = true;
     this.payloads?.releaseAll();
     this.payloads = null;
@@ -788,8 +788,8 @@ export class Home implements MailboxOwner, Destination, MailboxKeeper, LetterBox
     this.#mailboxes.touch(this);
   }
 
-  startChore(name: string, steps: Steps): void {
-    this.#mailboxes.chores.start(name, steps);
+  startChore(name: string, strides: Strides): void {
+    this.#mailboxes.chores.start(name, strides);
   }
 }
 

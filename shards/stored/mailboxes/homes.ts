@@ -2,7 +2,7 @@
 
 import { FlowbusError } from '../../../lib/errors.js';
 import { LargeMap } from '../../../lib/large-map.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { DeadlineHeap } from '../../base/queues/deadline-heap.js';
 import { FullnessState } from '../../base/queues/fullness.js';
 import type { RecentIds } from '../../base/queues/recent-ids.js';
@@ -66,7 +66,7 @@ export class Homes {
   }
 
   /** Calls `look` for each mailbox that has changed or whose time has come. Idle mailboxes cost nothing. */
-  *check(look: (home: Home, wall: number) => void): Steps {
+  *check(look: (home: Home, wall: number) => void): Strides {
     const { wall, counters } = this.#exchange;
     const now = wall.now();
     while (this.#sleeping.first <= now - wall.shift) {

@@ -7,7 +7,7 @@
 
 import { LargeMap } from '../../../lib/large-map.js';
 import { mailboxName } from '../../../lib/mailbox.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { byText, SortedList } from '../../base/queues/sorted-list.js';
 import { type MailboxNotice, slotOfHandle } from '../../live/control/mailbox-notice.js';
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -178,7 +178,7 @@ export class MailboxTable {
     this.heardAll(slot);
   }
 
-  *#removeStale({ byHandle, round }: Slot): Steps {
+  *#removeStale({ byHandle, round }: Slot): Strides {
     for (const ref of byHandle.values()) {
       if (ref.round < round) this.remove(ref.notice.handle);
       yield;

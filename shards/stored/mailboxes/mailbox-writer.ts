@@ -59,10 +59,10 @@ const MAX_SPARE = 4096;
 const STORE_WORK = 8;
 
 /**
- * Steps may exceed the journal's limit, because a full journal gets room only if its tasks can end. A `stream` stops at
+ * Events may exceed the journal's limit, because a full journal gets room only if its tasks can end. A `stream` stops at
  * this excess (bytes). See `#overdraft` for the others.
  */
-const STEP_OVERDRAFT = 8 * 1024 * 1024;
+const EVENT_OVERDRAFT = 8 * 1024 * 1024;
 
 /** The messages of tasks, by the room that they need. A `result` is a part of one. See tasks/space/step-limits.ts. */
 export type OwnKind = 'job' | 'note' | 'stream' | 'result' | 'step';
@@ -274,9 +274,9 @@ export class MailboxWriter {
       if (!home.mailbox.hasBytes(size)) return 'MAILBOX_FULL';
       return journal.hasRoom(size) ? null : 'JOURNAL_FULL';
     }
-    if (kind === 'stream' && journal.room + STEP_OVERDRAFT < size) return 'JOURNAL_FULL';
+    if (kind === 'stream' && journal.room + EVENT_OVERDRAFT < size) return 'JOURNAL_FULL';
     if (kind === 'result' && journal.room + this.#overdraft < size) return 'JOURNAL_FULL';
-    return journal.hasRoomForStep(size, this.#overdraft) ? null : 'JOURNAL_FULL';
+    return journal.hasRoomForEvent(size, this.#overdraft) ? null : 'JOURNAL_FULL';
   }
 
   /** Null without a journal. */
@@ -307,19 +307,19 @@ export class MailboxWriter {
     return this.#journal !== null && this.#journal.disk.room < 0;
   }
 
-  /** The space for steps runs out. Old text and finished tasks must be dropped, or running tasks would wait for ever. */
+  /** The space for events runs out. Old text and finished tasks must be dropped, or running tasks would wait for ever. */
   get isCramped(): boolean {
     const journal = this.#journal;
     if (journal === null) return false;
-    return (journal.disk.isCramped && !this.expectsTakeover) || journal.room < -STEP_OVERDRAFT / 2;
+    return (journal.disk.isCramped && !this.expectsTakeover) || journal.room < -EVENT_OVERDRAFT / 2;
   }
 
   /**
    * Large results stop at this excess (bytes). Each shard keeps its newest result, and one more must fit. For other
-   * steps the excess may grow by as much between two checks.
+   * events the excess may grow by as much between two checks.
    */
   get #overdraft(): number {
-    return STEP_OVERDRAFT + (this.#exchange.settings.shards + 1) * this.#host.payloads.maxMessage;
+    return EVENT_OVERDRAFT + (this.#exchange.settings.shards + 1) * this.#host.payloads.maxMessage;
   }
 
   /**
@@ -413,7 +413,7 @@ export class MailboxWriter {
       return;
     }
     const plain = isPlain(bytes, start, end);
-    // A refusal makes the home look for another node, so copies are refused last. Steps of tasks must go on.
+    // A refusal makes the home look for another node, so copies are refused last. Events of tasks must go on.
     if (plain && this.#exchange.memory.level === MemoryLevel.holding) {
       write.code = 'MEMORY_FULL';
       return;
@@ -422,7 +422,7 @@ export class MailboxWriter {
     const overdraft = (copy.awaitsVote ? journal.size : 0) + (plain ? 0 : this.#overdraft);
     const fits =
       (from !== BUS_NAME && journal.hasRoom(end - start, overdraft)) ||
-      (isOfBegunWork(write, copy) && journal.hasRoomForStep(end - start, overdraft));
+      (isOfBegunWork(write, copy) && journal.hasRoomForEvent(end - start, overdraft));
     if (!fits) {
       write.code = 'JOURNAL_FULL';
       return;
@@ -647,7 +647,7 @@ function noRoomFor(home: Home, size: number): ErrorCode {
 }
 
 /**
- * Begun tasks may exceed the limits of their home, so a copy must take their steps and subtasks. A copy that awaits its
+ * Begun tasks may exceed the limits of their home, so a copy must take their events and subtasks. A copy that awaits its
  * vote must also take the jobs of root tasks.
  */
 function isOfBegunWork(write: PendingWrite, copy: Copy): boolean {

@@ -40,8 +40,8 @@ import {
   type Chores,
   countVisits,
   inPieces,
-  LONG_STEP,
-  type Steps,
+  LONG_STRIDE,
+  type Strides,
 } from '../../base/queues/chores.js';
 import { IdAllowance } from '../../base/queues/recent-ids.js';
 import { TimingWheel } from '../../base/queues/timing-wheel.js';
@@ -84,9 +84,9 @@ import type { StoredLimit } from './stored-limit.js';
 import type { TaskHooks } from './task-hooks.js';
 import { Withholding } from './withholding.js';
 
-/** Leases, delays and backoffs that end in one step. */
-const DUE_PER_STEP = 2;
-/** Giving back more messages than this is a long step. */
+/** Leases, delays and backoffs that end in one stride. */
+const DUE_PER_STRIDE = 2;
+/** Giving back more messages than this is a long stride. */
 const FEW_IN_FLIGHT = 32;
 /** The cost of one acked message, and of one that fails or is declined. See `Cycle.work`. */
 const ACK_WORK = 4;
@@ -343,7 +343,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   }
 
   /** Sends a new engine all mailboxes and copies here, and their pressure. */
-  *sync(peer: Peer): Steps {
+  *sync(peer: Peer): Strides {
     const tell = (add: MailboxNotice[], { renew = false, last = false } = {}): void =>
       peer.tell(encodeControlMessage({ t: 'mailboxes', add, remove: [], renew, last }));
     const { copies, standbys } = this.relocation;
@@ -439,13 +439,13 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   }
 
   /** Detaches a session from the mailbox `number`, as `Home.detach` does. A chore should yield the result. */
-  leave(session: number, number: number, leaving: Leaving, windows = 1): typeof LONG_STEP | undefined {
+  leave(session: number, number: number, leaving: Leaving, windows = 1): typeof LONG_STRIDE | undefined {
     const home = this.#homes.find(number);
     if (home === undefined) return undefined;
     const { inFlight } = home.consumers.get(session) ?? home.mailbox;
     countVisits(home.consumers.size);
     if (home.detach(session, leaving, this.#exchange.wall.now(), windows)) this.touch(home);
-    return inFlight > FEW_IN_FLIGHT ? LONG_STEP : undefined;
+    return inFlight > FEW_IN_FLIGHT ? LONG_STRIDE : undefined;
   }
 
   /** Detaches the sessions of a lost engine. That is not their failure, and their messages wait for them. */
@@ -453,7 +453,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     this.#exchange.chores.start('consumers of a lost shard', this.#leaveAll(isGone, ++this.#losses));
   }
 
-  *#leaveAll(isGone: (session: number) => boolean, loss: number): Steps {
+  *#leaveAll(isGone: (session: number) => boolean, loss: number): Strides {
     for (const home of this.#homes.all()) {
       // Consumers of the next engine in that slot stay.
       for (const { id, lossesBefore } of home.consumers.values())
@@ -609,7 +609,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     return written;
   }
 
-  *#compact(journal: Journal): Steps {
+  *#compact(journal: Journal): Strides {
     this.#mayCompact = false;
     this.#mayCompact = yield* compact(
       journal,
@@ -618,7 +618,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
     );
   }
 
-  *#pageOut(journal: Journal): Steps {
+  *#pageOut(journal: Journal): Strides {
     const { copies, standbys } = this.relocation;
     this.#isPagingOut = true;
     while (journal.segmentToPageOut !== undefined)
@@ -692,19 +692,19 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   /**
    * Once agents can connect, starts the wait for consumers that had messages in flight before the restart.
    */
-  *#awaitConsumers(): Steps {
+  *#awaitConsumers(): Strides {
     if (this.#isAwaitingConsumers) return;
     if (!this.#table.isComplete && performance.now() - this.#openedAt < LONGEST_START) return;
     this.#isAwaitingConsumers = true;
     const until = performance.now() + RESTART_WINDOWS * this.#resumeWindow;
     for (const home of this.#homes.all()) {
       home.mailbox.awaitAll(until);
-      yield home.mailbox.inFlight > FEW_IN_FLIGHT ? LONG_STEP : undefined;
+      yield home.mailbox.inFlight > FEW_IN_FLIGHT ? LONG_STRIDE : undefined;
     }
     this.#alarm.set(this.#wheel.next);
   }
 
-  *#checkHomes(): Steps {
+  *#checkHomes(): Strides {
     yield* this.#followClock();
     yield* this.#awaitConsumers();
     yield* this.#homes.check((home, wall) => this.#look(home, wall));
@@ -720,7 +720,7 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
    * If the clock was set, the journal notes that for each mailbox. Messages in memory follow when they are
    * read.
    */
-  *#followClock(): Steps {
+  *#followClock(): Strides {
     const change = this.wall.follow();
     if (change === null) return;
     for (const mailbox of this.#all()) {
@@ -782,13 +782,13 @@ export class Mailboxes<Replication extends ReplicationHooks = ReplicationHooks> 
   }
 
   /** Fires due timers. Their messages are delivered at the end of the cycle. */
-  *#fireDue(): Steps {
+  *#fireDue(): Strides {
     if (this.#isFiring) return;
     this.#isFiring = true;
     while (this.#journal !== null) {
       this.#now = performance.now();
       this.#exchange.cycle.unsettle();
-      if (this.#wheel.advance(this.#now, DUE_PER_STEP)) break;
+      if (this.#wheel.advance(this.#now, DUE_PER_STRIDE)) break;
       yield;
     }
     this.#isFiring = false;

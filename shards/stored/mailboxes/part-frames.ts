@@ -29,7 +29,7 @@ export function partFrame(writer: FrameWriter, secret: string, offset: number, d
     topic: PART_TOPIC,
     sender: 0,
     from: BUS_NAME,
-    // The steps of tasks have this lane too, so none overtakes its parts on the way to another home.
+    // The events of tasks have this lane too, so none overtakes its parts on the way to another home.
     lane: LANE_NORMAL,
     encoding: Encoding.bytes,
     payload: data,

@@ -54,7 +54,7 @@ export class PendingWrite {
   isSafe = false;
   /** If set, it gets the result instead of the engine in `slot`. */
   onStored: ((code: ErrorCode | null) => void) | null = null;
-  /** A failed flush does not end its wait. Readers of a task must not see a step that a power cut could take back. */
+  /** A failed flush does not end its wait. Readers of a task must not see an event that a power cut could take back. */
   outwaitsFlush = false;
   /** It comes from another home of its mailbox. `age` cannot tell, because it grows in the `FanOut`. */
   isMoved = false;

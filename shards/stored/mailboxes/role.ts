@@ -16,7 +16,7 @@ export interface Role {
   readonly name: RoleName;
   /** The roles that may follow. */
   readonly next: readonly RoleName[];
-  /** It accepts assured messages and the steps of tasks. */
+  /** It accepts assured messages and the events of tasks. */
   readonly takesWrites: boolean;
   /** It hands out no jobs, because they are about to belong to another home. */
   readonly holdsJobs: boolean;

@@ -1,6 +1,6 @@
 /**
  * The limit `stored`: counts the bytes that each sender has in the mailboxes of this shard, and refuses more.
- * The steps of a task count for its asker. tasks/space/asker-shares.ts deals with finished tasks.
+ * The events of a task count for its asker. tasks/space/asker-shares.ts deals with finished tasks.
  * This object exists only while the rights file has such a limit.
  *
  * At the end of a cycle each shard writes its sums to a shared table of its own, and a check adds up all tables.
@@ -9,9 +9,9 @@
 
 import { FlowbusError } from '../../../lib/errors.js';
 import type { Account } from '../../../lib/security/limits.js';
-import type { StepKind } from '../../../lib/wire/task.js';
+import type { TaskEventKind } from '../../../lib/wire/task.js';
 import { keptMarkOf } from '../../../lib/wire/task-mark.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { keyOf, type SharedNumbers } from '../../base/runtime/shared-numbers.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { Exchange } from '../../live/routing/exchange.js';
@@ -26,16 +26,16 @@ export const STORED_REFUSAL =
   'The message would exceed the limit `stored` that the rights file sets for its sender, or for the type of its sender. Acks of earlier messages make room. If this one alone exceeds the limit, raise it.';
 
 /**
- * Waiting tasks may fill the limit, and the running ones must still end. So steps may use multiples of the limit.
+ * Waiting tasks may fill the limit, and the running ones must still end. So events may use multiples of the limit.
  * Beyond this one, old text is dropped.
  */
 const FOR_OLD_TEXT = 1.25;
-/** Beyond this multiple, `LASTING` steps are refused. They are never dropped. */
+/** Beyond this multiple, `LASTING` events are refused. They are never dropped. */
 const FOR_LASTING = 1.5;
 /** Beyond this multiple, `OUTPUT` is refused too, and large results wait for other tasks to end. */
 const FOR_OUTPUT = 2;
-const LASTING: ReadonlySet<StepKind> = new Set(['question', 'answer', 'note', 'child', 'checkpoint']);
-const OUTPUT: ReadonlySet<StepKind> = new Set(['text', 'progress']);
+const LASTING: ReadonlySet<TaskEventKind> = new Set(['question', 'answer', 'note', 'child', 'checkpoint']);
+const OUTPUT: ReadonlySet<TaskEventKind> = new Set(['text', 'progress']);
 
 /** Within a cycle, a shard compares notes with the others whenever it has taken this fraction of a limit. */
 const UNTOLD_FRACTION = 1 / 64;
@@ -98,7 +98,7 @@ export class StoredLimit {
   }
 
   /** Counts the messages that are stored already. */
-  *open(homes: Iterable<Home>): Steps {
+  *open(homes: Iterable<Home>): Strides {
     for (const home of homes) this.#uncounted.set(home, 0);
     for (const home of this.#uncounted.keys()) {
       for (const entry of home.mailbox.entries()) {
@@ -144,18 +144,18 @@ export class StoredLimit {
     return from === BUS_NAME || this.#hasRoom(from, end - start + (isReserved ? 0 : standIn.length));
   }
 
-  /** Like `reserve`, for the parts of a job or of a `step`. Throws like `checkStep` if they exceed a limit. */
-  reserveParts(from: string, size: number, step?: StepKind): () => void {
-    if (step !== undefined) this.checkStep(from, step, size, true);
+  /** Like `reserve`, for the parts of a job or of a `event`. Throws like `checkEvent` if they exceed a limit. */
+  reserveParts(from: string, size: number, event?: TaskEventKind): () => void {
+    if (event !== undefined) this.checkEvent(from, event, size, true);
     else if (!this.#hasRoom(from, size)) throw new FlowbusError('MAILBOX_FULL', STORED_REFUSAL);
     return this.reserve(from, size);
   }
 
   /**
-   * Throws MAILBOX_FULL if a task of `asker` may not have this step. A result gets JOURNAL_FULL instead, because
+   * Throws MAILBOX_FULL if a task of `asker` may not have this event. A result gets JOURNAL_FULL instead, because
    * workers repeat their call after that error.
    */
-  checkStep(asker: string, kind: StepKind, size: number, isInParts = false): void {
+  checkEvent(asker: string, kind: TaskEventKind, size: number, isInParts = false): void {
     const isLasting = LASTING.has(kind);
     if (!isLasting && !isInParts && !OUTPUT.has(kind)) return;
     // The size of a result is left out, so that a task can end with one that is larger than the limit.
@@ -206,7 +206,7 @@ export class StoredLimit {
   }
 
   /** Forgets the senders that have nothing stored, and gives the others their present limits. */
-  *check(): Steps {
+  *check(): Strides {
     for (const [name, sender] of this.#senders) {
       if (sender.bytes !== 0) this.#senderOf(name);
       else {
@@ -277,7 +277,7 @@ export class StoredLimit {
 }
 
 /**
- * The agent whose limit a message counts for: its sender, the asker of a step's task, or the owner of a schedule, a link, a value, an entry or a budget.
+ * The agent whose limit a message counts for: its sender, the asker of an event's task, or the owner of a schedule, a link, a value, an entry or a budget.
  * A part stays with the bus, because its stand-in counts for it.
  */
 export function payerOf({ from, bytes, start, end }: Sent): string {

@@ -7,7 +7,7 @@ import { AWAITED } from '../../../lib/wire/checkpoint-names.js';
 import { promiseEventOf, shortNameIn } from '../../../lib/wire/promise-waits.js';
 import { secretOf } from '../../../lib/wire/stand-in.js';
 import type { Suspension, TaskState } from '../../../lib/wire/task.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { HeapItem } from '../../base/queues/deadline-heap.js';
 import type { WallClock } from '../../base/runtime/wall-clock.js';
 import type { CopiedEntries } from '../mailbox-queue/copied-entries.js';
@@ -35,7 +35,7 @@ export class TaskSummary extends Bundle implements HeapItem {
   readonly #createdAt: number;
   /** The size of its messages and their parts. */
   bytes = 0;
-  /** The offsets of its job and of its latest step. Each is 0 if that message is missing. */
+  /** The offsets of its job and of its latest event. Each is 0 if that message is missing. */
   job = 0;
   latest = 0;
   steps = 0;
@@ -47,7 +47,7 @@ export class TaskSummary extends Bundle implements HeapItem {
   state: TaskState = 'waiting';
   /** An earlier task of its address has left messages here. */
   isMixed = false;
-  /** It has a parent or a named budget, which may not have heard of its last step. */
+  /** It has a parent or a named budget, which may not have heard of its last event. */
   hasListener = false;
   conversation: string | null = null;
   /** Null unless its tenant has a limit. */
@@ -127,13 +127,13 @@ export class TaskCatalog {
     return this.#byOffset.get(offset) !== undefined;
   }
 
-  /** Whether the message is known to be a job or step of a task, or a part. */
+  /** Whether the message is known to be a job or event of a task, or a part. */
   isOfTask(offset: number): boolean {
     return (this.#byOffset.get(offset) ?? this.others) !== this.others;
   }
 
   /** Reads the next messages that are `age` ms old. Returns false if younger ones are left. */
-  *extend(entries: CopiedEntries, wall: WallClock, age: number): Steps<boolean> {
+  *extend(entries: CopiedEntries, wall: WallClock, age: number): Strides<boolean> {
     const storedBy = age === 0 ? Number.POSITIVE_INFINITY : wall.now() - age;
     for (let offset = entries.next(this.#end); offset < entries.end; offset = entries.next(this.#end)) {
       const entry = entries.peek(offset)!;

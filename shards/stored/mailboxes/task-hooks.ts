@@ -3,7 +3,7 @@
 import type { Cause } from '../../../lib/dead-letter.js';
 import type { Backlog } from '../../../lib/telemetry/jobs.js';
 import type { JobMark } from '../../../lib/wire/task-mark.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { ArchivePosition } from '../../live/control/consume-spec.js';
 import type { Journal } from '../journal/journal.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
@@ -51,7 +51,7 @@ export interface TaskHooks {
   /** The party of a job that is about to enter the mailbox. Null if its mark is damaged. */
   partyOf(home: Home, job: MailboxEntry): Party | null;
   /** Undefined unless tasks wait for a capability. */
-  backlogOf(home: Home): Steps<Backlog | undefined>;
+  backlogOf(home: Home): Strides<Backlog | undefined>;
   /** A job or a kept message of a task has entered the mailbox. */
   entered(home: Home, entry: MailboxEntry): void;
   /** A message of a task is intact, but cannot come back from the journal. */
@@ -73,14 +73,14 @@ export interface TaskHooks {
   /** A job has left without an ack. Returns true if it belongs to a task, which then takes care of it. */
   died(home: Home, job: MailboxEntry, cause: Cause | 'removed'): boolean;
   /** All messages are back after a restart or a takeover, except those of dormant tasks. */
-  restore(home: Home): Steps;
+  restore(home: Home): Strides;
   /** All messages of a dormant task have entered. */
   loaded(home: Home, address: string): void;
   /** The home is outranked or shut. After `reopen` it ranks highest again. */
   close(home: Home): void;
   reopen(home: Home): void;
   /** Applies a new limit `stored` to the finished tasks. */
-  recountFinished(): Steps;
+  recountFinished(): Strides;
   /** Called before the journal is written. */
   settle(journal: Journal): void;
   /** Called periodically. */

@@ -1,6 +1,6 @@
 /** Keeps jobs from the agents that recovery routes around, and from all consumers of a paused mailbox. */
 
-import { countVisits, type Steps } from '../../base/queues/chores.js';
+import { countVisits, type Strides } from '../../base/queues/chores.js';
 import type { Consumer } from '../mailbox-queue/consumer.js';
 import type { Home } from './home.js';
 import type { Homes } from './homes.js';
@@ -51,7 +51,7 @@ export class Withholding {
     consumer.ban = null;
   }
 
-  *#applyToAll(): Steps {
+  *#applyToAll(): Strides {
     for (const home of this.#homes.all()) {
       countVisits(home.consumers.size);
       for (const consumer of home.mailbox.knownConsumers) this.apply(home, consumer);

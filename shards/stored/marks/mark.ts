@@ -1,6 +1,6 @@
 /**
  * The *mark* of a message says what the message is to its task. One message of a task has the whole record: its job,
- * later its `input`, or else its last step. All others have a *brief* mark, with only what changes from step to step.
+ * later its `input`, or else its last event. All others have a *brief* mark, with only what changes from event to event.
  * Releases before 0.3.0 wrote each mark whole, and as JSON.
  */
 import {
@@ -18,7 +18,7 @@ import {
   ADDRESS_DIGITS,
   type Checkpoint,
   ownerOf,
-  type StepKind,
+  type TaskEventKind,
   type TaskRecord,
 } from '../../../lib/wire/task.js';
 import { findMark, MarkForm, markOf } from '../../../lib/wire/task-mark.js';
@@ -33,7 +33,7 @@ export type Frame = Pick<MailboxEntry, 'bytes' | 'start' | 'end'>;
 /** All that a home knows of a task after one of its messages. It lacks `usage`, see tasks/life/tallies.ts. */
 export interface Head {
   readonly task: TaskRecord;
-  /** The name of the latest attempt, and the `seq` and the number of its latest step. */
+  /** The name of the latest attempt, and the `seq` and the number of its latest event. */
   readonly run?: string | undefined;
   readonly seq?: number | undefined;
   readonly last?: number | undefined;
@@ -50,10 +50,10 @@ export interface Head {
 
 /** The value of the task extension. A job has no `kind`. */
 export interface Mark extends Head {
-  readonly kind?: StepKind | 'input' | 'seen' | 'tally' | undefined;
-  /** The agent that made the step. */
+  readonly kind?: TaskEventKind | 'input' | 'seen' | 'tally' | undefined;
+  /** The agent that made the event. */
   readonly from?: string | undefined;
-  /** Recognises a repeat of the step. For a `child` it is the child's address. */
+  /** Recognises a repeat of the event. For a `child` it is the child's address. */
   readonly token?: string | undefined;
   /** The content that the token stands for, or that of a question. See `digestOfContent`. */
   readonly digest?: number | undefined;
@@ -64,18 +64,18 @@ export interface Mark extends Head {
   readonly checkpoint?: Checkpoint | undefined;
   readonly usage?: CallUsage | undefined;
   readonly tally?: Tally | undefined;
-  /** See `Step`, and tasks/forks/step-copies.ts. */
+  /** See `TaskEvent`, and tasks/forks/step-copies.ts. */
   readonly origin?: string | undefined;
   /** For `retry`: the checkpoints before it no longer count. */
   readonly fresh?: boolean | undefined;
-  /** The asker was waiting for this last step, or it is a cancel. So no `seen` follows. */
+  /** The asker was waiting for this last event, or it is a cancel. So no `seen` follows. */
   readonly isRead?: true | undefined;
   /** An `input` keeps these for the next job. */
   readonly lane?: number | undefined;
   readonly deadline?: number | undefined;
 }
 
-/** These bytes are stored. The kinds of steps come last, so that a new one moves no other. */
+/** These bytes are stored. The kinds of events come last, so that a new one moves no other. */
 const KINDS = ['input', 'seen', 'tally', ...NUMBERED_KINDS] as const;
 
 const unpacker = new Unpacker();
@@ -156,7 +156,7 @@ export function packMark(out: Packer, mark: Mark, form: MarkForm): void {
   const hasRare = (usage ?? tally ?? fresh ?? lane ?? deadline ?? digest ?? timeout ?? origin) !== undefined;
   out.json(hasRare ? { usage, tally, fresh, lane, deadline, digest, timeout, origin } : null);
   out.choice(KINDS, mark.kind);
-  // Most steps come from the worker, whom the record names already.
+  // Most events come from the worker, whom the record names already.
   out.text(from === task.worker ? '' : from);
   out.number(mark.seq);
   out.number(mark.last);

@@ -9,9 +9,9 @@ import {
   type StandIn,
   standInOfBody,
 } from '../../../lib/wire/stand-in.js';
-import type { Body, Step, TaskAnswer } from '../../../lib/wire/task.js';
+import type { Body, TaskAnswer, TaskEvent } from '../../../lib/wire/task.js';
 
-/** The payload if it lies in the stand-in. Otherwise the notice, with the address. `mailbox` holds a job or a step. */
+/** The payload if it lies in the stand-in. Otherwise the notice, with the address. `mailbox` holds a job or an event. */
 export function contentOf(standIn: StandIn, mailbox: string | undefined): JsonContent {
   const { size, encoding } = standIn;
   if (standIn.address !== undefined) {
@@ -39,7 +39,7 @@ export function unpackedSizeOf(standIn: StandIn | null): number {
   return standIn === null || standIn.address !== undefined ? 0 : Math.min(standIn.size, MAX_INLINE_SIZE);
 }
 
-/** A step or the input of a task of the mailbox `to`. */
+/** An event or the input of a task of the mailbox `to`. */
 export function bodyAsJson<B extends Body>(body: B, to: string): Omit<B, keyof Body> & JsonBody {
   const { encoding, data, signature, ...rest } = body;
   const standIn = standInOfBody(body);
@@ -47,14 +47,14 @@ export function bodyAsJson<B extends Body>(body: B, to: string): Omit<B, keyof B
   return { ...rest, ...content, signature };
 }
 
-/** A frame full of packed steps could unpack to many megabytes. So the page ends early, and the next read goes on. */
-export function stepsAsJson({ task, steps, after }: TaskAnswer): {
-  steps: (Omit<Step, keyof Body> & JsonBody)[];
+/** A frame full of packed events could unpack to many megabytes. So the page ends early, and the next read goes on. */
+export function eventsAsJson({ task, steps, after }: TaskAnswer): {
+  steps: (Omit<TaskEvent, keyof Body> & JsonBody)[];
   after: number;
 } {
   let count = 0;
   for (let unpacked = 0; count < steps.length && unpacked < MAX_INLINE_SIZE; count++)
     unpacked += unpackedSizeOf(standInOfBody(steps[count]));
-  const page = steps.slice(0, count).map((step) => bodyAsJson(step, task.to));
+  const page = steps.slice(0, count).map((event) => bodyAsJson(event, task.to));
   return { steps: page, after: count === steps.length ? after : page[count - 1].n };
 }

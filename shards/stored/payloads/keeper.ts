@@ -3,7 +3,7 @@ import { ERRORS, type ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import { partSizeOf } from '../../../lib/wire/payload-calls.js';
 import { type InParts, secretOf } from '../../../lib/wire/stand-in.js';
-import type { StepKind } from '../../../lib/wire/task.js';
+import type { TaskEventKind } from '../../../lib/wire/task.js';
 import { FrameWriter } from '../../../lib/wire/writer.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import { BUS_NAME } from '../../live/routing/sender-ids.js';
@@ -18,8 +18,8 @@ export interface Keeping {
   readonly kind: OwnKind;
   /** The parts count towards this sender's limit `stored`. */
   readonly from: string | null;
-  /** The step that has the payload. */
-  readonly step?: StepKind;
+  /** The event that has the payload. */
+  readonly step?: TaskEventKind;
   /** Where the payload lies, if not at its address. */
   readonly source?: string | undefined;
 }

@@ -14,7 +14,7 @@ import {
   SECRET_SIZE,
   secretOf,
 } from '../../../lib/wire/stand-in.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { type Part, UNKNOWN_READER } from '../../live/control/queries/payloads.js';
 import type { Directory } from '../../live/directory.js';
@@ -188,7 +188,7 @@ export class PayloadPool {
     if (this.#payloads.size > 0) chores.background('the check of large payloads', this.#dropUnwanted());
   }
 
-  *#dropUnwanted(): Steps {
+  *#dropUnwanted(): Strides {
     for (const payload of this.#payloads.values()) {
       if (!this.#isWanted(payload)) this.#drop(payload);
       yield;

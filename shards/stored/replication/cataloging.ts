@@ -1,6 +1,6 @@
 /** Keeps the catalogs of large copies and standbys up to date. See mailboxes/task-catalog.ts. */
 
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Copy } from '../mailboxes/copy.js';
 import { TaskCatalog } from '../mailboxes/task-catalog.js';
@@ -28,7 +28,7 @@ export class Cataloging {
       this.#exchange.chores.paced('cataloging the tasks of copies', this.#catchUp());
   }
 
-  *#catchUp(): Steps {
+  *#catchUp(): Strides {
     this.#isRunning = true;
     for (const copy of this.#behind) {
       if (!copy.isEnded) copy.catalog ??= new TaskCatalog(copy.record.name);

@@ -8,7 +8,7 @@
 import type { ErrorCode, FlowbusError } from '../../../lib/errors.js';
 import { LargeMap } from '../../../lib/large-map.js';
 import { Fifo } from '../../../lib/queues/fifo.js';
-import { inPieces, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { inPieces, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { type IdAllowance, RecentIds } from '../../base/queues/recent-ids.js';
 import { C } from '../../base/telemetry/counters.js';
 import { type CopyRequest, type HomeRecord, nameOfCopy } from '../../live/control/consume-spec.js';
@@ -35,7 +35,7 @@ import { UnplacedCopies } from './unplaced-copies.js';
 const SILENCE = 60_000;
 /** A group expects more live messages until it has got only assured ones for this long (ms). */
 const LIVE_MEMORY = 60_000;
-/** Each takeover begins with a step that loads a few dozen messages. */
+/** Each takeover begins with a stride that loads a few dozen messages. */
 const TAKEOVERS_PER_CYCLE = 8;
 /** Thousands of takeovers need seconds. So they go in rounds, by the time since a copy's last message (ms). */
 const IDLE_TIMES = [10_000, 300_000, Number.POSITIVE_INFINITY];
@@ -365,22 +365,22 @@ export class Copies {
   }
 
   /** Makes orphans of the copies whose homes sent no request after `question`. Then promotes each copy whose home is lost. */
-  *#promoteAllDue(question: number): Steps {
+  *#promoteAllDue(question: number): Strides {
     const { clock } = this.#exchange;
     for (const idle of IDLE_TIMES) yield* this.#promoteSome(question, clock - idle);
   }
 
-  *#promoteSome(question: number, usedSince: number): Steps {
+  *#promoteSome(question: number, usedSince: number): Strides {
     let count = 0;
     for (const copy of this.#all.values()) {
       copy.isOrphan ||= copy.lastQuestion <= question;
       const isDue = copy.usedAt >= usedSince && this.#hasLostHome(copy);
       if (isDue) this.#becomeCandidate(copy);
-      yield isDue && ++count % TAKEOVERS_PER_CYCLE === 0 ? LONG_STEP : undefined;
+      yield isDue && ++count % TAKEOVERS_PER_CYCLE === 0 ? LONG_STRIDE : undefined;
     }
   }
 
-  *#askUndecided(): Steps {
+  *#askUndecided(): Strides {
     for (const copy of [...this.#undecided]) {
       this.#undecided.delete(copy);
       if (!copy.isEnded) this.#becomeCandidate(copy);

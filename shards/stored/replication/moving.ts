@@ -9,7 +9,7 @@
  */
 
 import { isOfTask } from '../../../lib/wire/task-mark.js';
-import type { Chores, Steps } from '../../base/queues/chores.js';
+import type { Chores, Strides } from '../../base/queues/chores.js';
 import { BUS_NAME } from '../../live/routing/sender-ids.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import { EntryState } from '../mailbox-queue/mailbox-entry.js';
@@ -35,7 +35,7 @@ interface Move {
   waits: boolean;
   /** The checks that must pass before the empty home closes. */
   lingers: number;
-  /** Steps and parts move first. A task whose job came before its steps would begin with an outdated record. */
+  /** Events and parts move first. A task whose job came before its events would begin with an outdated record. */
   movesJobs: boolean;
 }
 
@@ -86,7 +86,7 @@ export class Mover {
     this.#chores.background('the check of moving mailboxes', this.#retry());
   }
 
-  *#retry(): Steps {
+  *#retry(): Strides {
     for (const move of this.#moves.values()) {
       if (move.inTransit === 0) move.waits = false;
       move.lingers--;
@@ -100,10 +100,10 @@ export class Mover {
     if (!this.#isSending) this.#chores.start('moving mailboxes', this.#sendAll());
   }
 
-  *#sendAll(): Steps {
+  *#sendAll(): Strides {
     this.#isSending = true;
     for (const move of this.#ready) {
-      while (this.#step(move)) yield;
+      while (this.#event(move)) yield;
       this.#ready.delete(move);
       yield;
     }
@@ -111,7 +111,7 @@ export class Mover {
   }
 
   /** Moves one message. Returns false if there is nothing to do until an answer or the next check. */
-  #step(move: Move): boolean {
+  #event(move: Move): boolean {
     const { home } = move;
     const to = this.#table.named(home.notice.name);
     if (to === undefined || to.home === home || !this.#host.has(home)) {
@@ -165,7 +165,7 @@ export class Mover {
   }
 }
 
-/** The job of a task moves although it runs. Its worker never acks it, and sends its steps to the other home. */
+/** The job of a task moves although it runs. Its worker never acks it, and sends its events to the other home. */
 function stays({ state, bytes, start, end }: MailboxEntry): boolean {
   return state === EntryState.leased && !isOfTask(bytes, start, end);
 }

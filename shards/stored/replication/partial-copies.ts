@@ -3,7 +3,7 @@
  * its home has a *gap*, and refuses the ids that may lie in it. archive/recall.ts closes the gap.
  */
 
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { HomeRecord } from '../../live/control/consume-spec.js';
 import { memberOf } from '../../live/control/placement.js';
 import type { Copy } from '../mailboxes/copy.js';
@@ -43,7 +43,7 @@ export class PartialCopies {
   }
 
   /** A copy notes that it is complete, because the archive forgets that when the tasks expire. */
-  *check(): Steps {
+  *check(): Strides {
     for (const copy of this.#copies) {
       if (copy.isEnded) this.#copies.delete(copy);
       else if (this.#isComplete(copy)) {

@@ -9,7 +9,7 @@
  */
 
 import { backoff } from '../../../lib/repeating.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { isCandidate, type MailboxNotice } from '../../live/control/mailbox-notice.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
@@ -277,7 +277,7 @@ export class Replication {
     this.#exchange.chores.start('copies on a lost node', this.#breakAll(node));
   }
 
-  *#breakAll(node: string): Steps {
+  *#breakAll(node: string): Strides {
     for (const replica of this.#replicas.all()) {
       if (replica.place?.notice.node === node) this.#replicas.broken(replica);
       yield;
@@ -289,7 +289,7 @@ export class Replication {
     this.#exchange.chores.start('the members of mailboxes', this.#reviewAll());
   }
 
-  *#reviewAll(): Steps {
+  *#reviewAll(): Strides {
     const placements = this.#placements;
     for (const replica of this.#replicas.all()) {
       const { home, stage } = replica;
@@ -315,7 +315,7 @@ export class Replication {
     chores.background('the check of copies', this.#checkAll(clock, heldUp));
   }
 
-  *#checkAll(clock: number, heldUp: boolean): Steps {
+  *#checkAll(clock: number, heldUp: boolean): Strides {
     const { watched } = this.#replicas;
     let left = watched.size;
     for (const replica of watched) {

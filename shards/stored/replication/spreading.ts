@@ -3,7 +3,7 @@
  * A mailbox acks nothing while its new copy fills. So few copies move at a time, and only in a calm cluster.
  */
 import { backoff } from '../../../lib/repeating.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Home } from '../mailboxes/home.js';
 import type { Homes } from '../mailboxes/homes.js';
@@ -59,7 +59,7 @@ export class Spreading {
     } else this.postpone();
   }
 
-  *#review(): Steps {
+  *#review(): Strides {
     this.#moving = this.#moving.filter(({ role, replica }) => role === Role.serving && !replica?.isWhole);
     while (this.#rest !== null && this.#moving.length < AT_A_TIME) {
       const next = this.#rest.next();

@@ -2,7 +2,7 @@
 
 import { MAX_PREFETCH } from '../../../lib/wire/control.js';
 import { isOfTask } from '../../../lib/wire/task-mark.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { noteBatch } from '../../base/runtime/collector.js';
 import { nameOfCopy } from '../../live/control/consume-spec.js';
 import { isCandidate, type MailboxNotice } from '../../live/control/mailbox-notice.js';
@@ -76,7 +76,7 @@ export class Succession {
     this.#exchange.chores.start('takeover of a mailbox', this.#restore(copy, isFresh, cause));
   }
 
-  *#restore(copy: Copy, isFresh: boolean, cause: string): Steps {
+  *#restore(copy: Copy, isFresh: boolean, cause: string): Strides {
     const { number, recordAsHome: record, recent } = copy;
     this.#mailboxes.tasks.archive.findNewFile();
     const home = this.#homes.addUnlisted(number, record, record.epoch, recent);
@@ -184,7 +184,7 @@ export class Succession {
   }
 
   /** Announces the new home only when it has all messages that are due, so that no later message overtakes them. */
-  *#open(home: Home): Steps {
+  *#open(home: Home): Strides {
     yield* this.#mailboxes.tasks.restore(home);
     noteBatch(home.mailbox.bytes);
     home.become(Role.serving, home.notice.placement ? 'it has won the vote' : 'it has loaded its messages');
@@ -226,7 +226,7 @@ export class Succession {
     );
   }
 
-  *#checkOutvoted(): Steps {
+  *#checkOutvoted(): Strides {
     const { clock } = this.#exchange;
     for (const [home, wait] of this.#outvoted) {
       if (!this.#host.placements.reach.hearsAll) wait.since = clock;

@@ -6,7 +6,7 @@
  * A stuck transfer must not stop publishing, so a mailbox drops a transfer that makes no progress.
  */
 
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Home } from '../mailboxes/home.js';
 import type { Homes } from '../mailboxes/homes.js';
@@ -110,7 +110,7 @@ export class Transfers {
     return transfer;
   }
 
-  *#moveSome(): Steps {
+  *#moveSome(): Strides {
     for (const [home, { to, requestedAt }] of this.#transfers) {
       const isLeaving = home.role.isOutranked || (home.role.hasSuccessor && home.replica !== null);
       const isRequested = to !== null && this.#exchange.clock - requestedAt < REQUEST_LIFE;
@@ -126,14 +126,14 @@ export class Transfers {
     for (const home of movesAll ? this.#homes.all() : this.#transfers.keys()) {
       if (movesAll !== this.movesAll) return;
       if (MOVABLE.includes(home.role)) {
-        this.#step(home);
+        this.#stride(home);
         if (--left === 0) return;
       }
       yield;
     }
   }
 
-  #step(home: Home): void {
+  #stride(home: Home): void {
     const { replica, mailbox } = home;
     const { clock } = this.#exchange;
     const transfer = this.#transferOf(home);

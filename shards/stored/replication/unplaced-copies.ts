@@ -4,7 +4,7 @@
  * becomes the home only if that hands over, or no longer exists.
  */
 
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { HomeRecord } from '../../live/control/consume-spec.js';
 import { hasLostDisk, memberOf, type Reach } from '../../live/control/placement.js';
 import type { Copy } from '../mailboxes/copy.js';
@@ -38,7 +38,7 @@ export class UnplacedCopies {
   }
 
   /** Run this periodically. It calls `takeOver` for each copy whose home no longer exists. */
-  *check(reach: Reach, now: number, takeOver: (copy: Copy) => void): Steps {
+  *check(reach: Reach, now: number, takeOver: (copy: Copy) => void): Strides {
     for (const [copy, missingSince] of this.#copies) {
       const since = this.#isMissing(copy.record) ? (missingSince ?? now) : null;
       const home = memberOf(copy.record.copyOf!, copy.record.disk!);

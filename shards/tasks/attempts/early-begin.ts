@@ -1,13 +1,13 @@
 /**
  * Begins a task as its job is leased, so that the worker needs no round trip before its handler starts. The job goes out
- * when that step is safe. It goes out only once in this form: a worker that gets the job again must send a `begin` of its
+ * when that event is safe. It goes out only once in this form: a worker that gets the job again must send a `begin` of its
  * own. reservations.ts begins a task even earlier.
  */
 import { FlowbusError } from '../../../lib/errors.js';
 import { type Consumer, MAX_IN_FLIGHT_BYTES } from '../../stored/mailbox-queue/consumer.js';
 import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import type { TaskIndex } from '../index/task-index.js';
-import { homeRunOf, type TaskEvent } from '../life/life.js';
+import { homeRunOf, type Trigger } from '../life/life.js';
 import type { Task } from '../life/task.js';
 import { needsReplay } from './other-workers.js';
 import { whenSafe } from './safe-wait.js';
@@ -35,7 +35,7 @@ export function beginEarly(index: TaskIndex, task: Task, job: MailboxEntry): boo
 }
 
 /**
- * A job that comes back unstarted ends its attempt with `later`, and a replay forgets its failures at that step. So the
+ * A job that comes back unstarted ends its attempt with `later`, and a replay forgets its failures at that event. So the
  * home begins only the first attempt of a durable task.
  */
 export function mayBeginFor(task: Task, consumer: Consumer): boolean {
@@ -45,7 +45,7 @@ export function mayBeginFor(task: Task, consumer: Consumer): boolean {
   return begins !== null && inFlightBytes <= MAX_UNHEARD_BYTES && stoppingUntil < performance.now();
 }
 
-export function beginFor(index: TaskIndex, { head }: Task, { name, begins }: Consumer): TaskEvent {
+export function beginFor(index: TaskIndex, { head }: Task, { name, begins }: Consumer): Trigger {
   return { kind: 'begin', from: name, run: homeRunOf(head, index.now), durable: begins === 'durable' };
 }
 

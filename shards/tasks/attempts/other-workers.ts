@@ -4,7 +4,7 @@
  * mailbox-queue/refusals.ts routes the job.
  */
 
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
 import { isStop, isStopAbove, STOP_PREFIX } from '../../../lib/wire/stops.js';
 import { isCleanUp } from '../../../lib/wire/task.js';
 import type { Mark } from '../../stored/marks/mark.js';
@@ -15,26 +15,26 @@ import type { Task } from '../life/task.js';
 import { restartAge } from './settling.js';
 
 /** Whether a durable handler has stored checkpoints, whose work a plain handler would repeat. */
-export function needsReplay({ steps: { all, freshRetry }, writes }: Task): boolean {
+export function needsReplay({ timeline: { all, freshRetry }, writes }: Task): boolean {
   const isOfHandler = ({ checkpoint, from = '' }: Pick<Mark, 'checkpoint' | 'from'>): boolean =>
     checkpoint !== undefined && !isCleanUp({ checkpoint, from });
-  // The job of a retry goes out before that step is safe.
+  // The job of a retry goes out before that event is safe.
   const unsafe = writes.findLast(({ mark }) => mark.fresh || isOfHandler(mark));
   if (unsafe !== undefined) return !unsafe.mark.fresh;
-  return all.some((step) => step.n > freshRetry && isOfHandler(step));
+  return all.some((event) => event.n > freshRetry && isOfHandler(event));
 }
 
-/** The step that follows the `begin` of a plain worker for such a task. */
-export function refusalOfPlainWorker(worker: string, begin: StepCall): StepCall {
+/** The event that follows the `begin` of a plain worker for such a task. */
+export function refusalOfPlainWorker(worker: string, begin: EventCall): EventCall {
   const message = `${STOP_PREFIX}The task has checkpoints, but the handler of ${worker} is not durable, and would repeat their work. Deploy the durable handler, and retry the task. Or start over with a fresh retry.`;
   return { ...begin, kind: 'failed', failure: { cause: 'error', message }, final: true };
 }
 
-/** Ends the run with another step than the worker's `failed`, and returns true, if another worker can try the task. */
+/** Ends the run with another event than the worker's `failed`, and returns true, if another worker can try the task. */
 export function passesToOtherWorker(
   index: TaskIndex,
   task: Task,
-  { failure, misfit, run, seq }: StepCall,
+  { failure, misfit, run, seq }: EventCall,
 ): boolean {
   const { isDurable } = task.head;
   // A parent would meet the same stopped subtask on any worker.
@@ -42,13 +42,13 @@ export function passesToOtherWorker(
   const { mailbox } = index.home;
   const job = task.findJob()!;
   if (!(hasDiverged || misfit) || !mailbox.refuse(job)) return false;
-  const step = { from: task.record.worker!, run, seq };
+  const event = { from: task.record.worker!, run, seq };
   if (isDurable) {
     // Unlike `later`, a suspension keeps the open question and the caught errors of the attempt.
     const body = jsonBody({ waits: [{ for: 'worker' }] });
-    index.addStep(task, { ...step, kind: 'suspended', suspension: dueAt(index.now), body });
+    index.addEvent(task, { ...event, kind: 'suspended', suspension: dueAt(index.now), body });
   } else {
-    index.addStep(task, { ...step, kind: 'later', body: jsonBody({ ms: 0 }) });
+    index.addEvent(task, { ...event, kind: 'later', body: jsonBody({ ms: 0 }) });
     mailbox.putOff(job, 0, performance.now(), index.now);
     restartAge(task, index.now);
   }

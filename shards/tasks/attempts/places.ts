@@ -83,7 +83,7 @@ export function afterPlace(task: Task, call: ReadCall, reply: Reply): Reply {
     else if (!awaitsPlace(task)) reply.answer({ ...answer, more: undefined });
     else {
       if (!isOwn) rereads.set(task, call.task);
-      // After a page without steps, the worker reads again.
+      // After a page without events, the worker reads again.
       reply.answer({ task: answer.task, steps: [], after });
     }
   };

@@ -31,7 +31,7 @@ export function reserveWorker(index: TaskIndex, task: Task, { key, delay, body }
   const consumer = home.mailbox.nextConsumer(performance.now());
   if (consumer?.breaker.state !== 'closed' || consumer.isThrottled || !mayBeginFor(task, consumer)) return;
   try {
-    index.addStep(task, beginFor(index, task, consumer));
+    index.addEvent(task, beginFor(index, task, consumer));
   } catch (error) {
     ignoreRefusal(error);
     return;

@@ -8,7 +8,7 @@ import type { Task, Watcher, Write } from '../life/task.js';
 type Details = Partial<Pick<TaskAnswer, 'after' | 'isRepeat' | 'timeLeft' | 'onDemand'>>;
 const NO_DETAILS: Details = {};
 
-/** Answers with the task's record. The number of its latest step is the default for `after`. */
+/** Answers with the task's record. The number of its latest event is the default for `after`. */
 export function whenSafe(
   index: TaskIndex,
   task: Task,

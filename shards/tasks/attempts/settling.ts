@@ -1,9 +1,9 @@
 /**
- * Keeps a task and its job in step. What happens to the job is an event for the task. A step cannot be stored at every
- * moment, so such events are first *reported*. They stay until their steps are safe, and the task takes each only once.
+ * Keeps a task and its job in step. What happens to the job is a trigger for the task. An event cannot be stored at every
+ * moment, so such triggers are first *reported*. They stay until their events are safe, and the task takes each only once.
  */
 
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { TaskFailure } from '../../../lib/wire/task.js';
 import { firstRunOf } from '../../../lib/wire/task-mark.js';
@@ -17,7 +17,7 @@ import type { LeaseEnd } from '../../stored/mailboxes/task-hooks.js';
 import { followStop, restoreKey } from '../index/stopped-keys.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { DAMAGED, failureOfAttempt, PAST_DEADLINE } from '../life/failures.js';
-import { hasEnded, hasFailedBy, isRunning, isUnconfirmed, type TaskEvent, takes } from '../life/life.js';
+import { hasEnded, hasFailedBy, isRunning, isUnconfirmed, type Trigger, takes } from '../life/life.js';
 import { jsonBody } from '../life/messages.js';
 import type { Task } from '../life/task.js';
 
@@ -31,28 +31,28 @@ export function jobHeldBy(task: Task, worker: string | null): MailboxEntry | nul
   return consumer?.name === worker && !consumer.isRequeueing ? job : null;
 }
 
-/** Whether the latest attempt runs, and still has the job. Each event of the job ends an attempt. */
+/** Whether the latest attempt runs, and still has the job. Each trigger of the job ends an attempt. */
 export function isHeld(task: Task): boolean {
   const { record, head, reported } = task;
-  if (reported?.some((event) => takes(head, event))) return false;
+  if (reported?.some((trigger) => takes(head, trigger))) return false;
   return isRunning(record) && jobHeldBy(task, record.worker) !== null;
 }
 
-export function report(task: Task, event: TaskEvent): void {
+export function report(task: Task, trigger: Trigger): void {
   task.reported ??= [];
-  if (!task.reported.some(({ kind, of }) => kind === event.kind && of === event.of))
-    task.reported.push(event);
+  if (!task.reported.some(({ kind, of }) => kind === trigger.kind && of === trigger.of))
+    task.reported.push(trigger);
 }
 
-export function failing(failure: TaskFailure): TaskEvent {
+export function failing(failure: TaskFailure): Trigger {
   return { kind: 'failed', from: BUS_NAME, failure };
 }
 
-/** The event for the latest attempt when its lease ends. One that has never reached its handler does not count. */
-export function endOfLease(task: Task, how: LeaseEnd): TaskEvent {
+/** The trigger for the latest attempt when its lease ends. One that has never reached its handler does not count. */
+export function endOfLease(task: Task, how: LeaseEnd): Trigger {
   const { head } = task;
   const of = head.run ?? '';
-  // The job of an early `begin` leaves only when that step is safe.
+  // The job of an early `begin` leaves only when that event is safe.
   const isUnsent = (task.safe?.steps ?? 0) < head.last!;
   if (isUnconfirmed(head) && (how === 'released' || isUnsent))
     return { kind: 'later', from: BUS_NAME, of, body: jsonBody({ ms: 0 }) };
@@ -60,15 +60,15 @@ export function endOfLease(task: Task, how: LeaseEnd): TaskEvent {
   return { kind: 'interrupted', from: BUS_NAME, of, failure: failureOfAttempt(head.task.worker!, attempt) };
 }
 
-/** Writes the steps for all that has happened to the job. Throws like `TaskIndex.addStep`. */
+/** Writes the events for all that has happened to the job. Throws like `TaskIndex.addEvent`. */
 export function catchUp(index: TaskIndex, task: Task): void {
   const job = task.findJob()?.followClock(index.home.clockShift);
   // The check of deadlines may not have come yet, and no attempt must begin meanwhile.
-  if (job !== undefined && job.deadline <= index.now) index.addStep(task, failing(PAST_DEADLINE));
-  for (const event of task.reported ?? []) index.addStep(task, event);
+  if (job !== undefined && job.deadline <= index.now) index.addEvent(task, failing(PAST_DEADLINE));
+  for (const trigger of task.reported ?? []) index.addEvent(task, trigger);
   // A mailbox that has moved here knows no leases.
   if (task.job !== 0 && isRunning(task.record) && !isHeld(task))
-    index.addStep(task, endOfLease(task, 'lost'));
+    index.addEvent(task, endOfLease(task, 'lost'));
 }
 
 /**
@@ -79,9 +79,9 @@ export function startsAtOnce(job: MailboxEntry): boolean {
   return job.failures === 0 && !isSuspect(job) && !isStandIn(job);
 }
 
-/** Like `TaskIndex.addStep`, for a `begin`. The handler may outlast the task, and must keep the key meanwhile. */
-export function beginAttempt(index: TaskIndex, task: Task, begin: TaskEvent): boolean {
-  if (!index.addStep(task, begin)) return false;
+/** Like `TaskIndex.addEvent`, for a `begin`. The handler may outlast the task, and must keep the key meanwhile. */
+export function beginAttempt(index: TaskIndex, task: Task, begin: Trigger): boolean {
+  if (!index.addEvent(task, begin)) return false;
   task.awaited = null;
   noteHandler(task);
   return true;
@@ -92,7 +92,7 @@ export function noteHeard(task: Task): void {
   task.home.mailbox.noteBegun(task.findJob()!, false, performance.now());
 }
 
-/** Each step of a worker shows that it lives. */
+/** Each event of a worker shows that it lives. */
 export function renewLease(task: Task): void {
   const job = task.findJob()!;
   job.isConfirmed = true;
@@ -101,7 +101,7 @@ export function renewLease(task: Task): void {
 }
 
 /** A finished step or model call speaks for the worker. A stored error, or the SDK's own bookkeeping, does not. */
-export function noteResult(task: Task, { checkpoint, usage }: StepCall): void {
+export function noteResult(task: Task, { checkpoint, usage }: EventCall): void {
   const isStep = checkpoint !== undefined && !checkpoint.threw && !checkpoint.name.startsWith('@');
   if (isStep || usage !== undefined) task.findJob()!.consumer!.breaker.advanced(task.job);
 }
@@ -154,7 +154,7 @@ export function removeJob(index: TaskIndex, task: Task, asInput: boolean): boole
   const { home } = index;
   const { mailbox } = home;
   const { consumer, offset } = job;
-  const last = task.steps.all.at(-1);
+  const last = task.timeline.all.at(-1);
   const now = performance.now();
   if (last?.kind !== 'done') noteStopping(job);
   if (task.handler?.job === offset) mailbox.keepKey(job, now + STOP_TIME);
@@ -193,10 +193,10 @@ function hasPeerAtWork({ home }: Task, worker: Consumer): boolean {
   );
 }
 
-/** See `Consumer.hasUnstoredBegins`. If the disk refuses the step, the task begins again. */
+/** See `Consumer.hasUnstoredBegins`. If the disk refuses the event, the task begins again. */
 function storeFirstBegin(index: TaskIndex, task: Task, { name }: Consumer): void {
   try {
-    index.addStep(task, { kind: 'begin', from: name, run: firstRunOf(task.record) });
+    index.addEvent(task, { kind: 'begin', from: name, run: firstRunOf(task.record) });
   } catch (error) {
     ignoreRefusal(error);
   }
@@ -217,7 +217,7 @@ export function restore(index: TaskIndex, task: Task): void {
     return;
   }
   // The journal has the crashes, but not that they were forgiven.
-  const progress = task.steps.all.findLast(({ kind }) => kind === 'checkpoint' || kind === 'suspended');
+  const progress = task.timeline.all.findLast(({ kind }) => kind === 'checkpoint' || kind === 'suspended');
   if (progress !== undefined) mailbox.forgive(job, progress.at);
   if (record.startedAt !== null) restartAge(task, isRunning(record) ? index.now : record.updatedAt);
   if (!isRunning(record)) return;

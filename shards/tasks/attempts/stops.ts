@@ -8,7 +8,7 @@ import type { Caller } from '../../live/control/task-query.js';
 import { BUS_NAME } from '../../live/routing/sender-ids.js';
 import { answerOf, type Forward, recordOf, repeat, SMALL_ROOM } from '../forward.js';
 import { PAST_DEADLINE } from '../life/failures.js';
-import { canRunAgain, isCancelled, type TaskEvent } from '../life/life.js';
+import { canRunAgain, isCancelled, type Trigger } from '../life/life.js';
 import { jsonOf } from '../life/messages.js';
 import type { Task } from '../life/task.js';
 import { failing } from './settling.js';
@@ -20,22 +20,25 @@ const MAX_TRIES = 60;
 export function endOfStop(
   { deadlineAt, endedAt }: TaskRecord,
   age: number,
-): { at: number; event: TaskEvent } {
+): { at: number; trigger: Trigger } {
   const expiry = endedAt! + age;
-  if (deadlineAt !== null && deadlineAt < expiry) return { at: deadlineAt, event: failing(PAST_DEADLINE) };
-  return { at: expiry, event: { kind: 'cancelled', from: BUS_NAME } };
+  if (deadlineAt !== null && deadlineAt < expiry) return { at: deadlineAt, trigger: failing(PAST_DEADLINE) };
+  return { at: expiry, trigger: { kind: 'cancelled', from: BUS_NAME } };
 }
 
 /** What the subtasks of this task must know about its retries. */
-export function retriesOf({ head, steps }: Task): Pick<Caller, 'resumptions' | 'failedSteps' | 'elsewhere'> {
+export function retriesOf({
+  head,
+  timeline,
+}: Task): Pick<Caller, 'resumptions' | 'failedSteps' | 'elsewhere'> {
   let count = 0;
   let failedSteps: true | undefined;
   let elsewhere: true | undefined;
-  for (const { kind, entry, n } of head.round ? steps.all : []) {
+  for (const { kind, entry, n } of head.round ? timeline.all : []) {
     if (kind !== 'retry') continue;
     const retry = jsonOf<TaskFailure & { failedSteps?: true; elsewhere?: true }>(entry);
     ({ failedSteps, elsewhere } = retry);
-    count = n !== steps.freshRetry && !failedSteps && isStop(retry) ? count + 1 : 0;
+    count = n !== timeline.freshRetry && !failedSteps && isStop(retry) ? count + 1 : 0;
   }
   return { resumptions: count || undefined, failedSteps, elsewhere };
 }
@@ -45,13 +48,15 @@ export function retriesOf({ head, steps }: Task): Pick<Caller, 'resumptions' | '
  * no other subtask, unless a node of 0.3.0 has cancelled them. The parent may have handled their failures long ago.
  */
 export function runsAgainWithParent(
-  { head, record, steps }: Task,
+  { head, record, timeline }: Task,
   { parent, resumptions = 0 }: Caller,
 ): boolean {
   const retries = (parent?.round ?? 0) - (head.parentRound ?? 0);
   if (retries <= 0 || !canRunAgain(record) || record.replacedBy !== undefined) return false;
   return (
-    retries > resumptions || isStopped(record) || (isCancelled(record) && steps.all.at(-1)?.from === BUS_NAME)
+    retries > resumptions ||
+    isStopped(record) ||
+    (isCancelled(record) && timeline.all.at(-1)?.from === BUS_NAME)
   );
 }
 

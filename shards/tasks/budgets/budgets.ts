@@ -62,8 +62,8 @@ export class Budgets implements TaskPart {
 
   async list(query: Query<'budgets'>): Promise<Answer<'budgets'>> {
     const { home } = this.#tasks.servedIndex(BUDGETS_MAILBOX);
-    const steps = this.#list.page(home, query, (counter) => shown(counter, this.#now));
-    return { op: query.op, page: await this.#tasks.exchange.chores.run('listing budgets', steps) };
+    const strides = this.#list.page(home, query, (counter) => shown(counter, this.#now));
+    return { op: query.op, page: await this.#tasks.exchange.chores.run('listing budgets', strides) };
   }
 
   get #now(): number {

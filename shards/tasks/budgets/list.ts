@@ -1,6 +1,6 @@
 /** Lists the named budgets. */
 import type { BudgetPage, NamedBudget } from '../../../lib/wire/budget.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { Listing } from '../../base/queues/listing.js';
 import { cutPage } from '../../base/queues/pages.js';
 import type { Query } from '../../live/control/query.js';
@@ -26,7 +26,7 @@ export class BudgetList extends Listing<Counter, Record<'owner' | 'tenant', stri
     home: Home,
     { owner, tenant, cursor, limit }: Query<'budgets'>,
     show: (counter: Counter) => NamedBudget | null,
-  ): Steps<BudgetPage> {
+  ): Strides<BudgetPage> {
     const first = yield* this.first(limit + 1, cursor, { owner, tenant }, (counter) => counter.home === home);
     const shown = first.flatMap((counter) => show(counter) ?? []);
     const [budgets, next] = cutPage(shown, { limit, room: ROOM }, first.length > limit, cursorOf);

@@ -1,13 +1,13 @@
 /** The commands that only admins have. */
 import { FlowbusError } from '../../../lib/errors.js';
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
 import { TIMED_OUT } from '../../../lib/wire/checkpoint-names.js';
 import type { Wait } from '../../../lib/wire/task.js';
 import { BUS_NAME } from '../../live/routing/sender-ids.js';
 import { unavailable } from '../../stored/mailboxes/errors.js';
 import { whenSafe } from '../attempts/safe-wait.js';
 import type { Waits } from '../index/promise-waits.js';
-import { hasEnded, isAsking, type TaskEvent } from '../life/life.js';
+import { hasEnded, isAsking, type Trigger } from '../life/life.js';
 import { jsonBody, jsonOf } from '../life/messages.js';
 import type { Task } from '../life/task.js';
 import { taskToChange } from './asker.js';
@@ -15,9 +15,9 @@ import type { Command } from './command.js';
 
 /**
  * Ends the earliest sleep or timed wait of a suspended task, or else lets its question time out. An asker may not, because it
- * could skip an embargo. The steps are those that a replay reads anyway, so workers need not know of this command.
+ * could skip an embargo. The events are those that a replay reads anyway, so workers need not know of this command.
  */
-export const wake: Command<StepCall> = (index, query, reply) => {
+export const wake: Command<EventCall> = (index, query, reply) => {
   const task = taskToChange(index, query, reply);
   if (task === null) return;
   const { id, state, suspended } = task.record;
@@ -25,17 +25,20 @@ export const wake: Command<StepCall> = (index, query, reply) => {
     throw new FlowbusError('FORBIDDEN', `Only the admins of ${query.mailbox} may wake a task.`);
   if (hasEnded(task.record)) throw new FlowbusError('TASK_ENDED', `The task ${id} is ${state}.`);
   if (task.writes.length > 0) throw unavailable(`An event of the task ${id} is being stored.`);
-  const event = (suspended?.until ?? 0) > index.now ? endOfWait(task, index.promises.waits, index.now) : null;
-  if (event === null) throw new FlowbusError('NO_TIMED_WAIT', `The task ${id} ${whyNot(task, index.now)}`);
-  index.addStep(task, { ...event, token: query.call.token });
+  const trigger =
+    (suspended?.until ?? 0) > index.now ? endOfWait(task, index.promises.waits, index.now) : null;
+  if (trigger === null) throw new FlowbusError('NO_TIMED_WAIT', `The task ${id} ${whyNot(task, index.now)}`);
+  index.addEvent(task, { ...trigger, token: query.call.token });
   whenSafe(index, task, reply);
 };
 
-function endOfWait(task: Task, promiseWaits: Waits, now: number): TaskEvent | null {
-  const { record, steps } = task;
+function endOfWait(task: Task, promiseWaits: Waits, now: number): Trigger | null {
+  const { record, timeline } = task;
   const [sleep] = waitsOf(task)
     .filter((wait) => wait.for === 'time' || (wait.for === 'note' && wait.name !== undefined))
-    .flatMap(({ name }) => steps.all.findLast((step) => step.checkpoint?.name === name)?.checkpoint ?? [])
+    .flatMap(
+      ({ name }) => timeline.all.findLast((event) => event.checkpoint?.name === name)?.checkpoint ?? [],
+    )
     .sort((a, b) => a.until! - b.until!);
   const [promise] = waitsOf(task)
     .flatMap((wait) => (wait.for === 'promise' && promiseWaits.find(task, wait.name ?? '')) || [])
@@ -64,6 +67,6 @@ function whyNot(task: Task, now: number): string {
     : `waits for the subtask ${subtask.name}.`;
 }
 
-function waitsOf({ steps }: Task): Wait[] {
-  return jsonOf<{ waits: Wait[] }>(steps.all.findLast(({ kind }) => kind === 'suspended')!.entry).waits;
+function waitsOf({ timeline }: Task): Wait[] {
+  return jsonOf<{ waits: Wait[] }>(timeline.all.findLast(({ kind }) => kind === 'suspended')!.entry).waits;
 }

@@ -1,6 +1,6 @@
 /** The commands of a task's asker, and of admins. life.ts says in which state a task takes each. */
 import { ERRORS, FlowbusError } from '../../../lib/errors.js';
-import type { AskCall, StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { AskCall, EventCall } from '../../../lib/wire/calls/tasks.js';
 import { isSameDigest, nameTaken } from '../../../lib/wire/content.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
@@ -20,11 +20,11 @@ import { answerOf } from '../forward.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { budgetOf, failureFromParent, largerOf, raisesNamed } from '../life/budget-rules.js';
 import { PAST_DEADLINE } from '../life/failures.js';
-import { firstRecordOf, isOpenQuestion, type Refusal, refusalOf, type TaskEvent } from '../life/life.js';
+import { firstRecordOf, isOpenQuestion, type Refusal, refusalOf, type Trigger } from '../life/life.js';
 import { inputOf, sizeOfBody } from '../life/messages.js';
 import { checkNotPlain } from '../life/plain-input.js';
 import type { Task } from '../life/task.js';
-import { checkStepCount } from '../space/step-limits.js';
+import { checkEventCount } from '../space/step-limits.js';
 import type { Command } from './command.js';
 import { type AddingCall, type CommandParts, type Query, waitingParentOf } from './command.js';
 import { waitsForPayload } from './payload-first.js';
@@ -160,23 +160,23 @@ export const tellHandler: Command<AddingCall> = (index, query, reply, parts) => 
   const task = taskToChange(index, query, reply);
   if (task === null) return;
   const { kind, body, token, question } = query.call;
-  const event = { kind, from: query.caller.name, body, token, digest: digestOfStep(query.call), question };
-  checkStepCount(task);
-  checkTaken(task, event);
+  const trigger = { kind, from: query.caller.name, body, token, digest: digestOfEvent(query.call), question };
+  checkEventCount(task);
+  checkTaken(task, trigger);
   if (kind === 'answer') checkInTime(index, task);
   checkNotPlain(task, kind, body);
   if (kind === 'answer' && question === undefined) checkFirstQuestion(task);
   if (waitsForPayload(index, task, query, reply, parts)) return;
-  index.addStep(task, event);
-  if (kind === 'note') task.steps.areNotesRead ??= false;
+  index.addEvent(task, trigger);
+  if (kind === 'note') task.timeline.areNotesRead ??= false;
   whenSafe(index, task, reply);
 };
 
 /**
- * Ends an open or stopped task with the step `cancelled`, and leaves a finished one as it is. When that step is safe, `Tasks.#close`
+ * Ends an open or stopped task with the event `cancelled`, and leaves a finished one as it is. When that event is safe, `Tasks.#close`
  * does the rest. A parent that has failed by its deadline or its budget fails its subtasks for the same reason instead.
  */
-export const cancel: Command<StepCall> = (index, query, reply, parts) => {
+export const cancel: Command<EventCall> = (index, query, reply, parts) => {
   const task = taskToChange(index, query, reply);
   if (task === null) return;
   if (isStopped(task.record)) {
@@ -185,17 +185,17 @@ export const cancel: Command<StepCall> = (index, query, reply, parts) => {
   }
   const { name: from, isLate, overBudget } = query.caller;
   const failure = isLate ? PAST_DEADLINE : failureFromParent(task, overBudget);
-  const event: TaskEvent = failure ? { kind: 'failed', from, failure } : { kind: 'cancelled', from };
-  whenSafe(index, task, reply, { isRepeat: !index.addStep(task, event) || undefined });
+  const trigger: Trigger = failure ? { kind: 'failed', from, failure } : { kind: 'cancelled', from };
+  whenSafe(index, task, reply, { isRepeat: !index.addEvent(task, trigger) || undefined });
 };
 
 /** Gives a failed or cancelled task a new job with its stored payload. */
-export const retry: Command<StepCall> = (index, query, reply, parts) => {
+export const retry: Command<EventCall> = (index, query, reply, parts) => {
   const task = taskToChange(index, query, reply);
   if (task === null) return;
   const { input, record } = task;
   const { token, fresh, failedSteps, budget, elsewhere = query.caller.elsewhere } = query.call;
-  const event: TaskEvent = {
+  const trigger: Trigger = {
     kind: 'retry',
     from: query.caller.name,
     token,
@@ -204,12 +204,12 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
     elsewhere,
     budget,
   };
-  checkTaken(task, event);
+  checkTaken(task, trigger);
   if ((query.call.counted?.steps ?? record.steps) !== record.steps)
     throw new FlowbusError('TASK_OUTDATED', `The task ${record.id} has changed since it was counted.`);
   checkNotOutdated(index, task);
   checkRunningAgain(index, task, fresh, parts);
-  if (!fresh) checkStepCount(task);
+  if (!fresh) checkEventCount(task);
   if (task.safe?.steps !== record.steps)
     throw unavailable(`The end of the task ${record.id} is being stored.`);
   if (raisesNamed(record, budget)) {
@@ -225,7 +225,7 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
     );
   const { parent, resumes } = query.caller;
   const sticky = index.sticky.atRetry(task, elsewhere, query.caller.sticky);
-  index.runAgain(task, inputOf(input, mark.lane!, mark.deadline), { ...event, sticky }, resumes && parent);
+  index.runAgain(task, inputOf(input, mark.lane!, mark.deadline), { ...trigger, sticky }, resumes && parent);
   if (isStopped(record) && record.parent !== null && parent === undefined)
     untilSafe(index, task).then(() => resumeParent(parts.forward, record.parent!), ignoreRefusal);
   whenSafe(index, task, reply);
@@ -234,13 +234,17 @@ export const retry: Command<StepCall> = (index, query, reply, parts) => {
 // Guards.
 
 /** Throws UNKNOWN_TASK unless the caller may change the task. Returns null after it has answered a repeated call. */
-export function taskToChange(index: TaskIndex, { caller, call }: Query<StepCall>, reply: Reply): Task | null {
+export function taskToChange(
+  index: TaskIndex,
+  { caller, call }: Query<EventCall>,
+  reply: Reply,
+): Task | null {
   const task = find(index, caller, call.task, 'change');
   if (call.counted !== undefined && call.counted.createdAt !== task.record.createdAt)
     throw new FlowbusError('UNKNOWN_TASK');
   const known = call.token === undefined ? undefined : task.numberOfToken(call.token);
   if (known !== undefined) {
-    checkSameStep(task, call);
+    checkSameEvent(task, call);
     whenSafe(index, task, reply, { after: known, isRepeat: true });
     return null;
   }
@@ -249,15 +253,15 @@ export function taskToChange(index: TaskIndex, { caller, call }: Query<StepCall>
 }
 
 /** An answer stands for its question too. */
-function digestOfStep({ digest, question = 0 }: StepCall): number | undefined {
+function digestOfEvent({ digest, question = 0 }: EventCall): number | undefined {
   return digest === undefined ? undefined : (digest ^ question) >>> 0;
 }
 
-function checkSameStep(task: Task, call: StepCall): void {
+function checkSameEvent(task: Task, call: EventCall): void {
   const first = task.markOfToken(call.token!);
-  // A `wake` is stored as a step of another kind.
+  // A `wake` is stored as an event of another kind.
   const isSameKind = first?.kind === call.kind || (call.kind === 'wake' && first?.from === BUS_NAME);
-  if (first === undefined || (isSameKind && isSameDigest(first.digest, digestOfStep(call)))) return;
+  if (first === undefined || (isSameKind && isSameDigest(first.digest, digestOfEvent(call)))) return;
   throw nameTaken(
     `The id ${call.token} already stands for another event of the task ${task.record.id}: number ${first.task.steps} (${first.kind}).`,
   );
@@ -266,15 +270,15 @@ function checkSameStep(task: Task, call: StepCall): void {
 /** Without a worker, nothing ends a question at its timeout. So the first late answer does. */
 function checkInTime(index: TaskIndex, task: Task): void {
   if (index.now <= endOfQuestion(task)) return;
-  index.addStep(task, { kind: 'answer', from: BUS_NAME });
+  index.addEvent(task, { kind: 'answer', from: BUS_NAME });
   throw new FlowbusError('NO_QUESTION', `The question of the task ${task.record.id} has timed out.`);
 }
 
 /** A question that 0.5.0 has stored shows its timeout only in the suspension. */
-function endOfQuestion({ record: { question, suspended }, steps }: Task): number {
-  const step = steps.find(question);
-  const timeout = step && readMark(step.entry)?.timeout;
-  if (timeout !== undefined) return step!.at + timeout;
+function endOfQuestion({ record: { question, suspended }, timeline }: Task): number {
+  const event = timeline.find(question);
+  const timeout = event && readMark(event.entry)?.timeout;
+  if (timeout !== undefined) return event!.at + timeout;
   return (suspended?.for.join() === 'answer' && suspended.until) || Number.POSITIVE_INFINITY;
 }
 
@@ -292,14 +296,14 @@ function checkNotOutdated(index: TaskIndex, task: Task): void {
   throw new FlowbusError('TASK_OUTDATED', `${problem} ${ERRORS.TASK_OUTDATED.remedy}`);
 }
 
-function checkTaken({ head, record }: Task, event: TaskEvent): void {
-  const refusal = refusalOf(head, event);
+function checkTaken({ head, record }: Task, trigger: Trigger): void {
+  const refusal = refusalOf(head, trigger);
   if (refusal !== null) throw refused(refusal, record);
 }
 
 /** An answer without a number may repeat the one before it, as after a double click. */
-function checkFirstQuestion({ record, steps }: Task): void {
-  if (isOpenQuestion(record, steps.all.find(({ kind }) => kind === 'question')?.n)) return;
+function checkFirstQuestion({ record, timeline }: Task): void {
+  if (isOpenQuestion(record, timeline.all.find(({ kind }) => kind === 'question')?.n)) return;
   throw new FlowbusError('NO_QUESTION', `The task ${record.id} has asked before, so name the question.`);
 }
 
@@ -339,7 +343,7 @@ function checkNotDeleting(index: TaskIndex, { record: { address, id } }: Task): 
 function setLimitFirst(
   { asker, owner = asker, tenant }: Pick<TaskRecord, 'asker' | 'owner' | 'tenant'>,
   { name, tokens, tasks }: Budget,
-  query: Query<AskCall | StepCall>,
+  query: Query<AskCall | EventCall>,
   reply: Reply,
   { accounts, restart }: CommandParts,
 ): void {
@@ -357,7 +361,7 @@ function setLimitFirst(
 function returnsFromArchiveFirst(
   index: TaskIndex,
   task: Task,
-  query: Query<AskCall | StepCall>,
+  query: Query<AskCall | EventCall>,
   reply: Reply,
   { restart }: CommandParts,
 ): boolean {

@@ -1,6 +1,6 @@
 /** Copies a finished subtask for the fork of its parent. forks/subtasks.ts sends this command to the subtask's home. */
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
-import type { StepKind, TaskRecord } from '../../../lib/wire/task.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
+import type { TaskEventKind, TaskRecord } from '../../../lib/wire/task.js';
 import { type Caller, replyWith } from '../../live/control/task-query.js';
 import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import { unavailable } from '../../stored/mailboxes/errors.js';
@@ -14,10 +14,10 @@ import type { Task } from '../life/task.js';
 import type { Command } from './command.js';
 
 /** The copy of a subtask has what its parent can read. If it ever runs again, it begins anew. */
-const ONLY_FOR_REPLAYS: readonly StepKind[] = ['checkpoint', 'child', 'suspended', 'usage'];
+const ONLY_FOR_REPLAYS: readonly TaskEventKind[] = ['checkpoint', 'child', 'suspended', 'usage'];
 
 /** Copies nothing unless the subtask has finished by `endedBy`. */
-export const copySubtask: Command<StepCall> = (index, { caller, call }, reply) => {
+export const copySubtask: Command<EventCall> = (index, { caller, call }, reply) => {
   const { safe } = find(index, caller, call.task, 'change');
   if (safe === null) throw unavailable('A subtask is being stored.');
   const answer = { task: safe, steps: [], after: 0 };
@@ -50,8 +50,8 @@ function planSubtask(index: TaskIndex, source: Task, { parent, address }: Caller
     lineage: parent!.lineage,
   };
   const whileOpen: Head = { ...head, task: { ...task, state: 'waiting', endedAt: null, error: null } };
-  const steps = source.steps.all.filter(({ kind }) => !ONLY_FOR_REPLAYS.includes(kind));
-  const copies = steps.map((step) => copyOf(step, source, whileOpen));
+  const events = source.timeline.all.filter(({ kind }) => !ONLY_FOR_REPLAYS.includes(kind));
+  const copies = events.map((event) => copyOf(event, source, whileOpen));
   const end = copies.pop()!;
   const endMark = { ...end.mark, task };
   const frames = [...copies, { ...end, mark: endMark }].map((copy) => frameOf(index, copy));

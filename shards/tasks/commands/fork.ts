@@ -4,7 +4,7 @@
  * states and events, and its job comes last. So nothing runs unless all is there.
  */
 import { FlowbusError } from '../../../lib/errors.js';
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
 import { idTaken } from '../../../lib/wire/content.js';
 import { LANE_NORMAL } from '../../../lib/wire/frame.js';
 import type { TaskAnswer, TaskRecord } from '../../../lib/wire/task.js';
@@ -14,7 +14,7 @@ import { unavailable } from '../../stored/mailboxes/errors.js';
 import type { Head } from '../../stored/marks/mark.js';
 import { find } from '../attempts/access.js';
 import { untilSafe, whenSafe } from '../attempts/safe-wait.js';
-import { cutOf, stepsBefore, timeOfCut } from '../forks/cut.js';
+import { cutOf, eventsBefore, timeOfCut } from '../forks/cut.js';
 import { inputForFork, planFork } from '../forks/events.js';
 import { storeCopies } from '../forks/step-copies.js';
 import { copySubtasks } from '../forks/subtasks.js';
@@ -30,7 +30,7 @@ import type { Command, CommandParts } from './command.js';
 const underWay = new WeakMap<TaskIndex, Map<string, Promise<unknown>>>();
 
 /** Answers with the record of the fork. If the id stands for the same fork already, it gets that one. */
-export const fork: Command<StepCall> = (index, query, reply, parts) => {
+export const fork: Command<EventCall> = (index, query, reply, parts) => {
   const { caller, call } = query;
   const source = find(index, caller, call.task, 'change');
   const [id, before] = [call.id!, call.before!];
@@ -105,7 +105,7 @@ function headOfFork(
   const first = firstRecordOf(address, caller, { ...call, declaredAt: declaredAt ?? createdAt }, budget, now);
   // In a conversation, the fork takes the place of its source.
   const turn = conversation && { after, afterCreatedAt: afterCreatedAt ?? createdAt - 1 };
-  const retries = stepsBefore(source, before).filter(({ kind }) => kind === 'retry').length;
+  const retries = eventsBefore(source, before).filter(({ kind }) => kind === 'retry').length;
   return {
     task: { ...first, ...turn, forkOf: { address: record.address, before } },
     round: retries || undefined,

@@ -72,7 +72,7 @@ export function waitsForPayload(
   return true;
 }
 
-/** Parts and steps go to the copy in the normal lane. A small job in any other lane overtakes them, even in a less urgent one. */
+/** Parts and events go to the copy in the normal lane. A small job in any other lane overtakes them, even in a less urgent one. */
 function followsParts({ replica }: Home, call: AskCall | AddingCall): boolean {
   return replica === null || call.call !== 'ask' || call.lane === LANE_NORMAL;
 }

@@ -1,5 +1,5 @@
 /**
- * The commands that read a task. A read adds no step of its own, and changes no state. It may make the home store
+ * The commands that read a task. A read adds no event of its own, and changes no state. It may make the home store
  * text early that it would store later anyway, and the home notes when the asker has got the result.
  */
 import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
@@ -18,11 +18,11 @@ import { Follower } from '../reading/follower.js';
 import { needsStoredText, storeOnDemand } from '../reading/text-on-demand.js';
 import type { Command, CommandParts, Query } from './command.js';
 
-/** Answers with the record, and with the steps behind `after` or the input. With `follow`, later steps come too. */
+/** Answers with the record, and with the events behind `after` or the input. With `follow`, later events come too. */
 export const read: Command<ReadCall> = (index, query, reply, parts) => {
   const { caller, call } = query;
   const task = taskToRead(index, caller, call);
-  if (call.run !== undefined && isWanted('note', call.only)) task.steps.areNotesRead = true;
+  if (call.run !== undefined && isWanted('note', call.only)) task.timeline.areNotesRead = true;
   answerRead(index, task, query, call.run && call.wait ? afterPlace(task, call, reply) : reply, parts);
 };
 
@@ -42,7 +42,7 @@ export function taskToRead(index: TaskIndex, caller: Caller, call: ReadCall): Ta
   return task;
 }
 
-/** Readers see only what is safe, so this waits for the steps that the read needs. */
+/** Readers see only what is safe, so this waits for the events that the read needs. */
 export function answerRead(
   index: TaskIndex,
   task: Task,
@@ -52,7 +52,7 @@ export function answerRead(
 ): void {
   const { call } = query;
   if (needsStoredText(call, task) && storeOnDemand(index, task)) {
-    // If the disk refuses the step, the reader gets the earlier ones.
+    // If the disk refuses the event, the reader gets the earlier ones.
     const proceed = (): void => serve(index, task, query, reply, parts);
     untilSafe(index, task).then(proceed, proceed);
   } else if (task.safe !== null) serve(index, task, query, reply, parts);
@@ -77,7 +77,7 @@ function serve(
     return;
   }
   const { call, room } = query;
-  const entries = call.input ? inputEntriesOf(task) : task.steps.entriesFor(call, room);
+  const entries = call.input ? inputEntriesOf(task) : task.timeline.entriesFor(call, room);
   // The end of a task touches all its messages, also those that its replay skips.
   const beginsReplay = call.run !== undefined && call.after === 0 && isWanted('checkpoint', call.only);
   const proceed = (): void => {

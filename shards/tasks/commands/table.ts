@@ -5,7 +5,7 @@
  * The wire has only three calls, `ask`, `step` and `read`, so clients and nodes pick the operation with flags.
  * `commandOf` decodes those when a call enters the task's home.
  */
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
 import type { Reply, TaskQuery } from '../../live/control/task-query.js';
 import type { TaskIndex } from '../index/task-index.js';
 import * as admin from './admin.js';
@@ -68,7 +68,7 @@ const COMMANDS = {
 
 type CommandName = keyof typeof COMMANDS;
 
-const OF_STEP: Readonly<Record<StepCall['kind'], CommandName>> = {
+const OF_STEP: Readonly<Record<EventCall['kind'], CommandName>> = {
   answer: 'answer',
   note: 'addNote',
   cancelled: 'cancel',

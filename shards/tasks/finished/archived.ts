@@ -145,14 +145,14 @@ export class ArchivedTasks {
         0,
       );
       if (mark.kind === undefined || mark.kind === 'input') task.input = entry;
-      else if (mark.tally === undefined) task.steps.add(entry, mark, 'ample');
+      else if (mark.tally === undefined) task.timeline.add(entry, mark, 'ample');
       else {
         task.tallies ??= new Tallies();
         task.tallies.set(mark.tally, entry);
       }
       if (isEndOf(record, mark.kind)) task.head = headOf(mark);
     }
-    if (task.steps.all.at(-1)?.n !== record.steps)
+    if (task.timeline.all.at(-1)?.n !== record.steps)
       throw new Error(`a task of ${home.notice.name} lacks its last step`);
     task.safe = record;
     task.isRead = content.isRead;
@@ -180,9 +180,9 @@ export class ArchivedTasks {
   }
 
   /** A full archive removes a read task at once, so the note for a large result waits until its asker has fetched it. */
-  markRead({ steps }: Task, seq: number): void {
+  markRead({ timeline }: Task, seq: number): void {
     if (this.#read.length + this.#fetching.size >= MAX_READ_NOTES) return;
-    const last = steps.all.at(-1);
+    const last = timeline.all.at(-1);
     if (last === undefined || inPartsOf(last.entry) === null) this.#read.push(seq);
     else if (!this.#fetching.has(seq)) this.#fetching.set(seq, performance.now() + FETCH_TIME);
   }

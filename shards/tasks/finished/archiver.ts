@@ -5,7 +5,7 @@
  */
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
-import { inPieces, LONG_STEP, type Steps } from '../../base/queues/chores.js';
+import { inPieces, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import { C } from '../../base/telemetry/counters.js';
 import { ignoreRefusal } from '../../live/control/task-query.js';
 import {
@@ -46,13 +46,13 @@ const LONGEST_HOLD = 2000;
 const FULL_BATCH = 512;
 /** Nor need this many bytes. The journal would otherwise page large tasks out, or rewrite them, just before they leave. */
 const FULL_BYTES = 3 * 1024 * 1024;
-/** A chore gets one step in each cycle. With shorter steps, a busy shard would finish more tasks than it moves. */
-const TASKS_PER_STEP = 512;
+/** A chore gets one stride in each cycle. With shorter strides, a busy shard would finish more tasks than it moves. */
+const TASKS_PER_STRIDE = 512;
 /** The memory of the archive's thread, and the number of small tasks that are worth it. */
 const THREAD_BYTES = 8 * 1024 * 1024;
 const THREAD_TASKS = 128;
-/** This many steps of begun tasks take about as much. */
-const THREAD_STEPS = 8192;
+/** This many events of begun tasks take about as much. */
+const THREAD_EVENTS = 8192;
 
 interface Moving {
   readonly task: Task;
@@ -172,12 +172,12 @@ export class Archiver {
   }
 
   /**
-   * Call this periodically, with the steps of all begun tasks. Only the archive frees their memory, and the start of its
+   * Call this periodically, with the events of all begun tasks. Only the archive frees their memory, and the start of its
    * thread takes up to 35 MiB for a moment. A small node no longer has that much once the tasks have made its memory short.
    */
-  prepareFor(steps: number): void {
+  prepareFor(strides: number): void {
     const { archive, exchange } = this.#parts;
-    if (steps >= THREAD_STEPS && this.isOn && !archive.hasRun && !exchange.memory.isShort)
+    if (strides >= THREAD_EVENTS && this.isOn && !archive.hasRun && !exchange.memory.isShort)
       archive.run('writeLedger').catch(ignoreRefusal);
   }
 
@@ -236,12 +236,12 @@ export class Archiver {
       for (const moving of some) this.#finish(moving, receipts);
       exchange.cycle.unsettle();
     };
-    await this.lock.run(() => chores.run('archiving tasks', inPieces(batch, finish, TASKS_PER_STEP)));
+    await this.lock.run(() => chores.run('archiving tasks', inPieces(batch, finish, TASKS_PER_STRIDE)));
     return isFull;
   }
 
   /** A task above `largest` bytes stays in memory, because it would push most others out of the archive. */
-  *#choose(bytes: number, largest: number): Steps<Moving[]> {
+  *#choose(bytes: number, largest: number): Strides<Moving[]> {
     const batch: Moving[] = [];
     let left = bytes;
     let seen = 0;
@@ -270,7 +270,7 @@ export class Archiver {
         }
       }
       if (left <= 0) break;
-      if (++seen % TASKS_PER_STEP === 0) yield LONG_STEP;
+      if (++seen % TASKS_PER_STRIDE === 0) yield LONG_STRIDE;
     }
     return batch;
   }

@@ -7,7 +7,7 @@
 
 import { FleetingMap } from '../../../lib/queues/fleeting-map.js';
 import type { TaskRecord } from '../../../lib/wire/task.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { DeadlineHeap } from '../../base/queues/deadline-heap.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Journal } from '../../stored/journal/journal.js';
@@ -192,7 +192,7 @@ export class Eviction {
   }
 
   /** See `AskerPortions.recount`. */
-  recount(): Steps {
+  recount(): Strides {
     return this.#ofAskers.recount(this.#evictable.values());
   }
 
@@ -203,7 +203,7 @@ export class Eviction {
 
   /** The asker is learning of the end. If the result is in parts, the task stays until they have been fetched. */
   keepWhileFetched(task: Task): void {
-    const last = task.steps.all.at(-1);
+    const last = task.timeline.all.at(-1);
     if (last === undefined || task.isGone || this.#fetching.has(task)) return;
     if (!task.home.payloads?.awaitFetch(last.entry, () => this.#endFetch(task))) return;
     this.#fetching.set(task, this.#exchange.clock + FETCH_TIME);

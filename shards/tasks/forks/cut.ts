@@ -5,7 +5,7 @@ import { isStateWrite, nameAfterRetry } from '../../../lib/wire/state.js';
 import { endsTask, type TaskRecord } from '../../../lib/wire/task.js';
 import { readMark } from '../../stored/marks/mark.js';
 import { isOver } from '../life/life.js';
-import type { KeptStep } from '../life/steps.js';
+import type { KeptEvent } from '../life/steps.js';
 import type { Task } from '../life/task.js';
 
 /** What the copies of shared states need to know. */
@@ -22,12 +22,12 @@ export interface Cut {
   readonly hasWritten: boolean;
 }
 
-export function stepsBefore({ steps }: Task, before: number): KeptStep[] {
-  return steps.all.filter(({ n, kind }) => n < before && !endsTask(kind));
+export function eventsBefore({ timeline }: Task, before: number): KeptEvent[] {
+  return timeline.all.filter(({ n, kind }) => n < before && !endsTask(kind));
 }
 
-export function timeOfCut({ steps }: Task, before: number, now: number): number {
-  return steps.all.find(({ n }) => n >= before)?.at ?? now;
+export function timeOfCut({ timeline }: Task, before: number, now: number): number {
+  return timeline.all.find(({ n }) => n >= before)?.at ?? now;
 }
 
 export function hasEndedBy(subtask: TaskRecord, at: number): boolean {
@@ -38,11 +38,11 @@ export function cutOf(source: Task, fork: TaskRecord, at: number): Omit<Cut, 'su
   const { before } = fork.forkOf!;
   const checkpoints = new Set<string>();
   let freshAt = 0;
-  for (const { n, kind, entry, checkpoint } of stepsBefore(source, before)) {
+  for (const { n, kind, entry, checkpoint } of eventsBefore(source, before)) {
     if (kind === 'retry' && readMark(entry)?.fresh) freshAt = n;
     if (checkpoint?.name.startsWith(STATE)) checkpoints.add(nameAfterRetry(freshAt, checkpoint.name));
   }
-  const hasWritten = source.steps.all.some(
+  const hasWritten = source.timeline.all.some(
     ({ n, checkpoint }) => n >= before && checkpoint && isStateWrite(checkpoint.name),
   );
   return { source: source.record, fork, at, checkpoints, isDurable: !!source.head.isDurable, hasWritten };

@@ -9,7 +9,7 @@ import { cleanUpOf, packCleanUp } from '../life/clean-up-steps.js';
 import { type Input, jsonBody, jsonOf } from '../life/messages.js';
 import type { Task } from '../life/task.js';
 import { childOfFork } from '../subtasks/child-ids.js';
-import { stepsBefore } from './cut.js';
+import { eventsBefore } from './cut.js';
 import { type Copy, copyOf, frameOf, inputOfTask, type Plan } from './step-copies.js';
 
 export function inputForFork(source: Task): Input {
@@ -26,7 +26,7 @@ export function planFork(index: TaskIndex, source: Task, head: Head, forker: str
   const input = inputForFork(source);
   const copies = copiesForFork(source, head);
   const last = copies.at(-1)?.mark;
-  // A step at the cut ends the copied attempt, for the replay and for all who follow the fork.
+  // An event at the cut ends the copied attempt, for the replay and for all who follow the fork.
   const progress = last && { steps: forkOf!.before, attempts: last.task.attempts };
   const deadlineAt = input.deadline === undefined ? null : index.now + input.deadline;
   const task = { ...head.task, ...progress, deadlineAt };
@@ -41,7 +41,7 @@ export function planFork(index: TaskIndex, source: Task, head: Head, forker: str
     const made = index.create({ ...head, task }, input, null);
     for (const [i, entry] of entries.entries()) {
       const { mark } = copies[i];
-      for (const dropped of made.steps.add(entry, mark, 'ample')) index.home.remove(dropped);
+      for (const dropped of made.timeline.add(entry, mark, 'ample')) index.home.remove(dropped);
       if (mark.checkpoint !== undefined || mark.fresh) index.promises.applied(made, mark, entry);
     }
     return made;
@@ -53,28 +53,28 @@ export function planFork(index: TaskIndex, source: Task, head: Head, forker: str
   };
 }
 
-/** The addresses of subtasks and clean-ups follow from that of their parent, so the steps that name them change. */
+/** The addresses of subtasks and clean-ups follow from that of their parent, so the events that name them change. */
 function copiesForFork(source: Task, head: Head): Copy[] {
   const subtasks = new Map<string | undefined, string>();
   let freshRetry = 0;
-  return stepsBefore(source, head.task.forkOf!.before).map((step): Copy => {
-    const { mark, body } = copyOf(step, source, head);
-    if (mark.fresh) freshRetry = step.n;
-    if (step.kind === 'child') {
-      const link = jsonOf<ChildLink>(step.entry);
+  return eventsBefore(source, head.task.forkOf!.before).map((event): Copy => {
+    const { mark, body } = copyOf(event, source, head);
+    if (mark.fresh) freshRetry = event.n;
+    if (event.kind === 'child') {
+      const link = jsonOf<ChildLink>(event.entry);
       const { address, token } = childOfFork(source.record, head.task, link, mark);
       subtasks.set(link.address, address);
       return { mark: { ...mark, token }, body: jsonBody({ ...link, address }) };
     }
-    if (isCleanUp(step)) {
-      const cleanUp = cleanUpOf(step.entry);
+    if (isCleanUp(event)) {
+      const cleanUp = cleanUpOf(event.entry);
       const link = { ...cleanUp.call, address: cleanUp.address };
       const { address, token } = childOfFork(source.record, head.task, link, mark, freshRetry);
       const packed = packCleanUp({ ...cleanUp, address });
       return { mark: { ...mark, token }, body: { ...packed, data: Buffer.from(packed.data) } };
     }
-    if (step.kind !== 'suspended') return { mark, body };
-    const { waits } = jsonOf<{ waits: Wait[] }>(step.entry);
+    if (event.kind !== 'suspended') return { mark, body };
+    const { waits } = jsonOf<{ waits: Wait[] }>(event.entry);
     const renamed = waits.map((wait) => ({ ...wait, name: subtasks.get(wait.name) ?? wait.name }));
     return { mark, body: jsonBody({ waits: renamed }) };
   });

@@ -1,5 +1,5 @@
 /**
- * Copies the steps of a task for another task of the same mailbox. A copy keeps its number, its time and its bytes, so
+ * Copies the events of a task for another task of the same mailbox. A copy keeps its number, its time and its bytes, so
  * checkpoints still refer to each other, and the broker needs no key.
  *
  * Copies have brief marks, and are stored before the message that has the new task's record. So a crash in between leaves
@@ -15,7 +15,7 @@ import { placeOfPart } from '../../stored/mailboxes/part-frames.js';
 import { type Head, type Mark, readMark } from '../../stored/marks/mark.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { bodyOf, type Input, inputOf, partsOfBody } from '../life/messages.js';
-import { type KeptStep, NO_MESSAGE } from '../life/steps.js';
+import { type KeptEvent, NO_MESSAGE } from '../life/steps.js';
 import type { Task } from '../life/task.js';
 
 export interface Copy {
@@ -32,19 +32,19 @@ export interface Plan<T> {
   complete(entries: readonly MailboxEntry[]): T;
 }
 
-/** The step of `source` as one of the task `head`. */
-export function copyOf(step: KeptStep, source: Task, head: Head): Copy {
-  const { n, kind, at, from, attempt, textEnd, checkpoint, usage, entry } = step;
+/** The event of `source` as one of the task `head`. */
+export function copyOf(event: KeptEvent, source: Task, head: Head): Copy {
+  const { n, kind, at, from, attempt, textEnd, checkpoint, usage, entry } = event;
   const { token, digest, timeout, fresh, isDurable }: Partial<Mark> =
     (entry === NO_MESSAGE ? null : readMark(entry)) ?? {};
-  const origin = step.origin ?? source.record.address.slice(0, ADDRESS_DIGITS);
+  const origin = event.origin ?? source.record.address.slice(0, ADDRESS_DIGITS);
   const task = { ...head.task, steps: n, updatedAt: at, attempts: attempt - Number(kind === 'later') };
   const mark = { ...head, task, kind, from, textEnd, checkpoint, usage, origin };
   return { mark: Object.assign(mark, { token, digest, timeout, fresh, isDurable }), body: bodyOf(entry) };
 }
 
 export function frameOf(index: TaskIndex, { mark, body }: Copy): Uint8Array {
-  return Buffer.from(index.frames.step(mark, body));
+  return Buffer.from(index.frames.event(mark, body));
 }
 
 /** The payload and the options that the task was submitted with. They outlast the task. Null if they are lost. */
@@ -52,7 +52,7 @@ export function inputOfTask(task: Task): Input | null {
   const entry = task.findJob() ?? task.input;
   if (entry === null) return null;
   const { createdAt, deadlineAt } = task.record;
-  const queuedAt = Math.max(createdAt, task.steps.all.findLast(({ kind }) => kind === 'retry')?.at ?? 0);
+  const queuedAt = Math.max(createdAt, task.timeline.all.findLast(({ kind }) => kind === 'retry')?.at ?? 0);
   // A job has its lane in the header, below the encoding.
   const {
     lane = entry.bytes[entry.start + OFFSET_LANE] & 7,

@@ -9,7 +9,7 @@ import { jsonOf } from '../life/messages.js';
 import { Task } from '../life/task.js';
 import { childOfFork } from '../subtasks/child-ids.js';
 import { callerFor, inBatches } from '../subtasks/subtasks.js';
-import { hasEndedBy, stepsBefore } from './cut.js';
+import { eventsBefore, hasEndedBy } from './cut.js';
 import { copyOf } from './step-copies.js';
 
 /** Resolves with the digits of the addresses of those that it has copied. */
@@ -22,14 +22,14 @@ export async function copySubtasks(
   const { record } = source;
   const { before } = head.task.forkOf!;
   const caller = callerFor(new Task(source.home, { ...head, isDurable: true }), BUS_NAME);
-  const subtasks = stepsBefore(source, before)
+  const subtasks = eventsBefore(source, before)
     .filter(({ kind }) => kind === 'child')
-    .map((step) => {
-      const link = jsonOf<ChildLink>(step.entry);
-      const { address } = childOfFork(record, head.task, link, copyOf(step, source, head).mark);
-      return { n: step.n, link, address };
+    .map((event) => {
+      const link = jsonOf<ChildLink>(event.entry);
+      const { address } = childOfFork(record, head.task, link, copyOf(event, source, head).mark);
+      return { n: event.n, link, address };
     });
-  // Two steps may name one subtask.
+  // Two events may name one subtask.
   const distinct = [...new Map(subtasks.map((one) => [one.address, one])).values()];
   const copied = new Set<string>();
   await inBatches(distinct, async ({ n, link, address }) => {

@@ -26,7 +26,7 @@ export function groupOf(tenant: string | undefined): string {
 }
 
 export class Waits {
-  /** The limit on a task's steps bounds both maps. */
+  /** The limit on a task's events bounds both maps. */
   readonly #byTask = new Map<Task, Map<string, PromiseWait>>();
   readonly #byValue = new Map<string, Set<PromiseWait>>();
 
@@ -35,7 +35,7 @@ export class Waits {
     return this.#byValue.get(keyOf(home, group, name)) ?? NONE;
   }
 
-  /** Finds a wait by the name of any of its checkpoints. Undefined if it has ended, or a step that ends it is being stored. */
+  /** Finds a wait by the name of any of its checkpoints. Undefined if it has ended, or an event that ends it is being stored. */
   find(task: Task, name: string): PromiseWait | undefined {
     const id = promiseEventOf(name)?.id ?? '';
     const ends = ({ fresh, checkpoint }: Mark): boolean =>

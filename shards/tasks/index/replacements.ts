@@ -11,7 +11,7 @@ import { BUS_NAME } from '../../live/routing/sender-ids.js';
 import type { Highest } from '../../stored/archive/lookups.js';
 import { BY_ARRIVAL } from '../../stored/archive/rows.js';
 import type { Head } from '../../stored/marks/mark.js';
-import { hasEnded, type TaskEvent } from '../life/life.js';
+import { hasEnded, type Trigger } from '../life/life.js';
 import type { Task } from '../life/task.js';
 
 const GROUP_DIGITS = 20;
@@ -35,8 +35,8 @@ export interface ReplacementParts {
   /** The tasks whose jobs have this key, oldest first. */
   tasksOf(key: string): Task[];
   highestInArchive(group: string): Highest | null;
-  /** The task must take this event before any other. */
-  onReplaced(task: Task, cancel: TaskEvent): void;
+  /** The task must take this trigger before any other. */
+  onReplaced(task: Task, cancel: Trigger): void;
 }
 
 /** The groups of one mailbox. Only the keys that a task with `replace` has had get groups, so that other tasks pay nothing. */

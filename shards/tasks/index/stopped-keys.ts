@@ -18,7 +18,7 @@ export function followStop(task: Task): void {
 /** Call this when a task is restored. The job of a retry is younger than the jobs that must wait for it. */
 export function restoreKey(task: Task): void {
   const job = task.head.round ? task.findJob() : null;
-  const retry = job?.key ? task.steps.all.findLast(({ kind }) => kind === 'retry') : undefined;
+  const retry = job?.key ? task.timeline.all.findLast(({ kind }) => kind === 'retry') : undefined;
   if (task.keyOfStop !== undefined) followStop(task);
   else if (retry !== undefined && isStop(jsonOf(retry.entry))) {
     task.keyHolder ??= task.home.mailbox.reserveKey(job!.key, (task.input ?? retry.entry).offset);

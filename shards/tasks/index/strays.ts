@@ -1,6 +1,6 @@
 /**
- * The messages with a brief mark that have come before their task's record. A moving mailbox sends its steps before its
- * jobs, and a retry stores the new job behind the old steps. They are all in the mailbox, so its limits bound them.
+ * The messages with a brief mark that have come before their task's record. A moving mailbox sends its events before its
+ * jobs, and a retry stores the new job behind the old events. They are all in the mailbox, so its limits bound them.
  */
 
 import { EntryState, type MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';

@@ -10,7 +10,7 @@ import type { TaskState } from '../../../lib/wire/task.js';
 import { isGeneratedId } from '../../../lib/wire/task-ids.js';
 import { MarkForm } from '../../../lib/wire/task-mark.js';
 import type { CallUsage } from '../../../lib/wire/usage.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { DeadlineHeap } from '../../base/queues/deadline-heap.js';
 import { C } from '../../base/telemetry/counters.js';
 import { type Caller, ignoreRefusal, type Tally } from '../../live/control/task-query.js';
@@ -37,7 +37,7 @@ import {
   interrupts,
   isRunning,
   isSuspended,
-  type TaskEvent,
+  type Trigger,
   transition,
 } from '../life/life.js';
 import { type Input, inputOf, jsonBody, sizeOfBody, type TaskFrames } from '../life/messages.js';
@@ -61,7 +61,7 @@ export interface PromiseHooks {
   readonly waits: Waits;
   /** Takes each safe checkpoint, and each fresh retry. */
   applied(task: Task, mark: Mark, entry: MailboxEntry): void;
-  /** Writes the values that the task waits for. One that has ended gets them after its retry. Throws like `addStep`. */
+  /** Writes the values that the task waits for. One that has ended gets them after its retry. Throws like `addEvent`. */
   deliver(index: TaskIndex, task: Task): void;
   forget(task: Task): void;
 }
@@ -82,19 +82,19 @@ export interface TaskServices {
   readonly deadlines: DeadlineHeap<Task>;
   /** A task has new safe messages. */
   onChange(index: TaskIndex, task: Task): void;
-  /** The task must take this event before any other. */
-  onReplaced(index: TaskIndex, task: Task, cancel: TaskEvent): void;
+  /** The task must take this trigger before any other. */
+  onReplaced(index: TaskIndex, task: Task, cancel: Trigger): void;
   /** The disk has refused a message of the task. */
   onRefused(task: Task): void;
   /** The retry of a task is safe. */
   onRetry(task: Task): void;
-  /** A step with usage is safe. */
+  /** An event with usage is safe. */
   onUsage(usage: CallUsage): void;
 }
 
 /** Node's `queueMicrotask` would make an async resource. */
 const NOW = Promise.resolve();
-/** Readers expect a failure in each step `retry`, but a cancelled task has none. */
+/** Readers expect a failure in each event `retry`, but a cancelled task has none. */
 const WAS_CANCELLED = { cause: 'cancelled', message: 'The task was cancelled.' };
 /** The token of a `seen` that says that the task's clean-ups are submitted. It is stored. */
 const CLEAN_UPS_SUBMITTED = 'cleaned up';
@@ -218,9 +218,9 @@ export class TaskIndex {
     return task && parentAt !== undefined && isOfEarlierParent(task, parentAt) ? undefined : task;
   }
 
-  // Writing. Each method throws before it changes anything, except that `addStep` may have stored live text.
+  // Writing. Each method throws before it changes anything, except that `addEvent` may have stored live text.
 
-  /** Throws MAILBOX_UNAVAILABLE or JOURNAL_FULL unless a step can be stored now. */
+  /** Throws MAILBOX_UNAVAILABLE or JOURNAL_FULL unless an event can be stored now. */
   checkWritable(): void {
     this.#check(0, 'step');
   }
@@ -285,13 +285,13 @@ export class TaskIndex {
     return task;
   }
 
-  /** Returns false if the task does not take the event. */
-  addStep(task: Task, event: TaskEvent): boolean {
+  /** Returns false if the task does not take the trigger. */
+  addEvent(task: Task, trigger: Trigger): boolean {
     // Followers have seen this text, and its worker can no longer store it.
-    if (task.liveText !== null && interrupts(task.head, event)) this.storePieces(task);
-    const head = transition(task.head, event, this.now);
+    if (task.liveText !== null && interrupts(task.head, trigger)) this.storePieces(task);
+    const head = transition(task.head, trigger, this.now);
     if (typeof head === 'string') return false;
-    const { kind, from, body, failure, token, digest, timeout, textEnd, checkpoint, usage } = event;
+    const { kind, from, body, failure, token, digest, timeout, textEnd, checkpoint, usage } = trigger;
     const record = head.task;
     // A spread would take V8 some microseconds here.
     const mark: Mark = {
@@ -317,16 +317,16 @@ export class TaskIndex {
       lineage: head.lineage,
     };
     const { frames } = this.#services;
-    const frame = frames.step(mark, failure === undefined ? body : jsonBody(failure));
+    const frame = frames.event(mark, failure === undefined ? body : jsonBody(failure));
     const code = this.#services.writer.refusalOfOwn(
       this.home,
       frame.length,
       spaceFor(this, task, kind, false, body?.data.length ?? 0),
     );
     if (code !== null) this.begun.refuse(task, errorOfWrite(this.home, code));
-    this.home.storedLimit?.checkStep(record.asker, kind, frame.length);
+    this.home.storedLimit?.checkEvent(record.asker, kind, frame.length);
     if (isStopped(task.record)) this.#services.finished.reopen(task);
-    // The record leaves with the payload, unless the last step takes it over.
+    // The record leaves with the payload, unless the last event takes it over.
     const losesInput =
       hasEnded(record) && !(kind === 'done' ? this.keepsInputOf(task) : this.#storeInput(task, kind));
     this.#store(task, mark, losesInput ? frames.asWhole(frame, mark) : frame);
@@ -341,8 +341,8 @@ export class TaskIndex {
     if (liveText === null || liveText.run !== head.run || start === undefined) return;
     this.#services.exchange.tick();
     try {
-      for (const body of liveText.stepsFrom(start))
-        this.addStep(task, {
+      for (const body of liveText.eventsFrom(start))
+        this.addEvent(task, {
           kind: 'text',
           from: head.task.worker!,
           of: head.run,
@@ -369,7 +369,7 @@ export class TaskIndex {
 
   #storeTally(task: Task, tally: Tally): void {
     const mark: Mark = { kind: 'tally', tally, ...task.head };
-    this.#store(task, mark, this.#services.frames.step(mark));
+    this.#store(task, mark, this.#services.frames.event(mark));
   }
 
   /** Whether the job of a task that is done stays for the archive. While that fails, inputs must not crowd results out. */
@@ -381,7 +381,7 @@ export class TaskIndex {
   }
 
   /** The job leaves when the task has ended, and a retry needs its payload. Returns false if that is lost. */
-  #storeInput(task: Task, kind: TaskEvent['kind']): boolean {
+  #storeInput(task: Task, kind: Trigger['kind']): boolean {
     const job = task.findJob();
     if (job === null) return false;
     const { lane, storedAt } = job;
@@ -402,7 +402,7 @@ export class TaskIndex {
   }
 
   /** Gives a task that takes the `retry` a new job. `parent` is for a subtask that its parent asks for again. */
-  runAgain(task: Task, input: Input, retry: TaskEvent, parent?: Caller['parent']): void {
+  runAgain(task: Task, input: Input, retry: Trigger, parent?: Caller['parent']): void {
     const { head } = task;
     const { now } = this;
     const deadlineAt = input.deadline === undefined ? null : now + input.deadline;
@@ -418,12 +418,12 @@ export class TaskIndex {
     };
     const { from, token, fresh, failedSteps, elsewhere } = retry;
     const mark: Mark = { ...next, kind: 'retry', from, token, fresh };
-    const frame = this.#services.frames.step(
+    const frame = this.#services.frames.event(
       mark,
       jsonBody({ ...(head.task.error ?? WAS_CANCELLED), fresh, failedSteps, elsewhere }),
     );
     const job = this.#services.frames.job(next, input);
-    // The steps of a stopped task may be what fills the mailbox.
+    // The events of a stopped task may be what fills the mailbox.
     this.#checkJob(next, job, task.awaitsRetry);
     task.reported = null;
     this.#store(task, mark, frame);
@@ -534,10 +534,10 @@ export class TaskIndex {
       return;
     const token = this.#hasCleanUpMark(task) ? CLEAN_UPS_SUBMITTED : undefined;
     const mark: Mark = { kind: 'seen', token, isRead: true, ...task.head };
-    this.#store(task, mark, frames.step(mark));
+    this.#store(task, mark, frames.event(mark));
   }
 
-  /** No step may follow the last one, so the mark is a `seen`, which a retry removes. */
+  /** No event may follow the last one, so the mark is a `seen`, which a retry removes. */
   markCleanUpsSubmitted(task: Task): void {
     this.#services.exchange.tick();
     this.checkWritable();
@@ -547,7 +547,7 @@ export class TaskIndex {
       isRead: task.isRead || undefined,
       ...task.head,
     };
-    this.#store(task, mark, this.#services.frames.step(mark));
+    this.#store(task, mark, this.#services.frames.event(mark));
   }
 
   /** The archive keeps no `seen`, but it takes a task only after that mark. */
@@ -609,7 +609,7 @@ export class TaskIndex {
       if (write.mark.kind === 'retry') this.#services.onRetry(task);
       if (write.mark.kind === 'failed') publishFailure(this.#services.exchange, write.mark.task);
       if (write.mark.usage) this.#services.onUsage(write.mark.usage);
-      if (isTimed) this.clock.add(workTimeOf(task.steps.all, write.mark.task.startedAt!));
+      if (isTimed) this.clock.add(workTimeOf(task.timeline.all, write.mark.task.startedAt!));
     }
     this.watchers.changed(task);
     this.#services.onChange(this, task);
@@ -663,7 +663,7 @@ export class TaskIndex {
     return true;
   }
 
-  /** See `TaskHooks.losing`. The steps that stay need its record. */
+  /** See `TaskHooks.losing`. The events that stay need its record. */
   losing(entry: MailboxEntry): void {
     const mark = formOf(entry) === MarkForm.brief ? null : readMark(entry);
     if (mark !== null) this.#strays.lostHeads.set(mark.task.address, mark);
@@ -671,10 +671,10 @@ export class TaskIndex {
 
   /**
    * Call this when all messages are back. A record that has not come by then has left for the archive, or was damaged.
-   * In that case the steps still make a task, although without its id and its options. A `begin` alone makes none in a
+   * In that case the events still make a task, although without its id and its options. A `begin` alone makes none in a
    * cluster: it may have reached this copy ahead of a job that was never acked, see reservations.ts.
    */
-  *adoptStrays(): Steps {
+  *adoptStrays(): Strides {
     for (const address of this.#strays.addresses) {
       this.adoptStraysOf(address);
       yield;
@@ -746,7 +746,11 @@ export class TaskIndex {
     if (mark.kind === 'input') this.replace(task, 'input', entry);
     else if (mark.kind === 'seen') this.replace(task, 'seen', entry);
     else if (mark.kind !== undefined) {
-      const dropped = task.steps.add(entry, mark, task.steps.dependsOnSpace ? this.spaceOf(task) : 'ample');
+      const dropped = task.timeline.add(
+        entry,
+        mark,
+        task.timeline.dependsOnSpace ? this.spaceOf(task) : 'ample',
+      );
       for (let i = 0; i < dropped.length; i++) this.home.remove(dropped[i]);
     }
     if (mark.kind !== undefined && !task.isGone) this.begun.update(task);
@@ -842,7 +846,7 @@ function isOfEarlierParent({ head, record, writes }: Task, parentAt: number): bo
   );
 }
 
-/** Whether the step was copied for a fork that a crash has cut short, and another task has its address now. */
+/** Whether the event was copied for a fork that a crash has cut short, and another task has its address now. */
 function isLeftOver({ origin, task }: Mark, head: Head): boolean {
   return origin !== undefined && task.createdAt !== head.task.createdAt;
 }
@@ -852,5 +856,5 @@ function isNewTo(task: Task, { kind, task: { steps }, round = 0, tally }: Mark):
   if (kind === undefined) return task.job === 0 || round > 0;
   if (tally !== undefined) return isNewer(tally, task.tallyOf(tally.of));
   if (kind === 'input' || kind === 'seen') return steps >= task.record.steps;
-  return steps > (task.steps.all.at(-1)?.n ?? 0);
+  return steps > (task.timeline.all.at(-1)?.n ?? 0);
 }

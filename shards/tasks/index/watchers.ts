@@ -25,7 +25,7 @@ export class Watchers {
     this.#setTimer();
   }
 
-  /** Call this before the task can be evicted. A watcher must not add a step while it looks. */
+  /** Call this before the task can be evicted. A watcher must not add an event while it looks. */
   changed(task: Task): void {
     const { watchers } = task;
     if (watchers === null) return;

@@ -1,14 +1,14 @@
 /** Adds up how long workers spend on the tasks of one mailbox. */
 
-import type { Step } from '../../../lib/wire/task.js';
+import type { TaskEvent } from '../../../lib/wire/task.js';
 import type { CapabilityUsage } from '../../base/telemetry/usage.js';
 
 /** The milliseconds of the attempt that began at `startedAt`, without its suspensions and its waits for answers. */
-export function workTimeOf(steps: readonly Pick<Step, 'kind' | 'at'>[], startedAt: number): number {
+export function workTimeOf(events: readonly Pick<TaskEvent, 'kind' | 'at'>[], startedAt: number): number {
   let worked = 0;
   let since: number | null = startedAt;
   let isSuspended = false;
-  for (const { kind, at } of steps) {
+  for (const { kind, at } of events) {
     if (at < startedAt) continue;
     isSuspended = kind === 'suspended' || (isSuspended && kind !== 'resumed');
     if (kind === 'begin' || kind === 'resumed' || (kind === 'answer' && !isSuspended)) since ??= at;

@@ -4,7 +4,7 @@ import type { Home } from '../../stored/mailboxes/home.js';
 import type { Task } from '../life/task.js';
 
 export interface TaskPart {
-  /** A step that this shard has written is safe. */
+  /** An event that this shard has written is safe. */
   changed?(task: Task): void;
   /** The task has come from the journal, from a copy or from another home. */
   adopted?(task: Task, now: number): void;
@@ -33,7 +33,7 @@ export class TaskParts {
     for (const [name, list] of Object.entries(this.#with)) list.push(...parts.filter((part) => name in part));
   }
 
-  /** This runs for each step of each task, so it makes no iterator. */
+  /** This runs for each event of each task, so it makes no iterator. */
   changed(task: Task): void {
     const parts = this.with('changed');
     for (let i = 0; i < parts.length; i++) parts[i].changed(task);

@@ -1,7 +1,7 @@
 /** The rules of budgets: what a subtask inherits, what a budget refuses, and how a refused attempt ends. */
 import { FlowbusError } from '../../../lib/errors.js';
 import { counted } from '../../../lib/telemetry/format.js';
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
 import type { TaskFailure, TaskRecord } from '../../../lib/wire/task.js';
 import { type Budget, hasLimit, MAX_TREE, tokensLeft } from '../../../lib/wire/usage.js';
 import type { Lineage } from '../../live/control/task-query.js';
@@ -128,10 +128,10 @@ export function noteChildFailure(parent: Task, child: TaskRecord): void {
 }
 
 /**
- * The failure that takes the place of a worker's last step, if any. The home waits for that step, so that running calls
+ * The failure that takes the place of a worker's last event, if any. The home waits for that event, so that running calls
  * get their checkpoints. A result does not count after a refusal, because some model clients turn errors into empty ones.
  */
-export function budgetFailureOf({ overBudget }: Task, { run, failure }: StepCall): TaskFailure | null {
+export function budgetFailureOf({ overBudget }: Task, { run, failure }: EventCall): TaskFailure | null {
   if (overBudget === null || overBudget.run !== run) return null;
   const fails = overBudget.wasRefused || MAY_NAME_BUDGET.test(`${failure?.message} ${failure?.stack}`);
   return fails ? { cause: 'budget', message: overBudget.message, stack: failure?.stack } : null;

@@ -3,7 +3,7 @@ import type { Attempt, Cause } from '../../../lib/dead-letter.js';
 import {
   MAX_FAILURE_MESSAGE,
   MAX_FAILURE_STACK,
-  type Step,
+  type TaskEvent,
   type TaskFailure,
 } from '../../../lib/wire/task.js';
 
@@ -35,10 +35,10 @@ const SHORT_ATTEMPT = 60_000;
 const MAX_SHORT_ATTEMPTS = 10;
 
 /** Whether many attempts in a row were short, the running one too. A handler can work on, and crash, beside a wait. */
-export function isCrashLoop(steps: readonly Pick<Step, 'kind' | 'at'>[], now: number): boolean {
+export function isCrashLoop(events: readonly Pick<TaskEvent, 'kind' | 'at'>[], now: number): boolean {
   let short = 0;
   let begunAt = 0;
-  for (const { kind, at } of steps) {
+  for (const { kind, at } of events) {
     if (kind === 'begin' || kind === 'resumed') begunAt = at;
     else if (kind === 'retry' || kind === 'checkpoint') short = 0;
     else if (kind === 'interrupted') short = at - begunAt < SHORT_ATTEMPT ? short + 1 : 0;
@@ -49,7 +49,7 @@ export function isCrashLoop(steps: readonly Pick<Step, 'kind' | 'at'>[], now: nu
 export const PAST_DEADLINE: TaskFailure = { cause: 'deadline', message: 'The deadline has passed.' };
 export const DAMAGED: TaskFailure = { cause: 'damaged', message: 'The stored payload is lost or damaged.' };
 
-/** Why an attempt has ended without a step of its worker. `attempt` is the mailbox's note of that, if it has one. */
+/** Why an attempt has ended without an event of its worker. `attempt` is the mailbox's note of that, if it has one. */
 export function failureOfAttempt(worker: string, attempt?: Attempt): TaskFailure {
   if (attempt?.outcome === 'nack') {
     const [message, ...stack] = attempt.reason.split('\n');

@@ -1,11 +1,11 @@
 /**
- * The state machine of a task. `transition` says which event a task takes in which state, and what follows. Each event
- * that it takes becomes a step. docs/task-record.md has the diagram.
+ * The state machine of a task. `transition` says which trigger a task takes in which state, and what follows. Each trigger
+ * that it takes becomes an event. docs/task-record.md has the diagram.
  *
  * The rest of the broker asks the predicates at the end of this file, and never compares a state itself.
  */
 
-import type { AskCall, StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { AskCall, EventCall } from '../../../lib/wire/calls/tasks.js';
 import type { Sticky } from '../../../lib/wire/sticky.js';
 import { isStopped } from '../../../lib/wire/stops.js';
 import {
@@ -14,9 +14,9 @@ import {
   canRunAgain as canRunAgainIn,
   endsTask,
   hasEnded as isFinal,
-  type StepKind,
   type Suspension,
   type TaskCause,
+  type TaskEventKind,
   type TaskFailure,
   type TaskRecord,
   type TaskState,
@@ -27,13 +27,13 @@ import type { Caller } from '../../live/control/task-query.js';
 import type { Head } from '../../stored/marks/mark.js';
 import { shortFailure } from './failures.js';
 
-export interface TaskEvent {
-  readonly kind: StepKind;
+export interface Trigger {
+  readonly kind: TaskEventKind;
   readonly from: string;
-  /** A worker's event names its attempt, and counts its steps. */
+  /** A worker's trigger names its attempt, and counts its events. */
   readonly run?: string | undefined;
   readonly seq?: number | undefined;
-  /** An event of the home that concerns only the attempt of this name. */
+  /** A trigger of the home that concerns only the attempt of this name. */
   readonly of?: string | undefined;
   /** For `answer`: the number of the question, if it matters. */
   readonly question?: number | undefined;
@@ -45,7 +45,7 @@ export interface TaskEvent {
   readonly digest?: number | undefined;
   readonly timeout?: number | undefined;
   readonly textEnd?: number | undefined;
-  /** See `StepCall`. */
+  /** See `EventCall`. */
   readonly durable?: boolean | undefined;
   readonly checkpoint?: Checkpoint | undefined;
   readonly usage?: CallUsage | undefined;
@@ -69,9 +69,9 @@ export type Refusal = (typeof REFUSAL_CODES)[number];
 
 /** A suspended task shows as `waiting` or `asking`, and a stopped one as `failed`, because programs know only these states. */
 type Phase = TaskState | 'suspended' | 'suspendedAsking' | 'stopped';
-/** No event leads to `stopped`: the message of a failure decides that. */
+/** No trigger leads to `stopped`: the message of a failure decides that. */
 type NextPhase = Exclude<Phase, 'stopped'>;
-type Row = Readonly<Partial<Record<StepKind, NextPhase>>>;
+type Row = Readonly<Partial<Record<TaskEventKind, NextPhase>>>;
 
 const ENDS: Row = { done: 'done', failed: 'failed', cancelled: 'cancelled' };
 
@@ -87,7 +87,7 @@ function whileRunning(phase: NextPhase): Row {
   return { ...staying, question: 'asking', later: 'waiting', interrupted: 'waiting', ...ENDS };
 }
 
-/** By phase and event: the next phase. */
+/** By phase and trigger: the next phase. */
 const NEXT: Readonly<Record<Phase, Row>> = {
   waiting: { begin: 'working', note: 'waiting', checkpoint: 'waiting', ...ENDS },
   working: { ...whileRunning('working'), suspended: 'suspended' },
@@ -118,8 +118,8 @@ function stateOf(phase: NextPhase): TaskState {
   return phase === 'suspendedAsking' ? 'asking' : phase;
 }
 
-/** For the events of an asker. All others get TASK_LOST. */
-const REFUSALS: Readonly<Partial<Record<StepKind, Refusal>>> = {
+/** For the triggers of an asker. All others get TASK_LOST. */
+const REFUSALS: Readonly<Partial<Record<TaskEventKind, Refusal>>> = {
   answer: 'NO_QUESTION',
   note: 'TASK_ENDED',
   cancelled: 'TASK_ENDED',
@@ -166,11 +166,11 @@ export function firstRecordOf(
   return record;
 }
 
-/** The head after an event at the time `at`, or why the task does not take the event. */
-export function transition(head: Head, event: TaskEvent, at: number): Head | Refusal {
-  const { kind, from, run, seq } = event;
+/** The head after a trigger at the time `at`, or why the task does not take the trigger. */
+export function transition(head: Head, trigger: Trigger, at: number): Head | Refusal {
+  const { kind, from, run, seq } = trigger;
   const before = head.task;
-  const refusal = refusalOf(head, event);
+  const refusal = refusalOf(head, trigger);
   if (refusal !== null) return refusal;
   const phase = NEXT[phaseOf(before)][kind]!;
   const state = stateOf(phase);
@@ -196,8 +196,8 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
     updatedAt: at,
     endedAt: endsTask(kind) ? at : null,
     deadlineAt: before.deadlineAt,
-    error: kind === 'failed' ? shortFailure(event.failure!) : null,
-    suspended: phase === state ? undefined : suspensionAfter(before, event, at),
+    error: kind === 'failed' ? shortFailure(trigger.failure!) : null,
+    suspended: phase === state ? undefined : suspensionAfter(before, trigger, at),
     labels: before.labels,
     tenant: before.tenant,
     budget: before.budget,
@@ -206,19 +206,19 @@ export function transition(head: Head, event: TaskEvent, at: number): Head | Ref
   if (owner !== undefined) Object.assign(task, { owner });
   if (declaredAt !== undefined) Object.assign(task, { declaredAt });
   if (replace !== undefined)
-    Object.assign(task, { replace: event.isOutdated ? { ...replace, outdated: true } : replace });
-  if (event.replacedBy !== undefined) Object.assign(task, { replacedBy: event.replacedBy });
+    Object.assign(task, { replace: trigger.isOutdated ? { ...replace, outdated: true } : replace });
+  if (trigger.replacedBy !== undefined) Object.assign(task, { replacedBy: trigger.replacedBy });
   if (tenantConcurrency !== undefined) Object.assign(task, { tenantConcurrency });
   if (before.forkOf !== undefined) Object.assign(task, { forkOf: before.forkOf });
   if (before.after !== undefined || before.afterCreatedAt !== undefined)
     Object.assign(task, { after: before.after, afterCreatedAt: before.afterCreatedAt });
-  const sticky = event.sticky ?? before.sticky;
+  const sticky = trigger.sticky ?? before.sticky;
   if (sticky !== undefined) Object.assign(task, { sticky });
-  if (event.unreadNotes) Object.assign(task, { unreadNotes: event.unreadNotes });
+  if (trigger.unreadNotes) Object.assign(task, { unreadNotes: trigger.unreadNotes });
   const { round, parentRound, parentAt, hasDurableParent, lineage } = head;
   if (kind === 'retry')
     return { task, round: (round ?? 0) + 1, parentRound, parentAt, hasDurableParent, lineage };
-  const isDurable = (isStart ? event.durable : head.isDurable) || undefined;
+  const isDurable = (isStart ? trigger.durable : head.isDurable) || undefined;
   if (run === undefined)
     return {
       task,
@@ -240,21 +240,21 @@ export function dueAt(at: number): Suspension {
   return { for: ['worker'], until: at };
 }
 
-function suspensionAfter({ suspended }: TaskRecord, { kind, suspension }: TaskEvent, at: number): Suspension {
+function suspensionAfter({ suspended }: TaskRecord, { kind, suspension }: Trigger, at: number): Suspension {
   if (kind === 'suspended') return suspension!;
   // An answer, an admin's checkpoint or the value of a promise ends a wait. A note does so only if the handler waits for one.
   const endsWait = kind === 'answer' || kind === 'checkpoint' || suspended!.for.includes('note');
   return endsWait ? dueAt(at) : suspended!;
 }
 
-/** Null if the task takes the event. */
-export function refusalOf(head: Head, event: TaskEvent): Refusal | null {
-  const isTaken = NEXT[phaseOf(head.task)][event.kind] !== undefined && isMeantFor(head, event);
-  return isTaken ? null : (REFUSALS[event.kind] ?? 'TASK_LOST');
+/** Null if the task takes the trigger. */
+export function refusalOf(head: Head, trigger: Trigger): Refusal | null {
+  const isTaken = NEXT[phaseOf(head.task)][trigger.kind] !== undefined && isMeantFor(head, trigger);
+  return isTaken ? null : (REFUSALS[trigger.kind] ?? 'TASK_LOST');
 }
 
-/** An event may be late, and meant for an earlier attempt or question. */
-function isMeantFor(head: Head, { kind, from, run, of, question }: TaskEvent): boolean {
+/** A trigger may be late, and meant for an earlier attempt or question. */
+function isMeantFor(head: Head, { kind, from, run, of, question }: Trigger): boolean {
   if (kind === 'begin' || kind === 'resumed') return true;
   // An `answer` with a `run` comes from the bus, for a worker that has withdrawn its question.
   if (run !== undefined) return isAttemptOf(head, kind === 'answer' ? head.task.worker! : from, run);
@@ -267,9 +267,9 @@ export function isRefusal(code: string): boolean {
   return REFUSAL_CODES.includes(code as Refusal);
 }
 
-/** Whether the task would take the event. */
-export function takes(head: Head, event: TaskEvent): boolean {
-  return refusalOf(head, event) === null;
+/** Whether the task would take the trigger. */
+export function takes(head: Head, trigger: Trigger): boolean {
+  return refusalOf(head, trigger) === null;
 }
 
 /** Whether an attempt runs. */
@@ -281,10 +281,10 @@ function runsIn(phase: Phase): boolean {
   return NEXT[phase].interrupted !== undefined;
 }
 
-/** Whether the event ends a running attempt, and does not come from its worker. */
-export function interrupts(head: Head, event: TaskEvent): boolean {
-  if (event.run !== undefined || !isRunning(head.task) || !takes(head, event)) return false;
-  return !runsIn(NEXT[phaseOf(head.task)][event.kind]!);
+/** Whether the trigger ends a running attempt, and does not come from its worker. */
+export function interrupts(head: Head, trigger: Trigger): boolean {
+  if (trigger.run !== undefined || !isRunning(head.task) || !takes(head, trigger)) return false;
+  return !runsIn(NEXT[phaseOf(head.task)][trigger.kind]!);
 }
 
 /** Whether the attempt `run` of `worker` runs. */
@@ -297,15 +297,17 @@ export function homeRunOf({ task }: Head, at: number): string {
   return task.steps === 0 ? firstRunOf(task) : `@${task.steps + 1}.${at.toString(36)}`;
 }
 
-/** The home has begun the running attempt, and its worker has made no step. So the handler may never have started. */
+/** The home has begun the running attempt, and its worker has made no event. So the handler may never have started. */
 export function isUnconfirmed({ run, last }: Head): boolean {
   return run?.startsWith(`@${last}.`) === true;
 }
 
-/** Whether a worker's step is a repeat of one that the task has. A last step has no `seq`, and is known by its kind. */
-export function hasTakenStep({ task, run, seq, last }: Head, worker: string, step: StepCall): boolean {
-  if (run !== step.run || task.worker !== worker) return false;
-  return step.seq === undefined ? step.kind === task.state && last === task.steps : step.seq <= (seq ?? -1);
+/** Whether a worker's event is a repeat of one that the task has. A last event has no `seq`, and is known by its kind. */
+export function hasTakenEvent({ task, run, seq, last }: Head, worker: string, event: EventCall): boolean {
+  if (run !== event.run || task.worker !== worker) return false;
+  return event.seq === undefined
+    ? event.kind === task.state && last === task.steps
+    : event.seq <= (seq ?? -1);
 }
 
 // The predicates of a record.
@@ -351,7 +353,7 @@ export function isOpenQuestion({ question }: TaskRecord, n: number | undefined):
   return question === n;
 }
 
-/** Whether its open question came after the step `n`. */
+/** Whether its open question came after the event `n`. */
 export function asksAfter({ question }: TaskRecord, n: number): boolean {
   return (question ?? 0) > n;
 }
@@ -375,7 +377,7 @@ export function isInSameState(a: TaskRecord, b: TaskRecord): boolean {
   return a.state === b.state && a.suspended === b.suspended;
 }
 
-/** Whether this is the mark of the step that has ended the task. */
+/** Whether this is the mark of the event that has ended the task. */
 export function isEndOf({ state }: Stated, kind: string | undefined): boolean {
   return kind === state;
 }

@@ -1,13 +1,13 @@
 /**
- * The text that an attempt has written behind its last stored step. Live followers get these pieces at once, and so do
- * those that come meanwhile. A piece that is dropped or lost only makes its text late, because a step repeats it.
+ * The text that an attempt has written behind its last stored event. Live followers get these pieces at once, and so do
+ * those that come meanwhile. A piece that is dropped or lost only makes its text late, because an event repeats it.
  */
 import { plainSizeOf } from '../../../lib/wire/encrypted.js';
 import { copyBytes, Encoding } from '../../../lib/wire/frame.js';
 import { endOfPiece, PIECE_OVERHEAD, textEndOf, unpackPieces } from '../../../lib/wire/pieces.js';
 import { type Body, MAX_LIVE_BYTES, MAX_LIVE_PIECES, type Piece } from '../../../lib/wire/task.js';
 
-/** Twice the worker's bound, because it writes on while its step is being stored. */
+/** Twice the worker's bound, because it writes on while its event is being stored. */
 const MAX_BYTES = 2 * (MAX_LIVE_BYTES + MAX_LIVE_PIECES * PIECE_OVERHEAD);
 const FIRST_BYTES = 1024;
 const NOTHING: Uint8Array = new Uint8Array(0);
@@ -22,7 +22,7 @@ export class LiveText {
   /** When text was last stored (monotonic ms). */
   storedAt = Number.NEGATIVE_INFINITY;
   #bytes = NOTHING;
-  /** The bytes that it has taken since the worker's last step of text. Only steps count towards the worker's rate. */
+  /** The bytes that it has taken since the worker's last event of text. Only events count towards the worker's rate. */
   #taken = 0;
 
   constructor(run: string) {
@@ -52,27 +52,27 @@ export class LiveText {
     return b.subarray(start, end);
   }
 
-  /** The text from the position `start` up to the first hole, in as few steps as it can be. */
-  stepsFrom(start: number): Piece[] {
-    const steps: { parts: Uint8Array[]; size: number; last: Piece }[] = [];
+  /** The text from the position `start` up to the first hole, in as few events as it can be. */
+  eventsFrom(start: number): Piece[] {
+    const events: { parts: Uint8Array[]; size: number; last: Piece }[] = [];
     let end = start;
     for (const piece of unpackPieces(this.#bytes, 0, this.size)) {
       if (piece.textEnd <= end) continue;
       const known = end - (piece.textEnd - plainSizeOf(piece));
       if (known < 0 || (known > 0 && !isPlain(piece))) break;
       const data = piece.data.subarray(known);
-      const step = steps.at(-1);
-      if (step && isPlain(step.last) && isPlain(piece) && step.size + data.length <= MAX_LIVE_BYTES) {
-        step.parts.push(data);
-        step.size += data.length;
-        step.last = piece;
-      } else steps.push({ parts: [data], size: data.length, last: piece });
+      const event = events.at(-1);
+      if (event && isPlain(event.last) && isPlain(piece) && event.size + data.length <= MAX_LIVE_BYTES) {
+        event.parts.push(data);
+        event.size += data.length;
+        event.last = piece;
+      } else events.push({ parts: [data], size: data.length, last: piece });
       end = piece.textEnd;
     }
-    return steps.map(({ parts, last }) => ({ ...last, data: Buffer.concat(parts) }));
+    return events.map(({ parts, last }) => ({ ...last, data: Buffer.concat(parts) }));
   }
 
-  /** The worker has sent a step of text. */
+  /** The worker has sent an event of text. */
   workerStored(isOnDemand: boolean): void {
     this.isOnDemand = isOnDemand;
     this.storedAt = performance.now();

@@ -1,6 +1,6 @@
 /**
  * The messages of a task in its mailbox. The job comes from the asker, and is delivered. All others come from the bus,
- * and are only kept: the steps, the `input` for a retry, `seen` for a result that was read, and tallies of usage.
+ * and are only kept: the events, the `input` for a retry, `seen` for a result that was read, and tallies of usage.
  */
 import { FlowbusError } from '../../../lib/errors.js';
 import type { AskCall } from '../../../lib/wire/calls/tasks.js';
@@ -50,7 +50,7 @@ export function jsonBody(value: unknown): Body {
 export class TaskFrames {
   readonly #jobs = new MarkWriter();
   readonly #inputs = new MarkWriter();
-  readonly #steps = new MarkWriter();
+  readonly #events = new MarkWriter();
   readonly #largest: number;
 
   constructor(maxPayload: number) {
@@ -67,13 +67,13 @@ export class TaskFrames {
   }
 
   /** Also for `seen` and a tally. */
-  step(mark: Mark, body: Body = NO_BODY): Uint8Array {
-    return this.#checked(this.#steps.write(mark, MarkForm.brief, contentOf(body, LANE_NORMAL, NO_OPTIONS)));
+  event(mark: Mark, body: Body = NO_BODY): Uint8Array {
+    return this.#checked(this.#events.write(mark, MarkForm.brief, contentOf(body, LANE_NORMAL, NO_OPTIONS)));
   }
 
-  /** The step with the whole record in its mark, which `TASK_MARGIN` has room for. It ends the last `input`'s frame. */
-  asWhole(step: Uint8Array, mark: Mark): Uint8Array {
-    return this.#inputs.rewrite({ bytes: step, start: 0, end: step.length }, mark);
+  /** The event with the whole record in its mark, which `TASK_MARGIN` has room for. It ends the last `input`'s frame. */
+  asWhole(event: Uint8Array, mark: Mark): Uint8Array {
+    return this.#inputs.rewrite({ bytes: event, start: 0, end: event.length }, mark);
   }
 
   #checked(frame: Uint8Array): Uint8Array {
@@ -128,7 +128,7 @@ export function bodyOf(entry: MailboxEntry): Body {
   };
 }
 
-/** The body of one of the bus's own steps. */
+/** The body of one of the bus's own events. */
 export function jsonOf<T>(entry: MailboxEntry): T {
   return JSON.parse(Buffer.from(bodyOf(entry).data).toString());
 }

@@ -3,7 +3,7 @@ import { FlowbusError } from '../../../lib/errors.js';
 import { isEncrypted } from '../../../lib/wire/encrypted.js';
 import { Encoding } from '../../../lib/wire/frame.js';
 import { standInOfBody } from '../../../lib/wire/stand-in.js';
-import type { Body, StepKind } from '../../../lib/wire/task.js';
+import type { Body, TaskEventKind } from '../../../lib/wire/task.js';
 import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import { bodyOf } from './messages.js';
 import type { Task } from './task.js';
@@ -20,11 +20,11 @@ function isEntryEncrypted(entry: MailboxEntry | null | undefined): boolean | und
 }
 
 /** Throws FORBIDDEN. A worker that allows a plain answer shows that by a plain question. */
-export function checkNotPlain(task: Task, kind: StepKind, body: Body | undefined): void {
+export function checkNotPlain(task: Task, kind: TaskEventKind, body: Body | undefined): void {
   if (body !== undefined && isBodyEncrypted(body) !== false) return;
   const input = isEntryEncrypted(task.home.mailbox.peek(task.job));
   if (input === false) return;
-  const question = task.steps.all.findLast((step) => step.kind === 'question');
+  const question = task.timeline.all.findLast((event) => event.kind === 'question');
   // A large payload counts as encrypted only if the other of the two surely is.
   const asked = kind === 'answer' ? isEntryEncrypted(question?.entry) : undefined;
   if (asked === false || (input ?? asked) === undefined) return;

@@ -1,4 +1,4 @@
-/** The safe steps of one task, in order. */
+/** The safe events of one task, in order. */
 
 import type { ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { ENDED, LATE, REWRITE } from '../../../lib/wire/checkpoint-names.js';
@@ -10,8 +10,8 @@ import {
   isCleanUp,
   isWanted,
   MAX_TASK_ID,
-  type Step,
-  type StepKind,
+  type TaskEvent,
+  type TaskEventKind,
 } from '../../../lib/wire/task.js';
 import { partition } from '../../base/queues/partition.js';
 import { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
@@ -21,9 +21,9 @@ import { shownCleanUp } from './clean-up-steps.js';
 import { bodyOf, NO_BODY, payloadSizeOf } from './messages.js';
 import { type FreeSpace, STREAM_OF, Stream, type StreamName } from './streams.js';
 
-export interface KeptStep
+export interface KeptEvent
   extends Pick<
-    Step,
+    TaskEvent,
     'n' | 'kind' | 'at' | 'from' | 'attempt' | 'textEnd' | 'checkpoint' | 'usage' | 'origin'
   > {
   readonly entry: MailboxEntry;
@@ -33,8 +33,8 @@ export interface KeptStep
 
 const LOST = -1;
 
-/** Bytes of a step in an answer, besides its payload and signature. */
-const STEP_OVERHEAD = 320;
+/** Bytes of an event in an answer, besides its payload and signature. */
+const EVENT_OVERHEAD = 320;
 /** JSON may double the size of its name. */
 const CHECKPOINT_OVERHEAD = 2 * MAX_TASK_ID + 64;
 const USAGE_OVERHEAD = 192;
@@ -55,64 +55,64 @@ export const NO_MESSAGE: MailboxEntry = new MailboxEntry().fill(
   0,
 );
 
-/** Where a step of text ends. `textEnd` is undefined if its worker names none. */
-export type TextPosition = Pick<Step, 'n' | 'textEnd'>;
+/** Where an event of text ends. `textEnd` is undefined if its worker names none. */
+export type TextPosition = Pick<TaskEvent, 'n' | 'textEnd'>;
 const NO_TEXT: TextPosition = { n: 0, textEnd: 0 };
 
-/** The position behind the step with this mark. Each attempt counts from 0. */
+/** The position behind the event with this mark. Each attempt counts from 0. */
 export function textAfter(before: TextPosition, { kind, task, textEnd }: Mark): TextPosition {
   if (kind === 'text') return { n: task.steps, textEnd };
   return kind === 'begin' || kind === 'resumed' ? NO_TEXT : before;
 }
 
 /** Only the task's worker gets the value of a checkpoint, unless a reader asks for `values`. */
-function isHidden({ checkpoint }: KeptStep, { run, values }: ReadCall): boolean {
+function isHidden({ checkpoint }: KeptEvent, { run, values }: ReadCall): boolean {
   return checkpoint !== undefined && run === undefined && !values;
 }
 
 /** Readers of text get this checkpoint as a `begin`, because each of them clears its text there. */
-function isRewrite({ checkpoint }: KeptStep): boolean {
+function isRewrite({ checkpoint }: KeptEvent): boolean {
   return checkpoint?.name === REWRITE;
 }
 
-/** Text before this step was evicted, or refused, or its worker has skipped some positions. */
-function hasGap({ kind, follows, textEnd }: KeptStep, body: Body): boolean {
+/** Text before this event was evicted, or refused, or its worker has skipped some positions. */
+function hasGap({ kind, follows, textEnd }: KeptEvent, body: Body): boolean {
   return kind === 'text' && (follows === LOST || (textEnd ?? 0) - plainSizeOf(body) > (follows ?? Infinity));
 }
 
-export class StepLog {
-  readonly all: KeptStep[] = [];
+export class Timeline {
+  readonly all: KeptEvent[] = [];
   /** The number of the last fresh retry, or 0. */
   freshRetry = 0;
   /** The values of the checkpoints since that retry. */
   checkpointBytes = 0;
-  /** The latest attempt's last text, also after that step was dropped. */
+  /** The latest attempt's last text, also after that event was dropped. */
   text: TextPosition = NO_TEXT;
   /** Whether a run has asked this home for notes. Undefined until that happens, or this home takes a note. */
   areNotesRead: boolean | undefined;
   /** The checkpoints before that retry. They count towards no limit of the task. */
   #discarded = 0;
-  /** The checkpoints `ENDED` and `LATE` since that retry. They do not count while they are fewer than the other steps. */
+  /** The checkpoints `ENDED` and `LATE` since that retry. They do not count while they are fewer than the other events. */
   #ends = 0;
   #lastingBytes = 0;
   readonly #streams: Record<StreamName, Stream | undefined> = { text: undefined, reports: undefined };
   /** Whether the next text lacks what came before it. That holds at first, because a restored task may have lost its `begin`. */
   #isTextCut = true;
-  /** The number of the step with each token. Null until the first. */
+  /** The number of the event with each token. Null until the first. */
   #tokens: Map<string, number> | null = null;
 
-  /** The steps that are never dropped, and count towards the task's limit. */
+  /** The events that are never dropped, and count towards the task's limit. */
   get lasting(): number {
     const { text, reports } = this.#streams;
     return this.all.length - (text?.steps ?? 0) - (reports?.steps ?? 0) - this.#discarded - this.#ends;
   }
 
-  /** The payloads of all steps but the last one of a finished task. */
+  /** The payloads of all events but the last one of a finished task. */
   get bytes(): number {
     return this.#lastingBytes + this.streamBytes;
   }
 
-  /** The payloads of the steps that can be dropped. */
+  /** The payloads of the events that can be dropped. */
   get streamBytes(): number {
     const { text, reports } = this.#streams;
     return (text?.bytes ?? 0) + (reports?.bytes ?? 0);
@@ -128,9 +128,9 @@ export class StepLog {
     return this.#tokens?.get(token);
   }
 
-  find(n: number | null | undefined): KeptStep | undefined {
-    const step = n == null ? undefined : this.all[this.#indexBehind(n - 1)];
-    return step?.n === n ? step : undefined;
+  find(n: number | null | undefined): KeptEvent | undefined {
+    const event = n == null ? undefined : this.all[this.#indexBehind(n - 1)];
+    return event?.n === n ? event : undefined;
   }
 
   #indexBehind(n: number): number {
@@ -138,18 +138,18 @@ export class StepLog {
     return partition(all.length, (index) => all[index].n <= n);
   }
 
-  /** Adds a step, and returns the messages that it displaces. Up to 0.5.0, a first `done` could stand for its `begin` too. */
+  /** Adds an event, and returns the messages that it displaces. Up to 0.5.0, a first `done` could stand for its `begin` too. */
   add(entry: MailboxEntry, mark: Mark, space: FreeSpace): MailboxEntry[] {
     const { task, kind: marked, run, from, token, textEnd, checkpoint, usage, origin, fresh } = mark;
-    const kind = marked as StepKind;
+    const kind = marked as TaskEventKind;
     const last = this.all.at(-1);
     if (last === undefined && kind === 'done' && task.steps === 2 && run !== undefined)
-      // biome-ignore format: a step like the one below
+      // biome-ignore format: an event like the one below
       this.all.push({
         n: 1, kind: 'begin', at: task.startedAt!, from: from!, attempt: 1,
         textEnd: undefined, checkpoint: undefined, usage: undefined, origin: undefined, entry: NO_MESSAGE, follows: undefined,
       });
-    // A retry replaces the end of a task, and so does the step that gives a stopped task up.
+    // A retry replaces the end of a task, and so does the event that gives a stopped task up.
     const dropped =
       last !== undefined && endsTask(last.kind) && (kind === 'retry' || endsTask(kind))
         ? [this.all.pop()!.entry]
@@ -180,7 +180,7 @@ export class StepLog {
       this.#ends = 0;
       this.freshRetry = task.steps;
       this.checkpointBytes = 0;
-      this.#discarded = this.all.filter((step) => step.checkpoint !== undefined).length;
+      this.#discarded = this.all.filter((event) => event.checkpoint !== undefined).length;
     }
     if (token !== undefined) this.#tokens = (this.#tokens ?? new Map()).set(token, task.steps);
     if (stream !== undefined) {
@@ -193,7 +193,7 @@ export class StepLog {
     return dropped;
   }
 
-  /** Adds the messages of the steps that leave to `dropped`. */
+  /** Adds the messages of the events that leave to `dropped`. */
   #trim(name: StreamName, space: FreeSpace, dropped: MailboxEntry[]): void {
     const { all } = this;
     const stream = this.#streams[name];
@@ -234,13 +234,13 @@ export class StepLog {
   }
 
   /**
-   * The steps behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. A `live`
+   * The events behind `after` that fit into `room` bytes, at least one. Also returns how far it has looked. A `live`
    * follower gets all kinds, and the position of each text.
    */
-  read(after: number, call: ReadCall, room: number): { steps: Step[]; after: number } {
+  read(after: number, call: ReadCall, room: number): { steps: TaskEvent[]; after: number } {
     const { all } = this;
     const { only, live } = call;
-    const found = { steps: [] as Step[], after };
+    const found = { steps: [] as TaskEvent[], after };
     let left = room;
     for (let i = this.#indexBehind(after); i < all.length; i++) {
       const anew = (isRewrite(all[i]) && (live || isWanted('text', only))) || undefined;
@@ -258,7 +258,7 @@ export class StepLog {
         left -=
           data.length +
           (signature?.length ?? 0) +
-          STEP_OVERHEAD +
+          EVENT_OVERHEAD +
           (origin === undefined ? 0 : ORIGIN_OVERHEAD) +
           (checkpoint === undefined ? 0 : CHECKPOINT_OVERHEAD) +
           (usage === undefined ? 0 : USAGE_OVERHEAD);

@@ -1,5 +1,5 @@
 /**
- * One task at its home. Calls are decided by `head`, which includes the steps that are still being stored. Readers
+ * One task at its home. Calls are decided by `head`, which includes the events that are still being stored. Readers
  * see only `safe`, which is as safe as an acked message.
  */
 import type { ErrorCode } from '../../../lib/errors.js';
@@ -12,9 +12,9 @@ import type { Tally } from '../../live/control/task-query.js';
 import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import type { Home } from '../../stored/mailboxes/home.js';
 import { type Head, type Mark, readMark } from '../../stored/marks/mark.js';
-import type { TaskEvent } from './life.js';
+import type { Trigger } from './life.js';
 import type { LiveText } from './live-text.js';
-import { type KeptStep, NO_MESSAGE, StepLog, type TextPosition, textAfter } from './steps.js';
+import { type KeptEvent, NO_MESSAGE, type TextPosition, Timeline, textAfter } from './steps.js';
 import { type Tallies, withCall } from './tallies.js';
 
 /** A message of the task that is not safe yet. */
@@ -40,7 +40,7 @@ export interface Watcher extends HeapItem {
 
 export interface Sleeper extends HeapItem {
   readonly task: Task;
-  /** The number of the step `suspended`. */
+  /** The number of the event `suspended`. */
   readonly n: number;
   /** The subtasks that it waits for, until one has woken it. */
   children: readonly Wait[];
@@ -77,7 +77,7 @@ export type Stage =
   | 'oversized'
   /** It has left the memory of this home: it was archived, evicted or deleted, or its mailbox has moved. */
   | 'gone'
-  /** It was loaded from the archive for a call. It is in no index, and takes no step. */
+  /** It was loaded from the archive for a call. It is in no index, and takes no event. */
   | 'archived';
 
 /** Work that a home does for a task with other homes. A restart repeats it only for the tasks in memory. */
@@ -95,12 +95,12 @@ export class Task implements HeapItem {
   /** Null while there are none. The same duty may run twice, for two rounds of the task. */
   duties: Duty[] | null = null;
   readonly writes: Write[] = [];
-  /** The events that its mailbox has reported, until their steps are safe. Null if there are none. See settling.ts. */
-  reported: TaskEvent[] | null = null;
+  /** The triggers that its mailbox has reported, until their events are safe. Null if there are none. See settling.ts. */
+  reported: Trigger[] | null = null;
   /** The offset of its job, or 0. The mailbox replaces the objects of waiting messages. */
   job = 0;
-  readonly steps = new StepLog();
-  /** Null unless it is open, and has stored a step that lasts. See begun-work.ts. */
+  readonly timeline = new Timeline();
+  /** Null unless it is open, and has stored an event that lasts. See begun-work.ts. */
   footprint: Footprint | null = null;
   /** Null until the running attempt sends text. */
   liveText: LiveText | null = null;
@@ -173,24 +173,26 @@ export class Task implements HeapItem {
 
   /** It has stopped, and has subtasks or clean-ups. */
   get isStoppedWithDependents(): boolean {
-    return isStopped(this.record) && this.steps.all.some((step) => step.kind === 'child' || isCleanUp(step));
+    return (
+      isStopped(this.record) && this.timeline.all.some((event) => event.kind === 'child' || isCleanUp(event))
+    );
   }
 
   hasDuty(duty: Duty): boolean {
     return this.duties?.includes(duty) === true;
   }
 
-  /** The number of the step with this token, safe or not. */
+  /** The number of the event with this token, safe or not. */
   numberOfToken(token: string): number | undefined {
     return (
-      this.steps.numberOf(token) ?? this.writes.find(({ mark }) => mark.token === token)?.mark.task.steps
+      this.timeline.numberOf(token) ?? this.writes.find(({ mark }) => mark.token === token)?.mark.task.steps
     );
   }
 
-  /** The mark of that step. */
+  /** The mark of that event. */
   markOfToken(token: string): Mark | undefined {
-    const step = this.steps.find(this.steps.numberOf(token));
-    if (step !== undefined) return readMark(step.entry) ?? undefined;
+    const event = this.timeline.find(this.timeline.numberOf(token));
+    if (event !== undefined) return readMark(event.entry) ?? undefined;
     return this.writes.find(({ mark }) => mark.token === token)?.mark;
   }
 
@@ -220,15 +222,15 @@ export class Task implements HeapItem {
   }
 
   /** The clean-ups that its end calls for, whether they are submitted or not. A fresh retry discards the earlier ones. */
-  get dueCleanUps(): KeptStep[] {
-    const { record, steps } = this;
+  get dueCleanUps(): KeptEvent[] {
+    const { record, timeline } = this;
     if (!callsForCleanUps(record)) return [];
-    return steps.all.filter((step) => step.n > steps.freshRetry && isCleanUp(step));
+    return timeline.all.filter((event) => event.n > timeline.freshRetry && isCleanUp(event));
   }
 
   /** Where the stored text of the latest attempt ends, safe or not. */
   get storedText(): TextPosition {
-    return this.writes.reduce((text, { mark }) => textAfter(text, mark), this.steps.text);
+    return this.writes.reduce((text, { mark }) => textAfter(text, mark), this.timeline.text);
   }
 
   /** The latest tally of the task with this address, safe or not. */
@@ -265,13 +267,13 @@ export class Task implements HeapItem {
     return this.home.mailbox.find(this.job);
   }
 
-  /** The kept messages. The last step comes last, so a crash in the middle of their removal leaves the task ended. */
+  /** The kept messages. The last event comes last, so a crash in the middle of their removal leaves the task ended. */
   get kept(): MailboxEntry[] {
     const kept: MailboxEntry[] = [];
     if (this.seen !== null) kept.push(this.seen);
     if (this.input !== null) kept.push(this.input);
     if (this.tallies !== null) for (const { entry } of this.tallies.all.values()) kept.push(entry);
-    const { all } = this.steps;
+    const { all } = this.timeline;
     for (let i = 0; i < all.length; i++) if (all[i].entry !== NO_MESSAGE) kept.push(all[i].entry);
     return kept;
   }

@@ -89,14 +89,14 @@ export class Promises implements PromiseHooks, ValueListener {
       const value = wait && this.#valueFor(wait);
       if (value !== undefined) {
         const checkpoint = { name: RESOLVED + id, ms: 0, midText: true } as const;
-        index.addStep(task, {
+        index.addEvent(task, {
           kind: 'checkpoint',
           from: value.state.owner,
           checkpoint,
           body: bodyOf(value.entry),
         });
       }
-      // The journal may yet refuse the step that has ended the wait.
+      // The journal may yet refuse the event that has ended the wait.
       else if (task.writes.length === 0) due.delete(id);
     }
     if (due.size === 0) this.#due.delete(task);

@@ -4,7 +4,7 @@ import { FlowbusError } from '../../../lib/errors.js';
 import type { QuotaPage, QuotaSummary } from '../../../lib/telemetry/quotas.js';
 import { QUOTA_PERIOD, type QuotaAnswer, type QuotaCall, TICKET_RENEWAL } from '../../../lib/wire/quota.js';
 import type { Waiting } from '../../../lib/wire/task.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Holder } from '../../live/control/queries/quotas.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
 import { heaviest } from '../../live/control/rendezvous.js';
@@ -115,7 +115,7 @@ export class Quotas {
     for (const [name, { queue }] of this.#entries) yield { name, node, ...queue.summary(now()) };
   }
 
-  *forEachWaitingTask(visit: (address: string, agentId: string, waiting: Waiting) => void): Steps {
+  *forEachWaitingTask(visit: (address: string, agentId: string, waiting: Waiting) => void): Strides {
     for (const [name, { queue }] of this.#entries) {
       const waiters = queue.waiters();
       if (waiters.length === 0) continue;

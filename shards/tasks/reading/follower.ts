@@ -1,5 +1,5 @@
 /**
- * One open read: a subscription to the steps of a task behind `after`. Without `follow`, it ends with its first answer.
+ * One open read: a subscription to the events of a task behind `after`. Without `follow`, it ends with its first answer.
  * So does a read that is more than a frame behind. Its caller then sets its own pace, page by page.
  */
 import { FlowbusError } from '../../../lib/errors.js';
@@ -66,28 +66,28 @@ export class Follower implements Watcher {
     const { run } = this.#call;
     if (task.isGone) this.#reply.fail(taskLeft(task.record));
     else if (run !== undefined && !isHeldBy(task, this.#caller, run)) {
-      // The journal may yet refuse the step that has ended the attempt.
+      // The journal may yet refuse the event that has ended the attempt.
       if (task.writes.length > 0) return true;
       this.#reply.fail(lost(task));
     } else if (this.#isEnded) this.#reply.answer({ task: task.safe!, steps: [], after: this.#after });
     else if (!isAllowed(this.#caller, task.record, 'read'))
       this.#reply.fail(new FlowbusError('UNKNOWN_TASK'));
-    else if (this.#pushSteps(isDue) && this.#pushPieces()) return true;
+    else if (this.#pushEvents(isDue) && this.#pushPieces()) return true;
     task.readers -= Number(this.#isAsker);
     return false;
   }
 
   /** Both return whether the read stays open. */
-  #pushSteps(isDue: boolean): boolean {
+  #pushEvents(isDue: boolean): boolean {
     const { task } = this;
     const record = task.safe!;
     const isNews = record !== this.#seen;
     if (!isNews && !isDue) return true;
     this.#seen = record;
     const isOver = hasEnded(record);
-    // A follower may come from the other side of a partition, where the task had more steps.
+    // A follower may come from the other side of a partition, where the task had more events.
     if (isOver && this.#after > record.steps) this.#after = record.steps - 1;
-    const { steps, after } = task.steps.read(this.#after, this.#call, this.#room);
+    const { steps, after } = task.timeline.read(this.#after, this.#call, this.#room);
     this.#after = steps.length > 0 ? after : Math.max(after, record.steps);
     // Pieces have no record, so a live follower needs the latest one first.
     if (steps.length === 0 && !isOver && !isDue && !this.#isLive) return true;

@@ -11,7 +11,7 @@ import {
   type TaskRecord,
   topicOfTarget,
 } from '../../../lib/wire/task.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { addToPage, cutPage } from '../../base/queues/pages.js';
 import type { Query } from '../../live/control/query.js';
 import { addressOf } from '../../live/control/task-address.js';
@@ -21,7 +21,7 @@ import { isInvolved } from '../attempts/access.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { type Listed, type ListedField, noCounts, type TaskList } from '../index/task-lists.js';
 
-const TASKS_PER_STEP = 64;
+const TASKS_PER_STRIDE = 64;
 const EXACT = ['id', 'worker', 'conversation', 'tenant', 'parent'] as const;
 
 /** The part of an index that a list reads. */
@@ -30,7 +30,7 @@ export type ListedIndex = Pick<TaskIndex, 'lists'> & {
   readonly byAddress: { get(address: string): { readonly safe: TaskRecord | null } | undefined };
 };
 
-export function* pageOfShard(indexes: Iterable<ListedIndex>, query: Query<'task-list'>): Steps<TaskPage> {
+export function* pageOfShard(indexes: Iterable<ListedIndex>, query: Query<'task-list'>): Strides<TaskPage> {
   const { filter, cursor, limit } = query;
   const { states = TASK_STATES, id } = filter;
   const owners = ownersOf(query);
@@ -80,7 +80,7 @@ export function* reachedInMemory(
   indexes: Iterable<ListedIndex>,
   query: Query<'task-list'>,
   isWanted: (task: Listed) => boolean,
-): Steps<TaskRecord[]> {
+): Strides<TaskRecord[]> {
   const last = query.cursor === null ? null : placeOf(query.cursor);
   const isListed = homesOf(query);
   const records: TaskRecord[] = [];
@@ -104,12 +104,12 @@ function* walk(
   last: Place | null,
   { filter: { since = 0, until }, floor = 0 }: Query<'task-list'>,
   visit: (task: Listed) => boolean,
-): Steps {
+): Strides {
   const start = last ?? (until === undefined ? null : { createdAt: until - 1, address: '' });
   let seen = 0;
   for (const task of list.after(start)) {
     if (task.safe!.createdAt < Math.max(since, floor) || !visit(task)) return;
-    if (++seen % TASKS_PER_STEP === 0) yield;
+    if (++seen % TASKS_PER_STRIDE === 0) yield;
   }
 }
 
@@ -243,7 +243,7 @@ export function mergeTaskPages(
 ): TaskPage {
   const counts = noCounts();
   for (const page of pages) for (const state of TASK_STATES) counts[state] += page.counts[state];
-  // In a takeover, the old home and then the new home may both answer. The record with more steps is the later one.
+  // In a takeover, the old home and then the new home may both answer. The record with more events is the later one.
   const records = pages
     .flatMap(({ tasks }) => tasks)
     .sort((a, b) => compare(a, b) || b.steps - a.steps)

@@ -2,7 +2,7 @@
 
 import type { CountedMap } from '../../../lib/queues/counted-map.js';
 import type { Backlog } from '../../../lib/telemetry/jobs.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Mailbox } from '../../stored/mailbox-queue/mailbox.js';
 import { partyOf } from '../../stored/marks/mark.js';
 import type { Task } from '../life/task.js';
@@ -10,7 +10,7 @@ import type { Task } from '../life/task.js';
 const MAX_LISTED = 10;
 
 /** Counts on demand, so that tasks pay nothing for it. */
-export function* backlogOf(mailbox: Mailbox, byJob: CountedMap<number, Task>): Steps<Backlog | undefined> {
+export function* backlogOf(mailbox: Mailbox, byJob: CountedMap<number, Task>): Strides<Backlog | undefined> {
   const offsets = byJob.keys().filter((offset) => mailbox.isWaiting(offset));
   if (offsets.length === 0) return undefined;
   const counts = new Map<string, { asker: string | null; tenant: string | null; waiting: number }>();

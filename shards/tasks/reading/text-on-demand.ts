@@ -1,10 +1,10 @@
 /**
- * A worker stores its text only every few seconds, because most readers are served by pieces. When one needs steps, the
- * home stores the pieces itself. It also does so before it ends an attempt, see `TaskIndex.addStep`. The worker knows nothing
- * of that, so the home cuts this text from its next step.
+ * A worker stores its text only every few seconds, because most readers are served by pieces. When one needs events, the
+ * home stores the pieces itself. It also does so before it ends an attempt, see `TaskIndex.addEvent`. The worker knows nothing
+ * of that, so the home cuts this text from its next event.
  */
 
-import type { ReadCall, StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall, ReadCall } from '../../../lib/wire/calls/tasks.js';
 import { endOfPiece, Labels } from '../../../lib/wire/pieces.js';
 import { isWanted } from '../../../lib/wire/task.js';
 import type { Caller } from '../../live/control/task-query.js';
@@ -19,7 +19,7 @@ const PAUSE = 600;
 
 const labels = new Labels();
 
-/** A piece of an attempt that no longer runs is dropped. Its worker learns that from its next step. */
+/** A piece of an attempt that no longer runs is dropped. Its worker learns that from its next event. */
 export function addPieces(index: TaskIndex, caller: Caller, b: Uint8Array): void {
   for (let at = 0; at < b.length; at = endOfPiece(b, at)) {
     const { bytes, address, run } = labels.read(b, at);
@@ -32,22 +32,22 @@ export function addPieces(index: TaskIndex, caller: Caller, b: Uint8Array): void
 }
 
 /** Stores the part of a worker's text that the home has not stored. Returns whether it goes on doing so on demand. */
-export function addText(index: TaskIndex, task: Task, from: string, call: StepCall): boolean {
+export function addText(index: TaskIndex, task: Task, from: string, call: EventCall): boolean {
   const { run, seq, body, textEnd } = call;
   const stored = task.storedText;
   const mayCut = textEnd !== undefined && isPlain(body!);
-  // Only the home stores text behind the worker's latest step.
+  // Only the home stores text behind the worker's latest event.
   const known = mayCut && stored.n > task.head.last! ? stored.textEnd! - (textEnd - body!.data.length) : 0;
   const rest = known > 0 ? { ...body!, data: body!.data.subarray(known) } : body!;
   if (known <= 0 || rest.data.length > 0)
-    index.addStep(task, { kind: 'text', from, run, seq, body: rest, textEnd });
+    index.addEvent(task, { kind: 'text', from, run, seq, body: rest, textEnd });
   const isOnDemand = call.onDemand === true && mayCut;
   task.liveText ??= new LiveText(run!);
   task.liveText.workerStored(isOnDemand);
   return isOnDemand;
 }
 
-/** Whether the read waits for text in stored steps. One that is ahead of the task wants only the record. */
+/** Whether the read waits for text in stored events. One that is ahead of the task wants only the record. */
 export function needsStoredText({ patient, live, only, after, input }: ReadCall, { record }: Task): boolean {
   return !patient && !input && after <= record.steps && (live === true || isWanted('text', only));
 }
@@ -71,7 +71,7 @@ export class AwaitedText {
     this.#indexes = indexes;
   }
 
-  /** A follower needs the pieces as a step, but a watcher must not change its task. */
+  /** A follower needs the pieces as an event, but a watcher must not change its task. */
   storeSoon(task: Task): void {
     this.#due.set(task, 'store');
   }

@@ -1,7 +1,7 @@
 /** Lists the schedules of a shard, and merges the page with those of others. */
 import { insideOf } from '../../../lib/security/admin-rights.js';
 import type { SchedulePage, ScheduleRecord } from '../../../lib/wire/schedule.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import { cutPage } from '../../base/queues/pages.js';
 import type { Query } from '../../live/control/query.js';
 import { Role } from '../../stored/mailboxes/role.js';
@@ -37,7 +37,7 @@ export function* pageOfShard(
   tasks: Tasks,
   { listing }: ScheduleStore,
   query: Query<'schedules'>,
-): Steps<SchedulePage> {
+): Strides<SchedulePage> {
   const { name, to, owner, tenant, cursor, limit, scope } = query;
   const isInside = insideOf(scope);
   const isListed = ({ home: { role, notice }, state }: Schedule): boolean =>

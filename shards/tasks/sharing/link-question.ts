@@ -7,35 +7,38 @@ import { unclearLink } from '../../../lib/wire/share.js';
 import type { TaskAnswer } from '../../../lib/wire/task.js';
 import { readMark } from '../../stored/marks/mark.js';
 import { bodyOf } from '../life/messages.js';
-import type { KeptStep } from '../life/steps.js';
+import type { KeptEvent } from '../life/steps.js';
 import type { Task } from '../life/task.js';
 import type { ShareState } from './store.js';
 
-function digestOf({ entry }: KeptStep): number {
+function digestOf({ entry }: KeptEvent): number {
   return readMark(entry)?.digest ?? digestOfContent(bodyOf(entry));
 }
 
 /** The link's question, each time that it was asked. */
-function questionsOf({ answersAfter, question, digest }: ShareState, { steps, record }: Task): KeptStep[] {
+function questionsOf(
+  { answersAfter, question, digest }: ShareState,
+  { timeline, record }: Task,
+): KeptEvent[] {
   const from = question ?? Math.min(answersAfter! + 1, record.question ?? Number.POSITIVE_INFINITY);
-  const questions = steps.all.filter(({ kind, n }) => kind === 'question' && n >= from);
+  const questions = timeline.all.filter(({ kind, n }) => kind === 'question' && n >= from);
   const wanted = digest ?? (questions.length > 0 ? digestOf(questions[0]) : undefined);
   return questions.filter((one) => digestOf(one) === wanted);
 }
 
 /** Whether the link's question may still come or is open. */
-function isUnused(link: ShareState, task: Task, own: readonly KeptStep[]): boolean {
-  const { steps, writes, head } = task;
+function isUnused(link: ShareState, task: Task, own: readonly KeptEvent[]): boolean {
+  const { timeline, writes, head } = task;
   // After a fresh retry, the question may differ from the one that the link was sent for.
-  if (steps.freshRetry > link.answersAfter! || writes.some(({ mark }) => mark.fresh)) return false;
+  if (timeline.freshRetry > link.answersAfter! || writes.some(({ mark }) => mark.fresh)) return false;
   // The same holds for a plain attempt that has ended before its question.
   const run = own.length === 0 ? head.run : readMark(own[0].entry)?.run;
   if (link.run !== undefined && link.digest === undefined && !head.isDurable && link.run !== run)
     return false;
   let isOwn = false;
-  for (const step of steps.all) {
-    if (step.kind === 'question') isOwn = own.includes(step);
-    if (step.kind === 'answer' && isOwn) return false;
+  for (const event of timeline.all) {
+    if (event.kind === 'question') isOwn = own.includes(event);
+    if (event.kind === 'answer' && isOwn) return false;
   }
   return !isOwn || !writes.some(({ mark }) => mark.kind === 'answer');
 }
@@ -58,7 +61,7 @@ export function shownBy(link: ShareState, task: Task, answer: TaskAnswer): TaskA
   if (link.digest === undefined) return answer;
   const own = questionsOf(link, task).map(({ n }) => n);
   const questionBefore = (n: number) =>
-    task.steps.all.findLast((step) => step.kind === 'question' && step.n <= n)?.n;
+    task.timeline.all.findLast((event) => event.kind === 'question' && event.n <= n)?.n;
   const steps = answer.steps.filter(
     ({ kind, n }) => (kind !== 'question' && kind !== 'answer') || own.includes(questionBefore(n)!),
   );

@@ -40,7 +40,7 @@ export class Sharing {
   ): Promise<OpenShare> {
     const task = index.find(address);
     if (task?.safe?.createdAt !== createdAt) throw new FlowbusError('UNKNOWN_TASK');
-    for (const { entry } of task.steps.all) {
+    for (const { entry } of task.timeline.all) {
       const { encoding, data } = bodyOf(entry);
       if (isEncrypted(encoding, data)) throw encryptedRefusal();
     }

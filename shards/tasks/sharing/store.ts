@@ -15,7 +15,7 @@ export interface ShareState {
   readonly createdAt: number;
   readonly owner: string;
   readonly expiresAt: number;
-  /** The task's latest step when the link was made. Null if the link may not answer. */
+  /** The task's latest event when the link was made. Null if the link may not answer. */
   readonly answersAfter: number | null;
   /** The question that was open then. */
   readonly question?: number | undefined;

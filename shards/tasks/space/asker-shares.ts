@@ -2,7 +2,7 @@
  * Applies the limit `stored` to finished tasks. Their bytes stop counting for the asker while they can be
  * evicted. Instead each shard keeps at most that many bytes of them for each agent or type.
  */
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Task } from '../life/task.js';
 
 /** The finished tasks of one agent or type, oldest first. */
@@ -56,7 +56,7 @@ export class AskerPortions {
   }
 
   /** Call this for a new `StoredLimit`. It counts all messages, so those of finished tasks must be taken off again. */
-  *recount(evictable: Iterable<{ readonly task: Task; readonly bytes: number }>): Steps {
+  *recount(evictable: Iterable<{ readonly task: Task; readonly bytes: number }>): Strides {
     for (const { task, bytes } of evictable) {
       this.delete(task);
       this.add(task, bytes);

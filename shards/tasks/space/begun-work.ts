@@ -1,7 +1,7 @@
 /**
  * Counts what the begun tasks of one mailbox have stored, and decides which tasks must wait for room.
  *
- * A task is admitted by its input, but grows by its steps. One that waits frees its slot, so a whole batch would start
+ * A task is admitted by its input, but grows by its events. One that waits frees its slot, so a whole batch would start
  * and outgrow the node. Only the end of a task frees its room, so begun tasks and their subtasks must go on. Instead, a
  * full mailbox starts no new task, if begun tasks take a good part of it. If its queued inputs fill it, it must go on.
  * If begun tasks outgrow the memory all the same, they end a few at a time: see front-runners.ts and crowding.ts.
@@ -24,8 +24,8 @@ const BEGUN_FRACTION = 1 / 8;
 /** Begun tasks may always take this much, so that a small mailbox goes on when others have filled the node. */
 const LEAST_BYTES = 1024 * 1024;
 const LEAST_MESSAGES = 1024;
-/** A step takes about this many bytes besides its payload. */
-const STEP_BYTES = 170;
+/** An event takes about this many bytes besides its payload. */
+const EVENT_BYTES = 170;
 /** When begun tasks take these multiples of their allowance, only front-runners get a worker, or store more. */
 const OVERGROWN = 1.125;
 const FAR_OVERGROWN = 1.25;
@@ -169,16 +169,16 @@ export class BegunWork implements Gate {
     this.#addFrontRunner(task);
   }
 
-  /** Call this after each safe step. A task without lasting steps holds a slot for as long as it takes room. */
+  /** Call this after each safe event. A task without lasting events holds a slot for as long as it takes room. */
   update(task: Task): void {
-    const { steps } = task;
+    const { timeline } = task;
     if (hasEnded(task.safe!)) {
       this.forget(task);
       return;
     }
-    if (steps.lasting === 0 && task.footprint === null) return;
+    if (timeline.lasting === 0 && task.footprint === null) return;
     const footprint = task.footprint ?? this.#begin(task);
-    this.#resize(footprint, steps.bytes + STEP_BYTES * steps.all.length, steps.all.length);
+    this.#resize(footprint, timeline.bytes + EVENT_BYTES * timeline.all.length, timeline.all.length);
   }
 
   countDormant(bytes: number, messages: number): void {

@@ -17,7 +17,7 @@ const FRACTION_BY_LEVEL = [1, 1 / 8, 1 / 64];
 const MAILBOXES = 4;
 
 export class Crowding {
-  /** The steps and the open subtasks of all begun tasks. */
+  /** The events and the open subtasks of all begun tasks. */
   messages = 0;
   readonly #exchange: Pick<Exchange, 'memory' | 'settings'>;
   /** Null while the node has enough memory. */

@@ -54,7 +54,7 @@ export class FrontRunners {
   }
 }
 
-/** The tasks of a cohort have the same depth, and their numbers of steps differ by less than a factor of two. */
+/** The tasks of a cohort have the same depth, and their numbers of events differ by less than a factor of two. */
 function cohortOf({ record, footprint }: Task): number {
   return 64 * record.depth + Math.clz32(footprint?.messages ?? 0);
 }

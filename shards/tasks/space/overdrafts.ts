@@ -28,7 +28,7 @@ export class Overdrafts {
     this.#byParent.set(parent, (this.#byParent.get(parent) ?? 0) + counted);
   }
 
-  /** The task has stored a step that lasts, has ended, or has left the index. */
+  /** The task has stored an event that lasts, has ended, or has left the index. */
   delete(task: Task): void {
     const counted = this.#bySubtask.size === 0 ? undefined : this.#bySubtask.get(task);
     if (counted === undefined) return;

@@ -100,7 +100,7 @@ export class Accounts {
     if (wants === 'call') checkTokens(task);
   }
 
-  /** Holds back the answer to a step with usage. So a root that has the results of its subtasks also has their usage. */
+  /** Holds back the answer to an event with usage. So a root that has the results of its subtasks also has their usage. */
   afterReport(task: Task, reply: Reply): Reply {
     const { parent, budget } = task.record;
     if ((parent === null && budget?.name === undefined) || task.stage === 'archived') return reply;

@@ -5,7 +5,7 @@
 import { FlowbusError } from '../../../lib/errors.js';
 import { Semaphore } from '../../../lib/queues/semaphore.js';
 import { UsageSums } from '../../../lib/wire/usage-sums.js';
-import type { Chores, Steps } from '../../base/queues/chores.js';
+import type { Chores, Strides } from '../../base/queues/chores.js';
 import type { Answer, Query } from '../../live/control/query.js';
 import {
   addOwnUsage,
@@ -19,7 +19,7 @@ import { notServedHere } from '../../stored/mailboxes/errors.js';
 import type { TaskIndex } from '../index/task-index.js';
 
 const MAX_WAITING = 256;
-const TASKS_PER_STEP = 64;
+const TASKS_PER_STRIDE = 64;
 /** A cursor reaches the client, and may end at another asker's task. So it has only the start of that address. */
 const CURSOR_DIGITS = 12;
 
@@ -55,19 +55,19 @@ export class MailboxUsage {
   }
 }
 
-function* usageInMemory({ lists, byAddress }: TaskIndex, query: Query<'usage'>): Steps<UsageBatch> {
+function* usageInMemory({ lists, byAddress }: TaskIndex, query: Query<'usage'>): Strides<UsageBatch> {
   const { since = 0, until } = query;
   const found: OwnUsage[] = [];
   let last: Place | null = query.last ?? (until === undefined ? null : { createdAt: until - 1, address: '' });
-  for (let seen = 0; seen < BATCH.tasks && found.length < BATCH.found; seen += TASKS_PER_STEP) {
-    const records = lists.of(null)!.behind(last, TASKS_PER_STEP);
+  for (let seen = 0; seen < BATCH.tasks && found.length < BATCH.found; seen += TASKS_PER_STRIDE) {
+    const records = lists.of(null)!.behind(last, TASKS_PER_STRIDE);
     for (const { address, createdAt, usage } of records) {
       if (createdAt < since) return { found, last: null };
       const task = usage && byAddress.get(address);
       const own = task && ownUsageOf(query, task.head, task.tallies?.all.get(address)?.tally.models);
       if (own) found.push(own);
     }
-    if (records.length < TASKS_PER_STEP) return { found, last: null };
+    if (records.length < TASKS_PER_STRIDE) return { found, last: null };
     last = records.at(-1)!;
     yield;
   }
@@ -79,7 +79,7 @@ export function* sumOfBatches(
   query: Query<'usage'>,
   inMemory: UsageBatch,
   archived: UsageBatch,
-): Steps<Answer<'usage'>> {
+): Strides<Answer<'usage'>> {
   const sums = new UsageSums(query.by);
   let [last = null] = [inMemory.last, archived.last].filter((end) => end !== null).sort(compare);
   const tasks = [...inMemory.found, ...archived.found].sort(compare);

@@ -15,7 +15,7 @@ import type { Mark } from '../../stored/marks/mark.js';
 import { jsonOf } from '../life/messages.js';
 import type { Task } from '../life/task.js';
 
-/** The parent must have a step with this `token`, which records the child. */
+/** The parent must have an event with this `token`, which records the child. */
 export interface Child {
   readonly address: string;
   readonly token: string;
@@ -23,14 +23,14 @@ export interface Child {
 
 type Asked = Map<string, Pick<AskCall, 'digest' | 'inStep'>>;
 
-/** By parent: what its running attempt has last asked under each id. Its limit of steps bounds that. */
+/** By parent: what its running attempt has last asked under each id. Its limit of events bounds that. */
 const askedInRun = new WeakMap<Task, { readonly run: string | undefined; readonly asked: Asked }>();
 
 /** Throws TASK_ID_TAKEN. */
 export function childFor(parent: Task, call: AskCall): Child {
-  const { head, record, steps } = parent;
+  const { head, record, timeline } = parent;
   const { to, id, digest, onCancel, inStep } = call;
-  const owner = ownerOfIds(record, onCancel && steps.freshRetry);
+  const owner = ownerOfIds(record, onCancel && timeline.freshRetry);
   // No token of an asker has a control character, so none can pass for a clean-up.
   const childAt = (address: string): Child => ({ address, token: onCancel ? `\n${address}` : address });
   const usual = childAt(addressOf(to, owner, id));
@@ -54,10 +54,10 @@ export function childFor(parent: Task, call: AskCall): Child {
   const namedSince = (since: number): Mark | undefined =>
     parent.markOfToken(`${usual.token} ${since}`) ??
     (first?.isDurable && first.task.steps > since ? first : undefined);
-  const since = lastDiscardBefore(parent, namedSince(steps.freshRetry));
+  const since = lastDiscardBefore(parent, namedSince(timeline.freshRetry));
   const named = namedSince(since);
   const child = childWith(named === undefined ? digest : named.digest);
-  // A new home knows only the steps of this run.
+  // A new home knows only the events of this run.
   if (named?.run === head.run && !isSameDigest(named?.digest, digest))
     throw idTaken({ id, address: child.address });
   return first === undefined && child === usual
@@ -94,9 +94,9 @@ function askedBy(parent: Task): Asked {
  * The number of the last retry that has discarded what the child's payload may have come from, or 0. A retry with
  * `failedSteps` discards only errors and timeouts, so it spares a child that came before all of them.
  */
-function lastDiscardBefore({ head, steps }: Task, child: Mark | undefined): number {
-  if (!head.round || child === undefined) return steps.freshRetry;
-  const later = steps.all.filter(({ n }) => n > steps.freshRetry);
+function lastDiscardBefore({ head, timeline }: Task, child: Mark | undefined): number {
+  if (!head.round || child === undefined) return timeline.freshRetry;
+  const later = timeline.all.filter(({ n }) => n > timeline.freshRetry);
   const error = later.find(
     ({ kind, from, checkpoint }) => checkpoint?.threw || (kind === 'answer' && from === BUS_NAME),
   );
@@ -104,5 +104,5 @@ function lastDiscardBefore({ head, steps }: Task, child: Mark | undefined): numb
     ({ kind, entry }) => kind === 'retry' && jsonOf<{ failedSteps?: true }>(entry).failedSteps,
   );
   const n = child.task.steps;
-  return error && retry && error.n < n && n < retry.n ? retry.n : steps.freshRetry;
+  return error && retry && error.n < n && n < retry.n ? retry.n : timeline.freshRetry;
 }

@@ -12,7 +12,7 @@ import { hostBelow } from '../index/sticky.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { lineageBelow } from '../life/budget-rules.js';
 import { type CleanUp, cleanUpOf } from '../life/clean-up-steps.js';
-import type { KeptStep } from '../life/steps.js';
+import type { KeptEvent } from '../life/steps.js';
 import type { Task } from '../life/task.js';
 
 export class CleanUps {
@@ -51,14 +51,14 @@ export class CleanUps {
       );
   }
 
-  async #submitAll(index: TaskIndex, task: Task, due: readonly KeptStep[]): Promise<void> {
+  async #submitAll(index: TaskIndex, task: Task, due: readonly KeptEvent[]): Promise<void> {
     const left = new Set(due);
     await repeat(async () => {
       // The clean-ups for one target keep their order, and hold up no others.
       const refusing = new Set<string>();
-      for (const step of left) {
-        const cleanUp = cleanUpOf(step.entry);
-        if (!refusing.has(cleanUp.call.to) && (await this.#trySubmit(task, cleanUp))) left.delete(step);
+      for (const event of left) {
+        const cleanUp = cleanUpOf(event.entry);
+        if (!refusing.has(cleanUp.call.to) && (await this.#trySubmit(task, cleanUp))) left.delete(event);
         else refusing.add(cleanUp.call.to);
       }
       // The next home of its mailbox takes this over, unless an admin has deleted the task.

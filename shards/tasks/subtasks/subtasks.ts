@@ -84,8 +84,8 @@ export class Subtasks {
   }
 }
 
-function childrenOf({ steps }: Task): string[] {
-  return steps.all
+function childrenOf({ timeline }: Task): string[] {
+  return timeline.all
     .filter(({ kind }) => kind === 'child')
     .map(({ entry }) => jsonOf<ChildLink>(entry).address);
 }

@@ -1,4 +1,4 @@
-import type { StepCall } from '../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../lib/wire/calls/tasks.js';
 import type { Suspension, Wait } from '../../../lib/wire/task.js';
 import { DeadlineHeap } from '../../base/queues/deadline-heap.js';
 import { ignoreRefusal } from '../../live/control/task-query.js';
@@ -22,7 +22,7 @@ const MAX_LOOKS = 64;
 /** The suspension that a worker asks for. What it waits for may have come while its call was under way. */
 export function suspensionOf(
   task: Task,
-  { waits, ms }: StepCall,
+  { waits, ms }: EventCall,
   now: number,
   promiseWaits: Pick<Waits, 'find'>,
 ): Suspension {
@@ -31,7 +31,7 @@ export function suspensionOf(
     if (kind === 'note') return notesAfter(task, n!) > 0;
     if (kind === 'promise') return promiseWaits.find(task, name ?? '') === undefined;
     // A worker must not learn of a foreign task through its own task's wake.
-    if (kind === 'subtask') return task.steps.numberOf(name!) === undefined;
+    if (kind === 'subtask') return task.timeline.numberOf(name!) === undefined;
     return kind === 'worker' || ms === undefined;
   };
   if (waits!.length === 0 || waits!.some(isOver)) return dueAt(now);
@@ -40,10 +40,10 @@ export function suspensionOf(
   return { for: kinds, until: ms === undefined ? null : now + ms };
 }
 
-/** Counts the notes behind the step `after`, safe or not. */
-export function notesAfter({ steps, writes }: Task, after: number): number {
+/** Counts the notes behind the event `after`, safe or not. */
+export function notesAfter({ timeline, writes }: Task, after: number): number {
   const unsafe = writes.filter(({ mark }) => mark.kind === 'note');
-  return unsafe.length + steps.all.filter(({ kind, n }) => kind === 'note' && n > after).length;
+  return unsafe.length + timeline.all.filter(({ kind, n }) => kind === 'note' && n > after).length;
 }
 
 export class Waking {
@@ -61,7 +61,7 @@ export class Waking {
     this.#news = new ParentNews(forward, finished);
   }
 
-  /** Call this when all steps of a task are safe. */
+  /** Call this when all events of a task are safe. */
   follow(task: Task): void {
     const { record } = task;
     if ((task.head.hasDurableParent || task.isAwaited) && (isAsking(record) || hasEnded(record)))
@@ -71,14 +71,14 @@ export class Waking {
       this.forget(task);
       return;
     }
-    const step = task.steps.all.findLast(({ kind }) => kind === 'suspended');
+    const event = task.timeline.all.findLast(({ kind }) => kind === 'suspended');
     const job = task.findJob();
-    if (step === undefined || job === null) return;
+    if (event === undefined || job === null) return;
     const wait = (record.suspended!.until ?? Number.POSITIVE_INFINITY) - this.#now();
-    if (task.sleeper?.n !== step.n) {
+    if (task.sleeper?.n !== event.n) {
       this.forget(task);
-      const children = jsonOf<{ waits: Wait[] }>(step.entry).waits.filter((one) => one.for === 'subtask');
-      task.sleeper = { task, n: step.n, children, wakeAt: Number.POSITIVE_INFINITY, heapAt: -1 };
+      const children = jsonOf<{ waits: Wait[] }>(event.entry).waits.filter((one) => one.for === 'subtask');
+      task.sleeper = { task, n: event.n, children, wakeAt: Number.POSITIVE_INFINITY, heapAt: -1 };
       task.home.mailbox.suspend(job, performance.now() + wait);
       if (children.length > 0 && wait > 0) this.#due.push(task.sleeper, 0);
     }

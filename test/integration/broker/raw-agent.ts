@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import type { WebSocket } from 'ws';
 import { avroControl } from '../../../lib/wire/avro.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import type { Gap, Goaway, Hello, Welcome } from '../../../lib/wire/control.js';
 import { FrameType } from '../../../lib/wire/frame.js';
 import { encodeControl } from '../../../lib/wire/writer.js';
@@ -73,8 +73,8 @@ export class RawAgent {
   private read(data: Buffer): void {
     const { reader } = this;
     reader.open(data, 0, data.length, data.length);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      if (step !== Step.frame) throw new Error(`the broker sent ${reader.error}`);
+    for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+      if (step !== Found.frame) throw new Error(`the broker sent ${reader.error}`);
       const { bytes, payloadStart, end } = reader;
       switch (reader.type) {
         case FrameType.publish:

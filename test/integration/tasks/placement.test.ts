@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { Agent } from '../../../lib/client/index.js';
 import type { BrokerConfig } from '../../../lib/config/index.js';
-import type { StepKind } from '../../../lib/wire/task.js';
+import type { TaskEventKind } from '../../../lib/wire/task.js';
 import type { RunningNode } from '../../../shards/primary/processes/primary.js';
 import { MAILBOXES_PER_SHARD } from '../../../shards/stored/mailboxes/home-choice.js';
 import { HomeSlots } from '../../../shards/stored/mailboxes/home-slots.js';
@@ -120,7 +120,7 @@ describe('agents of a busy capability (long)', () => {
     };
     // A handover repeats each call that has no answer yet, and a `begin` that is repeated after `done` is refused.
     jsonWorker.socket.on('message', () => {
-      const { kind, task, run } = jsonWorker.received.at(-1) as JsonTaskAnswer & { kind?: StepKind };
+      const { kind, task, run } = jsonWorker.received.at(-1) as JsonTaskAnswer & { kind?: TaskEventKind };
       if (kind === 'begin')
         jsonWorker.send({
           op: 'step',

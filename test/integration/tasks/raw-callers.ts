@@ -1,10 +1,10 @@
 /** Clients that call tasks without the SDK. They repeat nothing, so a test sees every error. */
 import assert from 'node:assert/strict';
 import { avroControl } from '../../../lib/wire/avro.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import type { TaskCall } from '../../../lib/wire/calls/tasks.js';
 import { FrameType } from '../../../lib/wire/frame.js';
-import type { ListCall, StepKind, TaskAnswer, TaskPage, TaskRecord } from '../../../lib/wire/task.js';
+import type { ListCall, TaskAnswer, TaskEventKind, TaskPage, TaskRecord } from '../../../lib/wire/task.js';
 import { readTaskAnswer, taskCallFrame } from '../../../lib/wire/task-frames.js';
 import type { JsonAnswer, JsonClient } from '../../support/json-client.js';
 import { Changes, until } from '../../support/until.js';
@@ -12,7 +12,14 @@ import { RawAgent } from '../broker/raw-agent.js';
 
 export interface JsonTaskAnswer extends JsonAnswer {
   task: TaskRecord;
-  steps: { n: number; kind: StepKind; from: string; data: unknown; encoding?: string; signature?: string }[];
+  steps: {
+    n: number;
+    kind: TaskEventKind;
+    from: string;
+    data: unknown;
+    encoding?: string;
+    signature?: string;
+  }[];
   after: number;
   run: string;
 }
@@ -86,7 +93,7 @@ export class BinaryCaller {
   #read(data: Buffer): void {
     const reader = new BatchReader();
     reader.open(data, 0, data.length, data.length);
-    while (reader.next() === Step.frame) {
+    while (reader.next() === Found.frame) {
       const { type, sequence, payloadStart, end } = reader;
       if (type === FrameType.task)
         this.answers.set(sequence, readTaskAnswer(data, payloadStart, end) as TaskAnswer | TaskPage);

@@ -5,7 +5,7 @@ import fs, { mkdirSync, writeSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
 import type { ClusterNode, Mesh, NodeConnection, NodeState } from '../../../lib/mesh.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { checksumSeed, frameChecksum, sealFrame } from '../../../lib/wire/checksum.js';
 import {
   copyOf,
@@ -186,8 +186,8 @@ export class Reader implements Sink {
     const bytes = copyOf(chunk.bytes, chunk.start, chunk.end);
     const reader = this.#reader;
     reader.open(bytes, 0, bytes.length, bytes.length);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      if (step !== Step.frame) throw new Error(`the shard sent ${reader.error}`);
+    for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+      if (step !== Found.frame) throw new Error(`the shard sent ${reader.error}`);
       const { start, end, payloadStart, topicStart, extensionsStart } = reader;
       if (reader.type === FrameType.topic)
         this.#topics.set(reader.topicId, text(bytes, topicStart, extensionsStart));

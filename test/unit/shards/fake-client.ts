@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
 import { avroControl } from '../../../lib/wire/avro.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import type { ControlCodec, ErrorPayload, Hello, Welcome } from '../../../lib/wire/control.js';
 import { jsonControl } from '../../../lib/wire/control-shapes.js';
 import { Encoding, FrameType } from '../../../lib/wire/frame.js';
@@ -173,8 +173,8 @@ export class FakeClient {
     const bytes = Uint8Array.from(message.subarray(head));
     const reader = this.#reader;
     reader.open(bytes, 0, bytes.length, bytes.length);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      assert.equal(step, Step.frame, `the shard sent ${reader.error}`);
+    for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+      assert.equal(step, Found.frame, `the shard sent ${reader.error}`);
       const { start, payloadStart, end } = reader;
       if (reader.type === FrameType.publish) this.messages.push(bytes.subarray(start, end));
       else if (reader.type === FrameType.error)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import type { BrokerConfig } from '../../../lib/config/index.js';
 import type { LetterChoice, LetterFilter } from '../../../lib/dead-letter.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import { checksumSeed, sealFrame } from '../../../lib/wire/checksum.js';
 import type { BreakerChange, MailboxPressure } from '../../../lib/wire/control.js';
 import { ACK_SIZE, DeliveryReader, nackPayload, type Recall, writeAck } from '../../../lib/wire/delivery.js';
@@ -44,14 +44,14 @@ export class Subscriber extends Counter {
     const { bytes, start, end } = chunk as Chunk;
     const reader = new BatchReader();
     reader.open(bytes, start, end, 1 << 20);
-    while (reader.next() === Step.frame) {
+    while (reader.next() === Found.frame) {
       if (reader.type === FrameType.deliver) {
         const delivery = new DeliveryReader();
         assert.ok(delivery.read(bytes, reader.payloadStart, reader.end));
         const { mailbox, offset, attempt, repeated } = delivery;
         const inner = new BatchReader();
         inner.open(bytes, delivery.start, reader.end, 1 << 20);
-        assert.equal(inner.next(), Step.frame);
+        assert.equal(inner.next(), Found.frame);
         this.got.push({
           text: readUtf8(bytes, inner.payloadStart, inner.end),
           mailbox,

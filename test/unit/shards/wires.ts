@@ -1,7 +1,7 @@
 /** Shards without their processes, and links between two of them that the test drives. */
 
 import { type BrokerConfig, makeConfig } from '../../../lib/config/index.js';
-import { BatchReader, Step } from '../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../lib/wire/batch.js';
 import type { BreakerChange, Hello } from '../../../lib/wire/control.js';
 import { copyOf, Encoding, FrameType, OFFSET_TYPE } from '../../../lib/wire/frame.js';
 import { HISTORY_NAME } from '../../../lib/wire/past.js';
@@ -210,8 +210,8 @@ export function publishFrames(shard: Shard, session: Session, bytes: Uint8Array)
   const reader = new BatchReader();
   reader.open(bytes, 0, bytes.length, bytes.length);
   let step = reader.next();
-  while (step === Step.frame) step = shard.publishing.publishRun(session, reader, sink);
-  if (step !== Step.end) throw new Error(`The batch has a bad frame: ${reader.error}`);
+  while (step === Found.frame) step = shard.publishing.publishRun(session, reader, sink);
+  if (step !== Found.end) throw new Error(`The batch has a bad frame: ${reader.error}`);
   return refusals;
 }
 

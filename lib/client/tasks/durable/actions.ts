@@ -1,10 +1,10 @@
 /** What a replay must come to again. Each action has a key: the name of its step, or one of the keys below. */
 import { AWAITED, MODEL, NOW, STATE, TOOL_STEP } from '../../../wire/checkpoint-names.js';
 import { shortNameIn } from '../../../wire/promise-waits.js';
-import type { Step } from '../../../wire/task.js';
+import type { TaskEvent } from '../../../wire/task.js';
 import { digestOf } from '../digest.js';
 
-export interface Action extends Pick<Step, 'n' | 'at'> {
+export interface Action extends Pick<TaskEvent, 'n' | 'at'> {
   readonly key: string;
   /** For actions that are found by their input. A new action with the same effect could be a repeat. */
   readonly effect?: string | undefined;

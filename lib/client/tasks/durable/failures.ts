@@ -3,7 +3,7 @@
  * The order of events cannot tell that, because parallel branches also end after the failure. So the error is *withheld*
  * while the other branches go on. If they come to all actions behind it, it runs again. Otherwise it is thrown again.
  */
-import type { Step } from '../../../wire/task.js';
+import type { TaskEvent } from '../../../wire/task.js';
 import type { Action } from './actions.js';
 import { CHECK_PAUSE, PATIENCE, type ReplayGuard } from './guard.js';
 import type { Host } from './host.js';
@@ -41,7 +41,7 @@ export class Failures {
   readonly #guard: ReplayGuard;
   readonly #order: Order;
   /** By the number of an error: the later runs that have thrown it again. */
-  readonly #rethrown = new Map<number, Set<Step | undefined>>();
+  readonly #rethrown = new Map<number, Set<TaskEvent | undefined>>();
   /** The errors after which this run could take another path than an earlier one. */
   readonly #forks = new Set<number>();
   readonly #withheld = new Set<Withheld>();

@@ -1,6 +1,6 @@
 /** The events that release 0.4.0 or an earlier one has stored: those of the runs before the checkpoint `RULES`. */
 import { RULES } from '../../../wire/checkpoint-names.js';
-import type { Step } from '../../../wire/task.js';
+import type { TaskEvent } from '../../../wire/task.js';
 import { type Action, isToolIn } from './actions.js';
 
 /** The times of events may be off by this much (ms). */
@@ -17,7 +17,7 @@ export class OldEvents {
   #lacksMark = false;
 
   /** Takes each event in turn. The whole run of the mark is new, because a subtask may overtake the mark. */
-  note({ n, kind, checkpoint, usage }: Step): void {
+  note({ n, kind, checkpoint, usage }: TaskEvent): void {
     if (this.isMarked) return;
     if (checkpoint?.name === RULES) this.isMarked = true;
     else if (kind === 'begin' || kind === 'resumed') [this.last, this.isOldTask] = [n, this.#lacksMark];
@@ -27,9 +27,9 @@ export class OldEvents {
   }
 
   /** Those releases did not list the actions inside a step, so the times decide. `began` is the event of `ENTERED`. */
-  isInside({ key, n, at }: Action, step: Step, began: number = step.n): boolean {
-    if (n >= step.n || isToolIn(key, '')) return false;
-    const { name, ms } = step.checkpoint!;
-    return isToolIn(key, name) || n > began || at > step.at - ms - CLOCK_SLACK;
+  isInside({ key, n, at }: Action, event: TaskEvent, began: number = event.n): boolean {
+    if (n >= event.n || isToolIn(key, '')) return false;
+    const { name, ms } = event.checkpoint!;
+    return isToolIn(key, name) || n > began || at > event.at - ms - CLOCK_SLACK;
   }
 }

@@ -2,7 +2,7 @@
 import { FlowbusError } from '../../../errors.js';
 import { AWAITED, TIMED_OUT } from '../../../wire/checkpoint-names.js';
 import { type Awaited, shortNameOf } from '../../../wire/promise-waits.js';
-import { MAX_READ_WAIT, type Step } from '../../../wire/task.js';
+import { MAX_READ_WAIT, type TaskEvent } from '../../../wire/task.js';
 import { unlessAborted } from '../../aborting.js';
 import { digestOf } from '../digest.js';
 import type { Host } from './host.js';
@@ -15,8 +15,8 @@ export class Promises {
   readonly #run: Run;
   readonly #steps: Steps;
   /** By id: the waits of this run that have not ended. One read serves them all. */
-  readonly #open = new Map<string, PromiseWithResolvers<Step>>();
-  /** The step up to which the ends of waits are known. */
+  readonly #open = new Map<string, PromiseWithResolvers<TaskEvent>>();
+  /** The event up to which the ends of waits are known. */
   #after: number;
   #isReading = false;
 
@@ -28,7 +28,11 @@ export class Promises {
   }
 
   /** `open` reads the checkpoint that holds the value. Rejects with TIMEOUT. */
-  async wait<T>(name: string, timeout: number | undefined, open: (value: Step) => Promise<T>): Promise<T> {
+  async wait<T>(
+    name: string,
+    timeout: number | undefined,
+    open: (value: TaskEvent) => Promise<T>,
+  ): Promise<T> {
     const { scopes, replay, idleness } = this.#run;
     const stem = `${shortNameOf(name)} ${digestOf(`${scopes.names.at(-1) ?? ''} ${name}`)}`;
     for (;;) {
@@ -57,14 +61,14 @@ export class Promises {
   }
 
   /** A timeout is final. Only after a manual retry does the handler wait again, unless it has acted on the timeout. */
-  async #stands(timeout: Step): Promise<boolean> {
+  async #stands(timeout: TaskEvent): Promise<boolean> {
     const { replay, failures, idleness } = this.#run;
     if (timeout.n < replay.retriedAt) return idleness.work(() => failures.throwsAgain(timeout));
     if (timeout.n < this.#attempt.record!.steps) failures.rethrew(timeout.n);
     return true;
   }
 
-  #untilEnd(id: string, until: number | undefined): Promise<Step> {
+  #untilEnd(id: string, until: number | undefined): Promise<TaskEvent> {
     const { promise } = this.#open.getOrInsertComputed(id, () => Promise.withResolvers());
     if (until !== undefined) this.#timeOut(id, until).catch((error) => this.#take(id)?.reject(error));
     if (!this.#isReading) void this.#read();
@@ -87,9 +91,9 @@ export class Promises {
       while (this.#open.size > 0) {
         const page = await this.#attempt.read(['checkpoint'], this.#after, MAX_READ_WAIT);
         this.#after = page.after;
-        for (const step of page.steps) {
-          const id = this.#run.replay.notePromiseEnd(step);
-          if (id !== undefined) this.#take(id)?.resolve(step);
+        for (const event of page.steps) {
+          const id = this.#run.replay.notePromiseEnd(event);
+          if (id !== undefined) this.#take(id)?.resolve(event);
         }
       }
     } catch (error) {
@@ -98,7 +102,7 @@ export class Promises {
     this.#isReading = false;
   }
 
-  #take(id: string): PromiseWithResolvers<Step> | undefined {
+  #take(id: string): PromiseWithResolvers<TaskEvent> | undefined {
     const open = this.#open.get(id);
     this.#open.delete(id);
     return open;

@@ -4,7 +4,7 @@ import { backoff, jittered } from '../../../repeating.js';
 import { NOW, TEXT } from '../../../wire/checkpoint-names.js';
 import { Encoding } from '../../../wire/frame.js';
 import type { Retry } from '../../../wire/retry.js';
-import type { Checkpoint, Step } from '../../../wire/task.js';
+import type { Checkpoint, TaskEvent } from '../../../wire/task.js';
 import type { EncodedPayload } from '../../payload.js';
 import { actionOfStep, isToolIn, nameOfStep } from './actions.js';
 import type { Host } from './host.js';
@@ -110,7 +110,7 @@ export class Steps {
     return this.#execute(plan, scope);
   }
 
-  async #callStored(plan: StepPlan, scope: Scope, stored: Step): Promise<Result> {
+  async #callStored(plan: StepPlan, scope: Scope, stored: TaskEvent): Promise<Result> {
     const { replay, failures, guard, idleness } = this.#run;
     const { name, threw = false } = stored.checkpoint!;
     Object.assign(scope, { storedAt: stored.n, hasFailed: threw });
@@ -129,7 +129,7 @@ export class Steps {
   }
 
   /** Takes the answers and notes of a step that does not run, and writes its text. */
-  async #skip(stored: Step, scope: Scope): Promise<void> {
+  async #skip(stored: TaskEvent, scope: Scope): Promise<void> {
     const { replay } = this.#run;
     const { name } = stored.checkpoint!;
     await this.#run.turn(stored.n);

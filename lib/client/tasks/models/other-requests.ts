@@ -5,7 +5,7 @@
  */
 import { FlowbusError } from '../../../errors.js';
 import { TOOL_STEP } from '../../../wire/checkpoint-names.js';
-import type { Step } from '../../../wire/task.js';
+import type { TaskEvent } from '../../../wire/task.js';
 import { toHex, utf8 } from '../../../wire/text.js';
 import { masked } from '../../masking.js';
 import { joined } from '../../payloads/packing.js';
@@ -32,7 +32,7 @@ export class OtherRequests {
   /** No such request is stored. Release 0.5.0 has sent them without storing them, so one may come before finished tools. */
   readonly #mayBeInserted: boolean;
   /** By a request's digest: the stored failure that its latest replay has had. */
-  readonly #failures = new Map<string, Step>();
+  readonly #failures = new Map<string, TaskEvent>();
 
   constructor(attempt: Host, durable: Durable) {
     this.#attempt = attempt;
@@ -93,7 +93,7 @@ export class OtherRequests {
   }
 
   /** As for the calls of models, a repeat that no earlier run has made waits for the signal that has prevented it then. */
-  async #beforeRepeat({ n, checkpoint }: Step, signal: AbortSignal): Promise<void> {
+  async #beforeRepeat({ n, checkpoint }: TaskEvent, signal: AbortSignal): Promise<void> {
     const { failures, guard, idleness, replay } = this.#durable;
     const stem = checkpoint!.name.slice(0, checkpoint!.name.lastIndexOf('-'));
     if (replay.checkpoints.keys().some((step) => step.startsWith(stem))) return;

@@ -1,11 +1,11 @@
 /** The stored outcomes of model calls that this run has not had, and which of them a request may get. */
-import type { Step } from '../../../wire/task.js';
+import type { TaskEvent } from '../../../wire/task.js';
 import { canStream } from './as-stream.js';
 import { mostAlike } from './old-outline.js';
 import type { Origin } from './stored-answer.js';
 
 /** An answer, or what the handler has got of a call that has failed. */
-export interface Outcome extends Pick<Step, 'n'> {
+export interface Outcome extends Pick<TaskEvent, 'n'> {
   /** The name of its checkpoint, as an answer would have it. */
   readonly name: string;
   readonly origin: Origin;

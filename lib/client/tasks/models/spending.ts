@@ -29,7 +29,7 @@ interface AdmitOptions {
 export class Spending {
   readonly #attempt: Attempt;
   readonly #parts: WorkParts;
-  /** Resolves when the home has all usage so far, because steps go in order. */
+  /** Resolves when the home has all usage so far, because events go in order. */
   #counted: Promise<void> | undefined;
   readonly #calls = { waiting: 0, running: 0 };
   readonly #reservations = new Reservations(() =>

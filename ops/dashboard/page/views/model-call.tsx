@@ -13,7 +13,7 @@ import type { Part } from '../../../../lib/telemetry/model-messages.js';
 import { download } from '../api.js';
 import { useOnce } from '../hooks.js';
 import { Badge, Loaded, Note } from '../parts.js';
-import type { JsonStep } from '../task-story.js';
+import type { JsonEvent } from '../task-story.js';
 import { taskApi } from '../tasks.js';
 import { ENCRYPTED } from '../text.js';
 
@@ -107,9 +107,9 @@ function PromptText({ value }: { value: Prompt | Absence }) {
   );
 }
 
-export function ModelCall({ address, step }: { address: string; step: JsonStep }) {
-  const answer = useOnce(async (signal) => ({ value: await readAnswer(sourceOf(signal), step) }));
-  const prompt = useOnce(async (signal) => ({ value: await readPrompt(sourceOf(signal), address, step) }));
+export function ModelCall({ address, event }: { address: string; event: JsonEvent }) {
+  const answer = useOnce(async (signal) => ({ value: await readAnswer(sourceOf(signal), event) }));
+  const prompt = useOnce(async (signal) => ({ value: await readPrompt(sourceOf(signal), address, event) }));
   return (
     <>
       <section class="call" aria-label="Answer">

@@ -8,14 +8,14 @@ import { useOnce } from '../hooks.js';
 import { usePageState } from '../page-state.js';
 import { ChangeButton, Choice, Loaded, Note, Panel } from '../parts.js';
 import { CONTENT_TYPES } from '../send.js';
-import { type JsonStep, textOf } from '../task-story.js';
+import { type JsonEvent, textOf } from '../task-story.js';
 import { type FollowedTask, pathOf } from '../tasks.js';
 import { ENCRYPTED } from '../text.js';
 
 /** Bytes. Laying out a longer text would freeze the page. */
 const MAX_SIZE = 1024 * 1024;
 
-function Downloaded({ address, encoding }: NonNullable<JsonStep['payload']>) {
+function Downloaded({ address, encoding }: NonNullable<JsonEvent['payload']>) {
   const polled = useOnce(async (signal) => {
     const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(
       await download(address, signal),
@@ -27,8 +27,8 @@ function Downloaded({ address, encoding }: NonNullable<JsonStep['payload']>) {
   return <Loaded polled={polled}>{({ json }) => <Fields json={json} />}</Loaded>;
 }
 
-export function QuestionText({ step }: { step: JsonStep }) {
-  const { payload, source, data } = step;
+export function QuestionText({ event }: { event: JsonEvent }) {
+  const { payload, source, data } = event;
   if (source === undefined && payload === undefined)
     return (
       <Note>
@@ -36,7 +36,7 @@ export function QuestionText({ step }: { step: JsonStep }) {
           'It is empty.'
         ) : (
           <>
-            It is not text. Its base64 is <code>{textOf(step)}</code>.
+            It is not text. Its base64 is <code>{textOf(event)}</code>.
           </>
         )}
       </Note>
@@ -46,7 +46,7 @@ export function QuestionText({ step }: { step: JsonStep }) {
     return <Downloaded {...payload} />;
   return (
     <p class="problem mild">
-      {textOf(step)} The dashboard cannot show it. Read it with <code>flowbus task show</code> before you
+      {textOf(event)} The dashboard cannot show it. Read it with <code>flowbus task show</code> before you
       answer.
     </p>
   );
@@ -89,14 +89,16 @@ function AnswerForm({ task, question, isNew }: { task: TaskRecord; question: num
 export function OpenQuestion({ followed: { task, story, hidden } }: { followed: FollowedTask }) {
   const { may } = usePageState();
   const [first] = useState(task.question);
-  const step = story.question;
-  if (step?.n !== task.question) return null;
-  const excuse = hidden ? 'It is hidden from your token.' : isEncryptedValue(step) && ENCRYPTED;
+  const event = story.question;
+  if (event?.n !== task.question) return null;
+  const excuse = hidden ? 'It is hidden from your token.' : isEncryptedValue(event) && ENCRYPTED;
   return (
-    <Panel key={step.n} title="Question">
+    <Panel key={event.n} title="Question">
       <div class="inside">
-        {excuse ? <Note>{excuse} So you cannot answer it here.</Note> : <QuestionText step={step} />}
-        {!excuse && may.changeTopics && <AnswerForm task={task} question={step.n} isNew={step.n !== first} />}
+        {excuse ? <Note>{excuse} So you cannot answer it here.</Note> : <QuestionText event={event} />}
+        {!excuse && may.changeTopics && (
+          <AnswerForm task={task} question={event.n} isNew={event.n !== first} />
+        )}
       </div>
     </Panel>
   );

@@ -12,7 +12,7 @@ import { Badge, Loaded, Opener, Panel } from '../parts.js';
 import { StateBadge } from '../task-links.js';
 import { useRun } from '../tasks.js';
 import { Calls } from './task-calls.js';
-import type { ChosenStep } from './task-timeline.js';
+import type { ChosenEvent } from './task-timeline.js';
 
 const LEGEND = {
   waiting: 'waiting',
@@ -22,8 +22,8 @@ const LEGEND = {
   failed: 'failed',
 };
 
-/** A click on these rows shows the step alone, and on others the whole task. */
-const STEP_TITLES: Partial<Record<RunRow['kind'], string>> = {
+/** A click on these rows shows the event alone, and on others the whole task. */
+const EVENT_TITLES: Partial<Record<RunRow['kind'], string>> = {
   'model call': 'Model call',
   tool: 'Tool',
   checkpoint: 'Checkpoint',
@@ -31,11 +31,11 @@ const STEP_TITLES: Partial<Record<RunRow['kind'], string>> = {
 
 interface Handlers {
   onOpen(address: string): void;
-  onStep(step: ChosenStep): void;
+  onEvent(event: ChosenEvent): void;
   onLimit(address: string, limit: number): void;
 }
 
-function Row({ row, axis, onOpen, onStep, onLimit }: Handlers & { row: RunRow; axis: Waterfall }) {
+function Row({ row, axis, onOpen, onEvent, onLimit }: Handlers & { row: RunRow; axis: Waterfall }) {
   const { address, kind, name, depth, shown, record } = row;
   // The counts of the first row stand above the table.
   const note = [depth > 0 && row.subtasks, row.note].filter(Boolean).join(' · ');
@@ -43,7 +43,7 @@ function Row({ row, axis, onOpen, onStep, onLimit }: Handlers & { row: RunRow; a
   const [waited, worked] = timesOf(row);
   const open = (): void => {
     if (kind === 'more') onLimit(address, shown! + ROWS_PER_TASK);
-    else if (kind in STEP_TITLES) onStep({ address, n: row.n!, title: `${STEP_TITLES[kind]} ${name}` });
+    else if (kind in EVENT_TITLES) onEvent({ address, n: row.n!, title: `${EVENT_TITLES[kind]} ${name}` });
     else onOpen(address);
   };
   return (
@@ -113,7 +113,7 @@ function Chart({ waterfall, ...handlers }: Handlers & { waterfall: Waterfall }) 
         onOpen={({ task: { address }, n, name, model }) =>
           n === undefined
             ? handlers.onOpen(address)
-            : handlers.onStep({ address, n, title: `Model call ${name || model}` })
+            : handlers.onEvent({ address, n, title: `Model call ${name || model}` })
         }
       />
       <div class="waterfall">

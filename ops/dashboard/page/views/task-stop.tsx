@@ -1,35 +1,35 @@
-/** The step from which the replay of a stopped task differs. For a model call, it shows the text that has changed. */
+/** The event from which the replay of a stopped task differs. For a model call, it shows the text that has changed. */
 import { readChanges } from '../../../../lib/telemetry/prompt-changes.js';
 import { showCall } from '../../../../lib/telemetry/tokens.js';
 import { useOnce } from '../hooks.js';
 import { Badge, Loaded, Note, Opener } from '../parts.js';
-import { readStep } from '../tasks.js';
+import { readEvent } from '../tasks.js';
 import { sourceOf, WHY } from './model-call.js';
-import type { ChosenStep } from './task-timeline.js';
+import type { ChosenEvent } from './task-timeline.js';
 
 interface Props {
   readonly address: string;
-  /** The numbers of that step, and of the task's last event. */
+  /** The numbers of that event, and of the task's last event. */
   readonly n: number;
   readonly end: number;
-  onStep(step: ChosenStep): void;
+  onEvent(event: ChosenEvent): void;
 }
 
-export function Difference({ address, n, end, onStep }: Props) {
+export function Difference({ address, n, end, onEvent }: Props) {
   const polled = useOnce(async (signal) => {
-    const { step } = await readStep(address, n, signal);
-    return { step, changes: step?.usage ? await readChanges(sourceOf(signal), address, step, end) : [] };
+    const { event } = await readEvent(address, n, signal);
+    return { event, changes: event?.usage ? await readChanges(sourceOf(signal), address, event, end) : [] };
   });
   return (
     <section class="call" aria-label="Difference">
       <Loaded polled={polled}>
-        {({ step, changes }) => (
+        {({ event, changes }) => (
           <>
             <p class="differing">
               <Badge tone="bad">differs</Badge>
               <Opener
-                name={`Event ${n}${step?.usage ? `: ${showCall(step.usage)}` : ''}`}
-                onOpen={() => onStep({ address, n, title: `Event ${n}` })}
+                name={`Event ${n}${event?.usage ? `: ${showCall(event.usage)}` : ''}`}
+                onOpen={() => onEvent({ address, n, title: `Event ${n}` })}
               />
             </p>
             {changes === 'not stored' ? (

@@ -1,4 +1,4 @@
-/** The steps of one task, from its asking to its end. */
+/** The events of one task, from its asking to its end. */
 
 import type { ComponentChildren } from 'preact';
 import {
@@ -21,13 +21,13 @@ import {
   type ChildLink,
   isCleanUp,
   isUnanswered,
-  type StepKind,
+  type TaskEventKind,
   type TaskFailure,
   type TaskRecord,
   type Wait,
 } from '../../../../lib/wire/task.js';
 import { Badge, Note, Opener, Panel, type Tone } from '../parts.js';
-import { type JsonStep, MAX_TEXT, textOf } from '../task-story.js';
+import { type JsonEvent, MAX_TEXT, textOf } from '../task-story.js';
 import type { FollowedTask } from '../tasks.js';
 import { ENCRYPTED, showClock } from '../text.js';
 import { QuestionText } from './question.js';
@@ -36,7 +36,7 @@ import { RunAgainFrom } from './task-fork.js';
 /** UTF-16 units of a payload in the timeline. */
 const PREVIEW = 2000;
 
-const TONES: { readonly [Kind in StepKind]?: Tone } = {
+const TONES: { readonly [Kind in TaskEventKind]?: Tone } = {
   begin: 'busy',
   resumed: 'busy',
   question: 'warn',
@@ -46,9 +46,9 @@ const TONES: { readonly [Kind in StepKind]?: Tone } = {
 };
 
 /** A fork before one of these has a result or an answer to make anew. */
-const CUTS: readonly StepKind[] = ['checkpoint', 'child', 'question', 'note'];
+const CUTS: readonly TaskEventKind[] = ['checkpoint', 'child', 'question', 'note'];
 
-export interface ChosenStep {
+export interface ChosenEvent {
   /** The address of its task. */
   readonly address: string;
   readonly n: number;
@@ -56,16 +56,16 @@ export interface ChosenStep {
 }
 
 /** A fork stores its cut as the end of the copied attempt. */
-function isCut({ n, origin }: JsonStep, { forkOf }: TaskRecord): boolean {
+function isCut({ n, origin }: JsonEvent, { forkOf }: TaskRecord): boolean {
   return origin !== undefined && n === forkOf?.before;
 }
 
-function markOf(step: JsonStep): string {
-  if (step.kind === 'begin') return `attempt ${step.attempt}`;
-  if (step.usage) return 'model call';
-  if (isCleanUp(step)) return 'clean-up';
-  if (isWake(step)) return 'woken';
-  return step.checkpoint && isTool(step.checkpoint) ? 'tool' : step.kind;
+function markOf(event: JsonEvent): string {
+  if (event.kind === 'begin') return `attempt ${event.attempt}`;
+  if (event.usage) return 'model call';
+  if (isCleanUp(event)) return 'clean-up';
+  if (isWake(event)) return 'woken';
+  return event.checkpoint && isTool(event.checkpoint) ? 'tool' : event.kind;
 }
 
 function Thrown({ error }: { error: unknown }) {
@@ -93,25 +93,25 @@ export function Failure({ failure, children }: { failure: TaskFailure; children?
 }
 
 export function Detail({
-  step,
+  event,
   isHidden,
   isWhole,
 }: {
-  step: JsonStep;
+  event: JsonEvent;
   isHidden: boolean;
   isWhole?: boolean;
 }) {
-  const { kind, data } = step;
-  if (isUnanswered(step)) return <p>Nobody has answered in time.</p>;
-  if (isCleanUp(step))
+  const { kind, data } = event;
+  if (isUnanswered(event)) return <p>Nobody has answered in time.</p>;
+  if (isCleanUp(event))
     return (
       <p>
         <bdi>{showCleanUp(data as ChildLink)}</bdi>.
       </p>
     );
-  if (step.usage) return <p>{showCall(step.usage)}</p>;
-  if (step.checkpoint?.until !== undefined || step.checkpoint?.name.startsWith(AWAITED)) return null;
-  // The last step has a panel of its own.
+  if (event.usage) return <p>{showCall(event.usage)}</p>;
+  if (event.checkpoint?.until !== undefined || event.checkpoint?.name.startsWith(AWAITED)) return null;
+  // The last event has a panel of its own.
   if (isHidden || data === '' || kind === 'done' || kind === 'failed') return null;
   if (kind === 'interrupted' || kind === 'retry') return <Failure failure={data as TaskFailure} />;
   if (kind === 'later') return <p>Again in {showDuration((data as { ms: number }).ms)}.</p>;
@@ -124,11 +124,11 @@ export function Detail({
     : { value: data, error: undefined };
   if (error !== undefined) return <Thrown error={error} />;
   if (value === undefined) return null;
-  const text = textOf({ ...step, data: value }, isWhole ? 2 : 0);
+  const text = textOf({ ...event, data: value }, isWhole ? 2 : 0);
   const most = isWhole ? MAX_TEXT : PREVIEW;
   return (
     <pre>
-      {step.encoding && 'base64: '}
+      {event.encoding && 'base64: '}
       {text.length > most ? `${text.slice(0, most)}…` : text}
     </pre>
   );
@@ -136,10 +136,10 @@ export function Detail({
 
 export function Timeline({
   followed: { task, story, hidden },
-  onStep,
+  onEvent,
 }: {
   followed: FollowedTask;
-  onStep(step: ChosenStep): void;
+  onEvent(event: ChosenEvent): void;
 }) {
   const differing = eventOfStop(task.error);
   return (
@@ -155,47 +155,51 @@ export function Timeline({
           </div>
         </li>
         {story.timeline
-          .filter((step) => !isBookkeeping(step) || step.n === differing)
-          .map((step) => (
-            <li key={step.n}>
+          .filter((event) => !isBookkeeping(event) || event.n === differing)
+          .map((event) => (
+            <li key={event.n}>
               <time>
-                {step.origin && !isCut(step, task)
+                {event.origin && !isCut(event, task)
                   ? 'copied'
-                  : `+${showDuration(Math.max(0, step.at - task.createdAt))}`}
+                  : `+${showDuration(Math.max(0, event.at - task.createdAt))}`}
               </time>
               <div>
                 <p>
-                  {isCut(step, task) ? (
+                  {isCut(event, task) ? (
                     <Badge tone="plain">forked</Badge>
                   ) : (
-                    <Badge tone={step.checkpoint?.threw ? 'bad' : (TONES[step.kind] ?? 'plain')}>
-                      {markOf(step)}
+                    <Badge tone={event.checkpoint?.threw ? 'bad' : (TONES[event.kind] ?? 'plain')}>
+                      {markOf(event)}
                     </Badge>
                   )}{' '}
-                  {step.checkpoint && !step.usage && !isCleanUp(step) && (
+                  {event.checkpoint && !event.usage && !isCleanUp(event) && (
                     <strong>
-                      <bdi>{showCheckpoint(step.checkpoint, step.from)}</bdi>{' '}
+                      <bdi>{showCheckpoint(event.checkpoint, event.from)}</bdi>{' '}
                     </strong>
                   )}
-                  <bdi class="dim">{step.from}</bdi> <span class="dim">· event {step.n}</span>{' '}
-                  {step.n === differing && <Badge tone="bad">differs</Badge>}
+                  <bdi class="dim">{event.from}</bdi> <span class="dim">· event {event.n}</span>{' '}
+                  {event.n === differing && <Badge tone="bad">differs</Badge>}
                 </p>
-                {step.usage ? (
+                {event.usage ? (
                   <Opener
-                    name={showCall(step.usage)}
+                    name={showCall(event.usage)}
                     onOpen={() =>
-                      onStep({ address: task.address, n: step.n, title: `Model call ${step.usage!.model}` })
+                      onEvent({
+                        address: task.address,
+                        n: event.n,
+                        title: `Model call ${event.usage!.model}`,
+                      })
                     }
                   />
-                ) : step.source && (step.payload || step.source.length > PREVIEW) ? (
+                ) : event.source && (event.payload || event.source.length > PREVIEW) ? (
                   <Opener
                     name="Show this long question"
-                    onOpen={() => onStep({ address: task.address, n: step.n, title: 'Question' })}
+                    onOpen={() => onEvent({ address: task.address, n: event.n, title: 'Question' })}
                   />
                 ) : (
-                  <Detail step={step} isHidden={hidden === true || isCut(step, task)} />
+                  <Detail event={event} isHidden={hidden === true || isCut(event, task)} />
                 )}
-                {CUTS.includes(step.kind) && <RunAgainFrom task={task} before={step.n} />}
+                {CUTS.includes(event.kind) && <RunAgainFrom task={task} before={event.n} />}
               </div>
             </li>
           ))}

@@ -24,9 +24,9 @@ import { TaskHead } from './task-head.js';
 import { RunAgain } from './task-retry.js';
 import { RunPanel } from './task-run.js';
 import { StatesPanel } from './task-states.js';
-import { StepDialog } from './task-step.js';
+import { EventDialog } from './task-step.js';
 import { Difference } from './task-stop.js';
-import { type ChosenStep, Failure, Timeline } from './task-timeline.js';
+import { type ChosenEvent, Failure, Timeline } from './task-timeline.js';
 
 function Body({ body, isHidden }: { body: JsonBody; isHidden: boolean }) {
   if (isHidden) return <Note>It is hidden.</Note>;
@@ -87,7 +87,7 @@ function Summary({ followed: { task, after, hidden } }: { followed: FollowedTask
   );
 }
 
-function FailurePanel({ followed, onStep }: { followed: FollowedTask; onStep(step: ChosenStep): void }) {
+function FailurePanel({ followed, onEvent }: { followed: FollowedTask; onEvent(event: ChosenEvent): void }) {
   const { task, story, hidden } = followed;
   if (!task.error) return null;
   const last = story.timeline.at(-1);
@@ -98,7 +98,9 @@ function FailurePanel({ followed, onStep }: { followed: FollowedTask; onStep(ste
       <div class="inside">
         <Failure failure={failure}>
           <Causes task={task} />
-          {n && <Difference key={task.steps} address={task.address} n={n} end={task.steps} onStep={onStep} />}
+          {n && (
+            <Difference key={task.steps} address={task.address} n={n} end={task.steps} onEvent={onEvent} />
+          )}
         </Failure>
       </div>
     </Panel>
@@ -140,11 +142,11 @@ function Payloads({ followed }: { followed: FollowedTask }) {
 
 function Preview({
   address,
-  onStep,
+  onEvent,
   onClose,
 }: {
   address: string;
-  onStep(step: ChosenStep): void;
+  onEvent(event: ChosenEvent): void;
   onClose(): void;
 }) {
   const polled = useTask(address);
@@ -159,9 +161,9 @@ function Preview({
             </p>
             {!followed.task.error && <Causes task={followed.task} />}
             <OpenQuestion followed={followed} />
-            <FailurePanel followed={followed} onStep={onStep} />
+            <FailurePanel followed={followed} onEvent={onEvent} />
             <Payloads followed={followed} />
-            <Timeline followed={followed} onStep={onStep} />
+            <Timeline followed={followed} onEvent={onEvent} />
           </div>
         )}
       </Loaded>
@@ -176,7 +178,7 @@ function Details({ followed }: { followed: FollowedTask }) {
     setSubject(id);
     return () => setSubject(null);
   }, [id]);
-  const [step, setStep] = useState<ChosenStep | null>(null);
+  const [event, setEvent] = useState<ChosenEvent | null>(null);
   const [opened, setOpened] = useState<string | null>(null);
   const budgetPanel = budget?.name !== undefined && <BudgetOfTask task={followed.task} />;
   const isHeldByBudget = (error?.cause ?? waiting?.reason) === 'budget';
@@ -184,9 +186,9 @@ function Details({ followed }: { followed: FollowedTask }) {
     <div class="panels">
       <TaskHead followed={followed} />
       <OpenQuestion followed={followed} />
-      <FailurePanel followed={followed} onStep={setStep} />
+      <FailurePanel followed={followed} onEvent={setEvent} />
       {isHeldByBudget && budgetPanel}
-      <RunPanel address={address} onOpen={setOpened} onStep={setStep} />
+      <RunPanel address={address} onOpen={setOpened} onEvent={setEvent} />
       <div class="halves">
         <div>
           <Payloads followed={followed} />
@@ -195,11 +197,11 @@ function Details({ followed }: { followed: FollowedTask }) {
           {!followed.hidden && <StatesPanel task={address} />}
         </div>
         <div>
-          <Timeline followed={followed} onStep={setStep} />
+          <Timeline followed={followed} onEvent={setEvent} />
         </div>
       </div>
-      {opened && <Preview address={opened} onStep={setStep} onClose={() => setOpened(null)} />}
-      {step && <StepDialog {...step} onClose={() => setStep(null)} />}
+      {opened && <Preview address={opened} onEvent={setEvent} onClose={() => setOpened(null)} />}
+      {event && <EventDialog {...event} onClose={() => setEvent(null)} />}
     </div>
   );
 }

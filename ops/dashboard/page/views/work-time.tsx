@@ -1,9 +1,9 @@
-/** How long the latest attempt of a task has worked. Its record lacks the waits, so they are read from its steps. */
+/** How long the latest attempt of a task has worked. Its record lacks the waits, so they are read from its events. */
 import { useState } from 'preact/hooks';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
 import { showDuration } from '../../../../lib/telemetry/format.js';
 import { withSleeps } from '../../../../lib/telemetry/sleeps.js';
-import type { Step, TaskRecord } from '../../../../lib/wire/task.js';
+import type { TaskEvent, TaskRecord } from '../../../../lib/wire/task.js';
 import { workTimeOf } from '../../../../shards/tasks/index/work-clock.js';
 import { ask, brokerTime } from '../api.js';
 import { useRepeat } from '../hooks.js';
@@ -19,7 +19,7 @@ const KINDS = 'begin,suspended,resumed,question,answer,interrupted,later,checkpo
 const reads = new Semaphore(2);
 
 interface Read {
-  readonly steps: readonly Pick<Step, 'kind' | 'at' | 'from' | 'checkpoint' | 'usage'>[];
+  readonly steps: readonly Pick<TaskEvent, 'kind' | 'at' | 'from' | 'checkpoint' | 'usage'>[];
   readonly after: number;
 }
 
@@ -27,7 +27,7 @@ export function WorkTime({ task }: { task: TaskRecord }) {
   const { address, createdAt, startedAt, endedAt } = task;
   const [{ steps, after }, setRead] = useState<Read>({ steps: [], after: 0 });
   const [hasFailed, setFailed] = useState(false);
-  // Steps come in pages, and a time from only the first of them would be wrong.
+  // Events come in pages, and a time from only the first of them would be wrong.
   const [wanted] = useState(task.steps);
   // A task that has only begun and ended cannot have waited, and costs no request.
   const isBehind = task.steps > Math.max(after, endedAt === null ? 1 : 2);

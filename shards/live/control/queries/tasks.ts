@@ -10,11 +10,11 @@ import {
   mailboxOfTask,
   type PiecesCall,
   type Replacing,
-  STEP_KINDS,
-  type Step,
   type Suspension,
+  TASK_EVENT_KINDS,
   TASK_STATES,
   type TaskAnswer,
+  type TaskEvent,
   type TaskFilter,
   type TaskPage,
   type TaskRecord,
@@ -225,10 +225,10 @@ const taskAnswer = (data: Check): Check =>
   shape<Omit<TaskAnswer, 'hidden'>>({
     task: record,
     steps: list(
-      shape<Step>({
+      shape<TaskEvent>({
         ...bodyFields(data),
         n: count,
-        kind: oneOf(...STEP_KINDS),
+        kind: oneOf(...TASK_EVENT_KINDS),
         at: count,
         from: text,
         attempt: count,

@@ -13,7 +13,7 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { ClusterNode, NodeLoss, NodeStatus } from '../../../../lib/mesh.js';
 import type { Logger } from '../../../../lib/telemetry/log.js';
-import { inPieces, type Steps } from '../../../base/queues/chores.js';
+import { inPieces, type Strides } from '../../../base/queues/chores.js';
 import { nameOfCopy } from '../../../live/control/consume-spec.js';
 import { encodeControlMessage } from '../../../live/control/messages.js';
 import {
@@ -221,7 +221,7 @@ export class Membership {
     return copy !== undefined || outlookOf(placement, this.reach) === 'waiting';
   }
 
-  *#review(knowsAllMailboxes: boolean): Steps {
+  *#review(knowsAllMailboxes: boolean): Strides {
     const { exchange, table, foreign, remove } = this.#parts;
     const { reach } = this;
     if (this.#reviewAt === null || exchange.clock < this.#reviewAt) return;
@@ -258,7 +258,7 @@ export class Membership {
     nodes: readonly string[],
     isDryRun: boolean,
     awaited: readonly Member[] = [],
-  ): Steps<NodeLoss | string> {
+  ): Strides<NodeLoss | string> {
     const { reach } = this;
     const waiting = yield* waitingIn(this.#parts.table, reach);
     const known = [

@@ -6,7 +6,7 @@ import { appendFileSync, existsSync, readFileSync, renameSync, rmSync } from 'no
 import { join } from 'node:path';
 import { draftOf, flush } from '../../../../lib/flush.js';
 import { LargeMap } from '../../../../lib/large-map.js';
-import { inPieces, type Steps } from '../../../base/queues/chores.js';
+import { inPieces, type Strides } from '../../../base/queues/chores.js';
 import type { Placement } from '../../../live/control/placement.js';
 import { lineOf, valueIn } from '../../../stored/journal/checked-lines.js';
 import { isVote } from '../node-messages.js';
@@ -96,7 +96,7 @@ export class VoteFile implements Votes {
   }
 
   /** Rewrites the file if that is due. `exists` says whether a mailbox is still known. */
-  *compact(exists: (placement: Placement) => boolean): Steps {
+  *compact(exists: (placement: Placement) => boolean): Strides {
     if (this.#lines < this.#rewriteAt || this.#hasDraft) return;
     const obsolete: string[] = [];
     for (const { placement } of this.#votes.values()) {

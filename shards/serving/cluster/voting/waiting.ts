@@ -1,6 +1,6 @@
 /** Finds the mailboxes that cannot go on without absent members, and what happens if those are declared lost. */
 import type { ClusterNode, NodeLoss } from '../../../../lib/mesh.js';
-import type { Steps } from '../../../base/queues/chores.js';
+import type { Strides } from '../../../base/queues/chores.js';
 import { nameOfCopy } from '../../../live/control/consume-spec.js';
 import type { MailboxNotice } from '../../../live/control/mailbox-notice.js';
 import {
@@ -56,7 +56,7 @@ export function placementOf(
   return { name, id: '', epoch, home, copy, witness: null, homeStore: '', copyStore: '' };
 }
 
-export function* waitingIn(table: MailboxTable, reach: Reach): Steps<Placement[]> {
+export function* waitingIn(table: MailboxTable, reach: Reach): Strides<Placement[]> {
   const waiting: Placement[] = [];
   for (const ref of table.all()) {
     const placement = placementOf(ref.notice, table, reach);
@@ -75,7 +75,7 @@ export function* waitingIn(table: MailboxTable, reach: Reach): Steps<Placement[]
 export function* countByMember(
   waiting: readonly Placement[],
   { present, lost }: Reach,
-): Steps<Map<Member, number>> {
+): Strides<Map<Member, number>> {
   const counts = new Map<Member, number>();
   for (const placement of waiting) {
     for (const member of new Set(membersOf(placement)))
@@ -101,7 +101,7 @@ export function* lossOf(
   members: readonly Member[],
   waiting: readonly Placement[],
   reach: Reach,
-): Steps<NodeLoss> {
+): Strides<NodeLoss> {
   const after = { ...reach, lost: [...reach.lost, ...members] };
   const none = (): { count: number; names: string[] } => ({ count: 0, names: [] });
   const loss = {

@@ -1,7 +1,7 @@
 /** Subscriptions over HTTP. Each event stream is a session whose frames become server-sent events. */
 import { type ErrorCode, FlowbusError } from '../../../../lib/errors.js';
 import { HTTP_SENDER, wildcardWarning } from '../../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../lib/wire/batch.js';
 import { FrameType } from '../../../../lib/wire/frame.js';
 import { expiryWarning } from '../../../../lib/wire/json.js';
 import { writeJson } from '../../../../lib/wire/json-text.js';
@@ -235,7 +235,7 @@ export class EventStream implements Sink {
     const { exchange } = this.#context;
     const reader = this.#reader;
     reader.open(chunk.bytes, chunk.start, chunk.end, chunk.size);
-    for (let step = reader.next(); step === Step.frame; step = reader.next()) {
+    for (let found = reader.next(); found === Found.frame; found = reader.next()) {
       if (reader.type === FrameType.publish) {
         const takes = this.#replay?.takes(reader.lane, reader.timestamp) ?? true;
         const message = takes ? messageOf(exchange, reader) : null;

@@ -4,7 +4,7 @@
  */
 import { type ErrorCode, FlowbusError } from '../../../../lib/errors.js';
 import { MAX_TOPIC_BYTES } from '../../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../lib/wire/batch.js';
 import { httpReplyAddress } from '../../../../lib/wire/cancel.js';
 import { MAX_CORRELATION } from '../../../../lib/wire/extensions.js';
 import { FrameType } from '../../../../lib/wire/frame.js';
@@ -93,7 +93,7 @@ export class OpenRequests {
     const { exchange } = this.#context;
     const reader = this.#reader;
     reader.open(chunk.bytes, chunk.start, chunk.end, chunk.size);
-    while (!this.isEmpty && reader.next() === Step.frame) {
+    while (!this.isEmpty && reader.next() === Found.frame) {
       const message = reader.type === FrameType.publish ? messageOf(exchange, reader) : null;
       const answer = message === null ? null : this.#requests.answerOf(message);
       if (answer?.op === 'reply') this.#settle(answer.ref!, answer);

@@ -7,7 +7,7 @@ import type { Encoding } from '../../../../lib/wire/frame.js';
 import type { OutgoingExtensions } from '../../../../lib/wire/outgoing-extensions.js';
 import type { Retry } from '../../../../lib/wire/retry.js';
 import { utf8 } from '../../../../lib/wire/text.js';
-import type { Steps } from '../../../base/queues/chores.js';
+import type { Strides } from '../../../base/queues/chores.js';
 import type { Session } from '../../../live/routing/session.js';
 import type { ConnectionContext } from '../context.js';
 import type { UnframedMessage } from '../framer.js';
@@ -83,7 +83,7 @@ export class HttpPublishers {
     }, IDLE).unref();
   }
 
-  *#closeIdle(): Steps {
+  *#closeIdle(): Strides {
     for (const [name, publisher] of this.#named) {
       if (publisher.closeIfIdle()) this.#named.delete(name);
       yield;

@@ -56,7 +56,7 @@ import { takeReport } from './supervisors.js';
 import { serveTap } from './tap.js';
 import { changeTasks, selectTasks } from './task-bulk.js';
 import { deleteTask, deleteTasks } from './task-deletion.js';
-import { addStep, askTask, findTasks, followTask, showInput, showSteps, showTask } from './tasks.js';
+import { addEvent, askTask, findTasks, followTask, showEvents, showInput, showTask } from './tasks.js';
 import { showUsage } from './usage.js';
 import { whoami } from './whoami.js';
 import { showWork } from './work.js';
@@ -105,16 +105,16 @@ export const ROUTES: readonly HttpRoute[] = [
   { path: '/v1/payloads/:address', needs: 'token', GET: download, cors: true, tokenInQuery: true },
   { path: '/v1/tasks', needs: 'token', GET: findTasks, POST: askTask, DELETE: deleteTasks, cors: true },
   { path: '/v1/tasks/:task/events', needs: 'token', GET: followTask, cors: true, tokenInQuery: true },
-  { path: '/v1/tasks/:task/steps', needs: 'token', GET: showSteps, cors: true },
+  { path: '/v1/tasks/:task/steps', needs: 'token', GET: showEvents, cors: true },
   { path: '/v1/tasks/:task/input', needs: 'token', GET: showInput, cors: true },
-  { path: '/v1/tasks/:task/answer', needs: 'token', POST: addStep('answer'), cors: true },
+  { path: '/v1/tasks/:task/answer', needs: 'token', POST: addEvent('answer'), cors: true },
   { path: '/v1/tasks/:task/share', needs: 'token', POST: shareTask, cors: true },
   { path: '/v1/tasks/:task/unshare', needs: 'token', POST: unshareTask, cors: true },
-  { path: '/v1/tasks/:task/note', needs: 'token', POST: addStep('note'), cors: true },
-  { path: '/v1/tasks/:task/wake', needs: 'token', POST: addStep('wake'), cors: true },
-  { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addStep('cancelled'), cors: true },
-  { path: '/v1/tasks/:task/fork', needs: 'token', POST: addStep('fork'), cors: true },
-  { path: '/v1/tasks/:task/retry', needs: 'token', POST: addStep('retry'), cors: true },
+  { path: '/v1/tasks/:task/note', needs: 'token', POST: addEvent('note'), cors: true },
+  { path: '/v1/tasks/:task/wake', needs: 'token', POST: addEvent('wake'), cors: true },
+  { path: '/v1/tasks/:task/cancel', needs: 'token', POST: addEvent('cancelled'), cors: true },
+  { path: '/v1/tasks/:task/fork', needs: 'token', POST: addEvent('fork'), cors: true },
+  { path: '/v1/tasks/:task/retry', needs: 'token', POST: addEvent('retry'), cors: true },
   { path: '/v1/tasks/:task', needs: 'token', GET: showTask, DELETE: deleteTask, cors: true },
   {
     path: '/v1/bulk/cancel',

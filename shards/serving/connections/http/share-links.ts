@@ -4,7 +4,7 @@ import { FlowbusError } from '../../../../lib/errors.js';
 import type { TaskCall } from '../../../../lib/wire/calls/tasks.js';
 import { isEncrypted } from '../../../../lib/wire/encrypted.js';
 import { standInOfBody } from '../../../../lib/wire/stand-in.js';
-import { isComplete, type Step, type StepKind, TASK_MARGIN } from '../../../../lib/wire/task.js';
+import { isComplete, TASK_MARGIN, type TaskEvent, type TaskEventKind } from '../../../../lib/wire/task.js';
 import { type OpenShare, SHARE_AGENT } from '../../../live/control/queries/shares.js';
 import type { Reply } from '../../../live/control/task-query.js';
 import { bodyAsJson } from '../../../stored/payloads/json-content.js';
@@ -33,8 +33,8 @@ const HEARTBEAT = 15_000;
 const POLL_TIME = 100;
 const POLL_PAUSE = 200;
 
-const SHOWN_WITH_DATA: readonly StepKind[] = ['text', 'progress', 'question', 'done'];
-const SHOWN_BARE: readonly StepKind[] = [
+const SHOWN_WITH_DATA: readonly TaskEventKind[] = ['text', 'progress', 'question', 'done'];
+const SHOWN_BARE: readonly TaskEventKind[] = [
   'begin',
   'answer',
   'interrupted',
@@ -89,10 +89,10 @@ export class ShareLinkRoutes {
       .update(data)
       .digest('base64url');
     const body = { encoding, data };
-    const step = { call: 'step', task: link.address, kind: 'answer', question, token, body } as const;
+    const event = { call: 'step', task: link.address, kind: 'answer', question, token, body } as const;
     const { isRepeat } = await caller
-      .call(step)
-      .catch((error: FlowbusError) => refuseAnswer(error, step, (read) => caller.call(read)));
+      .call(event)
+      .catch((error: FlowbusError) => refuseAnswer(error, event, (read) => caller.call(read)));
     return { answered: question, duplicate: isRepeat };
   }
 
@@ -125,7 +125,7 @@ export class ShareLinkRoutes {
     writer.begin();
     if (isPoll && isWorking(first.task)) res.write(`retry: ${POLL_PAUSE}\n\n`);
     writer.write(JSON.stringify({ state, question, canAnswer, expiresAt }), 'link', null);
-    await new TaskEvents(writer, read, textEnd, publicStep).write(caller, first);
+    await new TaskEvents(writer, read, textEnd, publicEvent).write(caller, first);
   }
 
   async #open(call: AuthorisedCall): Promise<{ link: Link; caller: TaskCaller }> {
@@ -198,11 +198,11 @@ function withoutDetails(error: FlowbusError): FlowbusError {
 }
 
 /** Names each field and kind that a link shows, so that a new one stays private. */
-function publicStep(step: Step): object | null {
-  const { n, kind, at, gap, anew } = step;
+function publicEvent(event: TaskEvent): object | null {
+  const { n, kind, at, gap, anew } = event;
   if (!SHOWN_WITH_DATA.includes(kind)) return SHOWN_BARE.includes(kind) ? { n, kind, at, anew } : null;
-  if (isEncrypted(step.encoding, step.data)) return { n, kind, at, omitted: 'encrypted' };
-  if (standInOfBody(step)?.address !== undefined) return { n, kind, at, omitted: 'too large' };
-  const { data, encoding } = bodyAsJson(step, '');
+  if (isEncrypted(event.encoding, event.data)) return { n, kind, at, omitted: 'encrypted' };
+  if (standInOfBody(event)?.address !== undefined) return { n, kind, at, omitted: 'too large' };
+  const { data, encoding } = bodyAsJson(event, '');
   return { n, kind, at, data, encoding, gap };
 }

@@ -7,7 +7,7 @@ import {
   type CountedTask,
   MAX_BULK_BATCH,
 } from '../../../../lib/wire/bulk.js';
-import { RETRY_OPTIONS, type StepCall } from '../../../../lib/wire/calls/tasks.js';
+import { type EventCall, RETRY_OPTIONS } from '../../../../lib/wire/calls/tasks.js';
 import { Fields } from '../../../../lib/wire/fields.js';
 import { mailboxOfTask } from '../../../../lib/wire/task.js';
 import { BulkSelection } from '../bulk-selection.js';
@@ -48,11 +48,11 @@ export function changeTasks(action: BulkAction): TaskHandler {
     const result: BulkResult = { changed: 0, skipped: 0, errors: [] };
     const changes: Promise<void>[] = [];
     for (const { address: task, createdAt, steps } of await tasksIn(call, api)) {
-      const step =
+      const event =
         action === 'retry'
           ? ({ ...options, kind: 'retry', token: idOfRetry(steps), counted: { createdAt, steps } } as const)
           : ({ kind: 'cancelled', counted: { createdAt } } as const);
-      if (changes.push(change(caller, { call: 'step', task, ...step }, result)) % CHANGES_PER_CYCLE === 0)
+      if (changes.push(change(caller, { call: 'step', task, ...event }, result)) % CHANGES_PER_CYCLE === 0)
         await api.context.exchange.chores.nextSlice('changing tasks');
     }
     await Promise.all(changes);
@@ -60,16 +60,16 @@ export function changeTasks(action: BulkAction): TaskHandler {
   });
 }
 
-async function change(caller: TaskCaller, step: StepCall, result: BulkResult): Promise<void> {
+async function change(caller: TaskCaller, event: EventCall, result: BulkResult): Promise<void> {
   try {
-    const { task, isRepeat } = await caller.call(step);
+    const { task, isRepeat } = await caller.call(event);
     // A subtask may have been cancelled with its parent just now.
-    const isChanged = step.kind === 'retry' ? !isRepeat : task.state === 'cancelled';
+    const isChanged = event.kind === 'retry' ? !isRepeat : task.state === 'cancelled';
     result[isChanged ? 'changed' : 'skipped']++;
   } catch (error) {
     const { code, message } = error instanceof FlowbusError ? error : new FlowbusError('INTERNAL');
     if (OUTDATED.includes(code)) result.skipped++;
-    else result.errors.push({ address: step.task, code, message });
+    else result.errors.push({ address: event.task, code, message });
   }
 }
 

@@ -101,7 +101,7 @@ export class TaskCaller {
   }
 
   /**
-   * Subscribes to the steps behind `after()`, for as long as `follower` wants them and the rights stay the same. It
+   * Subscribes to the events behind `after()`, for as long as `follower` wants them and the rights stay the same. It
    * resolves when the follower should subscribe again, unless it has all.
    */
   async follow(call: ReadCall, after: () => number, follower: Follower): Promise<void> {
@@ -131,7 +131,7 @@ export class TaskCaller {
         if (answer !== null) return answer;
       } catch (error) {
         if (!this.#mayPass(error, makesRoom) || performance.now() >= giveUpAt) throw error;
-        // A stream would wait here for ever, while another node may have the task's next steps.
+        // A stream would wait here for ever, while another node may have the task's next events.
         if (isStream && context.cluster.trouble !== null) throw error;
         this.#isAdmitted = true;
         await this.unlessEnded(sleep(PAUSE));
@@ -162,7 +162,7 @@ export class TaskCaller {
     });
   }
 
-  /** Resolves when there is a step to give, the task has ended, or the time `until` has come. */
+  /** Resolves when there is an event to give, the task has ended, or the time `until` has come. */
   async read(call: ReadCall, until = 0): Promise<TaskAnswer> {
     for (let next = call; ;) {
       const wait = Math.min(MAX_READ_WAIT, Math.max(0, Math.ceil(until - performance.now())));

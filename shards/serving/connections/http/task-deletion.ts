@@ -38,7 +38,7 @@ type Served = Promise<DeletionPage | DeletionPreview>;
 export async function deleteTask(call: RouteCall, { context }: HttpApi): Served {
   const caller = admit(call, context);
   const isDryRun = isConfirmed(call.query, 'dryRun');
-  // A read of the steps could count the result as read.
+  // A read of the events could count the result as read.
   const { task } = await caller.call({ ...readCallOf(call, ['dryRun']), input: true });
   const { to, state } = task;
   checkRight(call.admin.changeRefusal(topicOfTarget(to)));

@@ -1,4 +1,4 @@
-/** Writes the steps of a task to an event stream. With `live`, its text comes as it is written, each byte once. */
+/** Writes the events of a task to an event stream. With `live`, its text comes as it is written, each byte once. */
 
 import { FlowbusError } from '../../../../lib/errors.js';
 import type { ReadCall } from '../../../../lib/wire/calls/tasks.js';
@@ -6,14 +6,20 @@ import { plainSizeOf } from '../../../../lib/wire/encrypted.js';
 import { Encoding } from '../../../../lib/wire/frame.js';
 import { writeJson } from '../../../../lib/wire/json-text.js';
 import { unpackPieces } from '../../../../lib/wire/pieces.js';
-import { isComplete, isWanted, type Step, stepOfPiece, type TaskAnswer } from '../../../../lib/wire/task.js';
+import {
+  eventOfPiece,
+  isComplete,
+  isWanted,
+  type TaskAnswer,
+  type TaskEvent,
+} from '../../../../lib/wire/task.js';
 import { TextCursor } from '../../../../lib/wire/text-cursor.js';
 import { bodyAsJson } from '../../../stored/payloads/json-content.js';
 import type { EventWriter } from './event-writer.js';
 import type { TaskCaller } from './task-caller.js';
 
-/** What a stream shows of a step. With null, only its position advances. */
-type View = (step: Step) => object | null;
+/** What a stream shows of an event. With null, only its position advances. */
+type View = (event: TaskEvent) => object | null;
 
 export class TaskEvents {
   readonly #writer: EventWriter;
@@ -54,8 +60,8 @@ export class TaskEvents {
 
   answer(answer: TaskAnswer): boolean {
     this.#latest = answer;
-    for (const step of answer.steps)
-      this.#add(step, this.#read.live ? this.#cursor.step(step, plainSizeOf(step)) : 0);
+    for (const event of answer.steps)
+      this.#add(event, this.#read.live ? this.#cursor.step(event, plainSizeOf(event)) : 0);
     return this.#flush();
   }
 
@@ -63,20 +69,20 @@ export class TaskEvents {
     for (const piece of unpackPieces(packed)) {
       const size = plainSizeOf(piece);
       const known = this.#cursor.piece(piece.textEnd, size);
-      if (known < size) this.#add(stepOfPiece(piece, this.#latest), known, true);
+      if (known < size) this.#add(eventOfPiece(piece, this.#latest), known, true);
     }
     return this.#flush();
   }
 
-  /** The client has the first `known` bytes of the step's text. Only a client with the key can cut encrypted text. */
-  #add({ textEnd, ...step }: Step, known: number, live?: true): void {
+  /** The client has the first `known` bytes of the event's text. Only a client with the key can cut encrypted text. */
+  #add({ textEnd, ...event }: TaskEvent, known: number, live?: true): void {
     const { task, hidden } = this.#latest;
     // A live read gets all kinds.
-    if (!isWanted(step.kind, this.#read.only)) return;
-    const isCut = known > 0 && step.encoding === Encoding.text;
-    const rest = isCut ? { ...step, data: step.data.subarray(known), signature: undefined } : step;
+    if (!isWanted(event.kind, this.#read.only)) return;
+    const isCut = known > 0 && event.encoding === Encoding.text;
+    const rest = isCut ? { ...event, data: event.data.subarray(known), signature: undefined } : event;
     const skip = known > 0 && !isCut ? known : undefined;
-    const id = this.#read.live ? `${step.n}.${this.#cursor.given}` : String(step.n);
+    const id = this.#read.live ? `${event.n}.${this.#cursor.given}` : String(event.n);
     const shown = this.#view ? this.#view(rest) : { live, skip, ...bodyAsJson(rest, task.to), hidden };
     this.#waiting.push(shown === null ? ['', 'position', id] : [writeJson(shown), 'step', id]);
   }

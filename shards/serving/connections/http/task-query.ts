@@ -3,8 +3,8 @@ import { randomUUID } from 'node:crypto';
 import { FlowbusError } from '../../../../lib/errors.js';
 import { type BulkAction, statesFor } from '../../../../lib/wire/bulk.js';
 import { parameterOf, parametersOf, type Row, type Rows } from '../../../../lib/wire/calls/kinds.js';
-import { askCallFrom, readCallFrom, stepCallFrom } from '../../../../lib/wire/calls/rules.js';
-import type { AskCall, ReadCall, StepCall } from '../../../../lib/wire/calls/tasks.js';
+import { askCallFrom, eventCallFrom, readCallFrom } from '../../../../lib/wire/calls/rules.js';
+import type { AskCall, EventCall, ReadCall } from '../../../../lib/wire/calls/tasks.js';
 import {
   FORK_OPTIONS,
   OWN_OPTIONS,
@@ -14,7 +14,7 @@ import {
 import { Extension, GREATEST_SIZE } from '../../../../lib/wire/extensions.js';
 import { Fields } from '../../../../lib/wire/fields.js';
 import {
-  type ASKER_STEPS,
+  type ASKER_EVENTS,
   type Body,
   hasEnded,
   type ListCall,
@@ -38,7 +38,7 @@ import {
 } from './query.js';
 
 type Given = Pick<HttpCall, 'req' | 'query'>;
-export type AskerStep = (typeof ASKER_STEPS)[number] | 'wake' | 'fork';
+export type AskerEvent = (typeof ASKER_EVENTS)[number] | 'wake' | 'fork';
 
 /** The longest `wait` (ms). Nothing is sent meanwhile, so only this limit ends the wait of a dead client. */
 const MAX_WAIT = 3_600_000;
@@ -49,7 +49,7 @@ export const SUBMISSION_PARAMETERS: readonly string[] = [
   ...parametersOf(SHARED_OPTIONS),
 ];
 const ASK_PARAMETERS = [...SUBMISSION_PARAMETERS, ...parametersOf(OWN_OPTIONS), 'wait'];
-const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
+const EVENT_PARAMETERS: Readonly<Record<AskerEvent, readonly string[]>> = {
   answer: ['id', 'signature', 'question'],
   note: ['id', 'signature'],
   cancelled: [],
@@ -60,7 +60,7 @@ const STEP_PARAMETERS: Readonly<Record<AskerStep, readonly string[]>> = {
 /** The parameters of a POST. Each may also be given as the header `flowbus-<name>`. */
 export const TASK_PARAMETERS: readonly string[] = [
   ...ASK_PARAMETERS,
-  ...Object.values(STEP_PARAMETERS).flat(),
+  ...Object.values(EVENT_PARAMETERS).flat(),
 ];
 
 /** The filters whose parameter is their field's text. */
@@ -169,16 +169,16 @@ export function submissionOf({ req, query }: Given): object {
   };
 }
 
-export function stepCallOf({ req, query, rest }: HttpCall, kind: AskerStep, body?: Body): StepCall {
-  checkNames(query, STEP_PARAMETERS[kind]);
-  // The token makes the step safe to repeat, for the client and for this door.
+export function eventCallOf({ req, query, rest }: HttpCall, kind: AskerEvent, body?: Body): EventCall {
+  checkNames(query, EVENT_PARAMETERS[kind]);
+  // The token makes the event safe to repeat, for the client and for this door.
   const token = optionText(req, query, 'id') ?? randomUUID();
   const question = numberIn(optionText(req, query, 'question'));
   const options =
     kind === 'fork'
       ? { id: generatedId(), ...valuesOf({ req, query }, FORK_OPTIONS) }
       : valuesOf({ req, query }, RETRY_OPTIONS);
-  return stepCallFrom(new Parameters({ task: fromPath(rest), kind, token, question, ...options }), body);
+  return eventCallFrom(new Parameters({ task: fromPath(rest), kind, token, question, ...options }), body);
 }
 
 /** `names` are the parameters that the route has. */

@@ -4,13 +4,13 @@ import { FlowbusError } from '../../../../lib/errors.js';
 import type { ReadCall } from '../../../../lib/wire/calls/tasks.js';
 import {
   isComplete,
-  type Step,
   TASK_MARGIN,
   type TaskAnswer,
+  type TaskEvent,
   type TaskRecord,
 } from '../../../../lib/wire/task.js';
 import { utf8 } from '../../../../lib/wire/text.js';
-import { bodyAsJson, stepsAsJson } from '../../../stored/payloads/json-content.js';
+import { bodyAsJson, eventsAsJson } from '../../../stored/payloads/json-content.js';
 import { hasEnded } from '../../../tasks/life/life.js';
 import { clientOfRequest } from '../client-of.js';
 import { digestOfUpload, reserve, taskBodyOf } from '../uploads.js';
@@ -22,13 +22,13 @@ import { flagOf } from './query.js';
 import { TaskCaller } from './task-caller.js';
 import { TaskEvents } from './task-events.js';
 import {
-  type AskerStep,
+  type AskerEvent,
   askCallOf,
+  eventCallOf,
   eventsCallOf,
   listCallOf,
   readCallOf,
   signatureOf,
-  stepCallOf,
   waitOf,
 } from './task-query.js';
 
@@ -39,7 +39,7 @@ const UNAVAILABLE = 503;
 type Served = Promise<object | undefined>;
 export type TaskHandler = (call: AuthorisedCall, api: HttpApi) => Served;
 
-/** Where a task stands. `result` is its last step, and `question` the step that awaits an answer. */
+/** Where a task stands. `result` is its last event, and `question` the event that awaits an answer. */
 interface Outcome {
   readonly task: TaskRecord;
   readonly result: object | null;
@@ -97,11 +97,11 @@ export const showTask: TaskHandler = handler(async (call, caller, api) => {
   return { ...outcome, task };
 });
 
-export const showSteps: TaskHandler = handler(async (call, caller, api) => {
+export const showEvents: TaskHandler = handler(async (call, caller, api) => {
   const read = { ...readCallOf(call, ['createdAt', 'after', 'only', 'wait']), values: true };
   const page = await caller.read(read, beginWait(waitOf(call), call, caller, api));
   const [task] = await caller.withWaiting([page.task]);
-  return { task, ...stepsAsJson(page), hidden: page.hidden };
+  return { task, ...eventsAsJson(page), hidden: page.hidden };
 });
 
 export const showInput: TaskHandler = handler(async (call, caller) => {
@@ -112,11 +112,11 @@ export const showInput: TaskHandler = handler(async (call, caller) => {
   return { task, input: input === undefined ? null : bodyAsJson(input, task.to), hidden };
 });
 
-export function addStep(kind: AskerStep): TaskHandler {
+export function addEvent(kind: AskerEvent): TaskHandler {
   return handler(async (call, caller, api) => {
     const posted = kind === 'answer' || kind === 'note' ? await bodyOf(call, api) : undefined;
     const digest = posted && digestOfUpload(posted.upload);
-    const { task, isRepeat } = await caller.call({ ...stepCallOf(call, kind, posted?.body), digest });
+    const { task, isRepeat } = await caller.call({ ...eventCallOf(call, kind, posted?.body), digest });
     return { task, duplicate: isRepeat, warning: posted?.warning };
   });
 }
@@ -152,7 +152,7 @@ function beginWait(wait: number, call: AuthorisedCall, caller: TaskCaller, { str
 
 /** Resolves when the task has ended, has an open question, or the time `until` has come. */
 async function outcomeOf(caller: TaskCaller, first: ReadCall, until: number): Promise<Outcome> {
-  let latest: Step | undefined;
+  let latest: TaskEvent | undefined;
   for (let read: ReadCall = { ...first, only: ['question'] }; ;) {
     const { task, steps, after, hidden } = await caller.read(read, until);
     latest = steps.at(-1) ?? latest;

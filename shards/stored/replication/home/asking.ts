@@ -1,6 +1,6 @@
 /** Asks the gateway for copies, a few at a time, and acts on its answers. */
 
-import type { Steps } from '../../../base/queues/chores.js';
+import type { Strides } from '../../../base/queues/chores.js';
 import { nameOfStandby } from '../../../live/control/consume-spec.js';
 import { PendingRequests } from '../../../live/control/pending-requests.js';
 import { nodeOf } from '../../../live/control/placement.js';
@@ -98,7 +98,7 @@ export class Asking {
   }
 
   /** Part of the periodic check. One request is enough to learn whether a node takes copies again. */
-  *askQueued(): Steps {
+  *askQueued(): Strides {
     for (let i = 0; i < (this.#wasRefused ? 1 : AT_A_TIME) && this.#parts.replicas.nextQueued; i++) {
       this.askNext();
       yield;

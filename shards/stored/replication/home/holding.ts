@@ -1,7 +1,7 @@
 /** Holds messages and their publishers until the copy has them. Without a copy, publishes wait for `COPY_WAIT`, and are then refused. */
 
 import type { ErrorCode } from '../../../../lib/errors.js';
-import { atOnce, type Steps } from '../../../base/queues/chores.js';
+import { atOnce, type Strides } from '../../../base/queues/chores.js';
 import type { Exchange } from '../../../live/routing/exchange.js';
 import { EntryState, type MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
 import type { Home } from '../../mailboxes/home.js';
@@ -85,14 +85,14 @@ export class Holding {
   }
 
   /** Chores take turns. So if each check added one of these, they would crowd out the fill that ends the wait. */
-  *#refuseWaiting(replica: MailboxReplica): Steps {
+  *#refuseWaiting(replica: MailboxReplica): Strides {
     replica.isRefusing = true;
     yield* this.#giveUp(replica);
     replica.isRefusing = false;
   }
 
   /** Fails all publishes that wait for the copy. The messages stay held, and their publishers may retry. */
-  *#giveUp({ home, ready, waiting, held }: MailboxReplica): Steps {
+  *#giveUp({ home, ready, waiting, held }: MailboxReplica): Strides {
     const end = home.mailbox.nextOffset;
     this.#exchange.bursts.addEach(ready.splice(0), (resolve) => resolve());
     for (const { pendingWrite } of waiting.splice(0)) {
@@ -100,7 +100,7 @@ export class Holding {
       yield;
     }
     for (const [entry, pendingWrite] of held) {
-      // Messages stored since these steps began may still get a copy.
+      // Messages stored since these strides began may still get a copy.
       if (entry.offset >= end) return;
       if (pendingWrite !== null) {
         // A retry may reach another home behind a partition, so this message may be a repeat.

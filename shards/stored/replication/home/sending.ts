@@ -1,6 +1,6 @@
 /** Sends messages to copies: first those that a copy lacks, and then each new one. */
 
-import { LONG_STEP, type Steps } from '../../../base/queues/chores.js';
+import { LONG_STRIDE, type Strides } from '../../../base/queues/chores.js';
 import type { Exchange } from '../../../live/routing/exchange.js';
 import type { MailboxEntry } from '../../mailbox-queue/mailbox-entry.js';
 import { gapsOf, type OffsetRange } from '../../mailbox-queue/offset-index.js';
@@ -14,8 +14,8 @@ import type { Replicas } from './replicas.js';
 /** Messages in transit to copies that are not whole yet. All these copies share the window. */
 const WINDOW = 1024;
 /**
- * One step of a fill skips 512 messages, or sends 64 small ones, or 256 KiB. The refused publishers of the mailbox keep
- * the shard busy with their repeats. With a step for each message, the fill would get only a few messages into each cycle.
+ * One stride of a fill skips 512 messages, or sends 64 small ones, or 256 KiB. The refused publishers of the mailbox keep
+ * the shard busy with their repeats. With a stride for each message, the fill would get only a few messages into each cycle.
  */
 const FILL_COST = { step: 256 * 1024, skip: 512, send: 4096 };
 
@@ -68,7 +68,7 @@ export class Sending {
       this.#parts.exchange.chores.start('filling a copy', this.#sendLacking(replica, stream));
   }
 
-  *#sendLacking(replica: MailboxReplica, stream: CopyStream): Steps {
+  *#sendLacking(replica: MailboxReplica, stream: CopyStream): Strides {
     const { exchange, replicas, onFilled } = this.#parts;
     const isCurrent = (): boolean => replica.stream === stream && replica.stage === CopyStage.filling;
     stream.isSending = true;
@@ -82,7 +82,7 @@ export class Sending {
       else if (stream.inTransit === 0) replica.heardAt = exchange.clock;
       if (cost < FILL_COST.step) continue;
       cost = 0;
-      yield LONG_STEP;
+      yield LONG_STRIDE;
     }
     stream.isSending = false;
     if (isCurrent() && stream.inTransit === 0) onFilled(replica);

@@ -1,7 +1,7 @@
 /** Before a standby becomes a copy, its node seals it, and the home checks that each message in it is its own. */
 import { FlowbusError } from '../../../../lib/errors.js';
-import { type Chores, LONG_STEP, type Steps } from '../../../base/queues/chores.js';
-import { CHECKSUMS_PER_STEP } from '../../mailbox-queue/entry-block.js';
+import { type Chores, LONG_STRIDE, type Strides } from '../../../base/queues/chores.js';
+import { CHECKSUMS_PER_STRIDE } from '../../mailbox-queue/entry-block.js';
 import { OffsetIndex, type OffsetRange } from '../../mailbox-queue/offset-index.js';
 import type { Home } from '../../mailboxes/home.js';
 import type { Claim } from '../../mailboxes/replica.js';
@@ -30,7 +30,7 @@ export async function prepareClaim(
   return { state: 'failed' };
 }
 
-function* digestOf(ranges: readonly OffsetRange[], checksums: OffsetIndex<number>): Steps<number | null> {
+function* digestOf(ranges: readonly OffsetRange[], checksums: OffsetIndex<number>): Strides<number | null> {
   let digest = 0;
   let count = 0;
   for (const [from, to] of ranges)
@@ -38,7 +38,7 @@ function* digestOf(ranges: readonly OffsetRange[], checksums: OffsetIndex<number
       const checksum = checksums.get(offset);
       if (checksum === undefined) return null;
       digest = digestWith(digest, offset, checksum);
-      if (++count % CHECKSUMS_PER_STEP === 0) yield LONG_STEP;
+      if (++count % CHECKSUMS_PER_STRIDE === 0) yield LONG_STRIDE;
     }
   return digest;
 }

@@ -4,7 +4,7 @@
  */
 import { type ErrorCode, FlowbusError } from '../../../../lib/errors.js';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
-import type { Steps } from '../../../base/queues/chores.js';
+import type { Strides } from '../../../base/queues/chores.js';
 import { nameOfStandby } from '../../../live/control/consume-spec.js';
 import { isAmong, nodeOf } from '../../../live/control/placement.js';
 import type { Exchange } from '../../../live/routing/exchange.js';
@@ -124,7 +124,7 @@ export class Feeds {
     if (this.#feeds.size > 0) this.#exchange.chores.background('the check of standbys', this.#checkAll());
   }
 
-  *#checkAll(): Steps {
+  *#checkAll(): Strides {
     for (const [home, feed] of this.#feeds) {
       this.review(home);
       if (!this.#isHost(feed.node)) feed.state = 'cold';
@@ -197,7 +197,7 @@ export class Feeds {
     }
   }
 
-  *#sendBatch(lacking: Iterator<MailboxEntry | null>, to: MailboxRef): Steps<Promise<ErrorCode | null>[]> {
+  *#sendBatch(lacking: Iterator<MailboxEntry | null>, to: MailboxRef): Strides<Promise<ErrorCode | null>[]> {
     const sent: Promise<ErrorCode | null>[] = [];
     for (let room = BATCH_BYTES; room > 0; yield) {
       const { done, value: entry } = lacking.next();

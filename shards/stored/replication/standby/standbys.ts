@@ -4,7 +4,7 @@
  */
 import { FlowbusError } from '../../../../lib/errors.js';
 import { jittered } from '../../../../lib/repeating.js';
-import type { Steps } from '../../../base/queues/chores.js';
+import type { Strides } from '../../../base/queues/chores.js';
 import { C } from '../../../base/telemetry/counters.js';
 import type { HomeRecord } from '../../../live/control/consume-spec.js';
 import type { MailboxNotice } from '../../../live/control/mailbox-notice.js';
@@ -101,8 +101,8 @@ export class Standbys {
     const { keeps, purpose, record } = query;
     const standby = this.of(record) ? this.#byMailbox.get(record.name)! : this.#begin(query);
     const { copy } = standby;
-    const run = <T>(steps: Steps<T>): Promise<T> =>
-      this.#exchange.chores.run('comparing a standby', whileLatest(standby, query, steps));
+    const run = <T>(strides: Strides<T>): Promise<T> =>
+      this.#exchange.chores.run('comparing a standby', whileLatest(standby, query, strides));
     standby.query = query;
     standby.seal = null;
     if (keeps.from === 0) standby.askedAt = this.#exchange.clock;
@@ -136,7 +136,7 @@ export class Standbys {
     return standby;
   }
 
-  *#trim(copy: Copy, keeps: OffsetWindow): Steps {
+  *#trim(copy: Copy, keeps: OffsetWindow): Strides {
     for (const [from, to] of gapsOf(keeps.ranges, keeps.from, keeps.to)) {
       for (let offset = copy.byOffset.next(from); offset < to; offset = copy.byOffset.next(offset)) {
         copy.gone(offset);
@@ -183,7 +183,7 @@ export class Standbys {
 }
 
 /** A standby remembers ids only from here on. With the id of a message that it has removed, it could ack a retry and lose it. */
-function* seal(standby: Standby): Steps<Answer<'standby'>['seal']> {
+function* seal(standby: Standby): Strides<Answer<'standby'>['seal']> {
   const { byOffset, recent, catalog } = standby.copy;
   /** The messages of tasks have no id, so their frames can stay on the disk. */
   const others: number[] = [];
@@ -202,11 +202,11 @@ function* seal(standby: Standby): Steps<Answer<'standby'>['seal']> {
   return { id: standby.seal, digest };
 }
 
-function* whileLatest<T>(standby: Standby, query: Query<'standby'>, steps: Steps<T>): Steps<T> {
+function* whileLatest<T>(standby: Standby, query: Query<'standby'>, strides: Strides<T>): Strides<T> {
   while (standby.query === query && !standby.copy.isEnded) {
-    const step = steps.next();
-    if (step.done) return step.value;
-    yield step.value;
+    const stride = strides.next();
+    if (stride.done) return stride.value;
+    yield stride.value;
   }
   throw unavailable('The standby was dropped, or has got another query.');
 }

@@ -16,7 +16,7 @@ import type {
   TransportReader,
 } from '../../../../lib/client/transport/transport.js';
 import { abilitiesFrame, BROKER_BITS, readAbilities } from '../../../../lib/wire/abilities.js';
-import { BatchReader, Step } from '../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../lib/wire/batch.js';
 import { checksumHolds, checksumSeed } from '../../../../lib/wire/checksum.js';
 import type {
   ControlKind,
@@ -299,8 +299,8 @@ export class FakeConnection implements Transport {
     const reader = new BatchReader();
     const types: number[] = [];
     reader.open(bytes, 0, bytes.length, this.broker.welcome.maxPayload);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      assert.equal(step, Step.frame, `the client sent a bad frame: ${reader.error}`);
+    for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+      assert.equal(step, Found.frame, `the client sent a bad frame: ${reader.error}`);
       types.push(reader.type);
       if (reader.type === FrameType.publish) this.published.push(this.readPublish(reader));
       else this.readControl(reader);

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import { OutgoingTopics } from '../../../../lib/client/sending/outgoing-topics.js';
 import { type Rewriter, rewriteFrames } from '../../../../lib/client/sending/requeue.js';
 import { OutgoingBatch } from '../../../../lib/client/sending/send-queue.js';
-import { BatchReader, Step } from '../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../lib/wire/batch.js';
 import { checksumSeed } from '../../../../lib/wire/checksum.js';
 import { Extensions } from '../../../../lib/wire/extensions.js';
 import { OFFSET_CHECKSUM, readU32 } from '../../../../lib/wire/frame.js';
@@ -29,8 +29,8 @@ function read(batches: OutgoingBatch[], sender: number): Seen[] {
   const seen: Seen[] = [];
   for (const batch of batches) {
     reader.open(batch.bytes, 0, batch.used, batch.bytes.length);
-    for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-      assert.equal(step, Step.frame);
+    for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+      assert.equal(step, Found.frame);
       const { bytes, start, end } = reader;
       const topic = readUtf8(bytes, reader.topicStart, reader.extensionsStart);
       // Not sealed yet.

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
-import { StepWriter } from '../../../../lib/client/tasks/step-writer.js';
+import { TimelineWriter } from '../../../../lib/client/tasks/step-writer.js';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
 import { OwnTime } from '../../shards/serving/cluster/own-time.js';
 
 const ROOM = 60_000;
 const MIB = 1024 * 1024;
 
-describe('The writer of steps', () => {
+describe('The writer of events', () => {
   let sent: string[];
   let broker: Promise<void>;
   let pieces: string[];
@@ -15,12 +15,12 @@ describe('The writer of steps', () => {
   let isOnDemand: boolean;
   /** Null lets each piece go in the next turn. */
   let held: (() => void)[] | null;
-  let writer: StepWriter;
+  let writer: TimelineWriter;
   let time: OwnTime;
   /** Null lets all text go at once. */
   let turns: Semaphore | null;
 
-  /** No step is answered until the returned function is called. */
+  /** No event is answered until the returned function is called. */
   function goAway(): () => void {
     let comeBack = (): void => {};
     broker = new Promise((resolve) => {
@@ -38,7 +38,7 @@ describe('The writer of steps', () => {
     held = null;
     broker = Promise.resolve();
     turns = null;
-    writer = new StepWriter({
+    writer = new TimelineWriter({
       room: () => ROOM,
       send: async ({ kind, ms }) => {
         sent.push(`<${ms ?? kind}>`);
@@ -106,7 +106,7 @@ describe('The writer of steps', () => {
     assert.deepEqual(pieces, ['😀😀!@11']);
   });
 
-  it('shows no text before the step that precedes it is stored', async () => {
+  it('shows no text before the event that precedes it is stored', async () => {
     void writer.write('one');
     await turn();
     const comeBack = goAway();
@@ -145,7 +145,7 @@ describe('The writer of steps', () => {
     return comeBack;
   }
 
-  it('sends all that is written before its turn in one step, and later steps behind it', async () => {
+  it('sends all that is written before its turn in one event, and later events behind it', async () => {
     const giveTurn = takeTurn();
     void writer.write('one ');
     await turn();
@@ -177,8 +177,8 @@ describe('The writer of steps', () => {
     assert.equal(sent.length, 1);
     comeBack();
     await writer.add({ kind: 'done' });
-    const steps = sent.filter((one) => one.startsWith('<'));
-    assert.deepEqual([steps.length, steps[0], ...steps.slice(-2)], [101, '<900>', '<999>', '<done>']);
+    const events = sent.filter((one) => one.startsWith('<'));
+    assert.deepEqual([events.length, events[0], ...events.slice(-2)], [101, '<900>', '<999>', '<done>']);
     const text = sent.filter((one) => !one.startsWith('<')).join('');
     assert.ok(text.length >= 4 * MIB && text.length <= 8 * MIB + 10_000, `${text.length}`);
     assert.ok(!text.includes('\ufffd'));
@@ -200,7 +200,7 @@ describe('The writer of steps', () => {
     assert.deepEqual([sent.length, new Set(sent).size], [1000, 1000]);
   });
 
-  it('puts the text of a rewrite behind its step, and before all that is written meanwhile', async () => {
+  it('puts the text of a rewrite behind its event, and before all that is written meanwhile', async () => {
     void writer.write('old');
     await writer.rewrite({ kind: 'checkpoint' }, async () => {
       void writer.write('later');

@@ -8,7 +8,7 @@ import {
   type Prompt,
   readAnswer,
   readPrompt,
-  type StoredStep,
+  type StoredEvent,
 } from '../../../../lib/telemetry/model-call-reader.js';
 import { messagesOf, type Part, partsOfAnswer } from '../../../../lib/telemetry/model-messages.js';
 import type { TaskApi } from '../../../../lib/telemetry/task-api.js';
@@ -83,17 +83,17 @@ describe("a model's answer", () => {
 });
 
 describe('a stored model call', () => {
-  const step = (n: number, name: string, data: unknown): StoredStep => ({
+  const step = (n: number, name: string, data: unknown): StoredEvent => ({
     n,
     checkpoint: { name, ms: 0 },
     data,
   });
-  const stored = (value: Uint8Array): StoredStep => ({
+  const stored = (value: Uint8Array): StoredEvent => ({
     ...step(9, '@model b-0', Buffer.from(value).toString('base64')),
     encoding: 'base64',
   });
   /** Gives one step a page. */
-  const sourceOf = (...steps: StoredStep[]): CallSource => ({
+  const sourceOf = (...steps: StoredEvent[]): CallSource => ({
     api: (async (_method, _path, parameters) => {
       const next = steps.find(({ n }) => n > Number(parameters!.after));
       return { steps: next ? [next] : [], after: next?.n ?? parameters!.after };

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { showCheckpoint } from '../../../../lib/telemetry/checkpoint-labels.js';
-import { type RunStep, timesOf, waterfallOf } from '../../../../lib/telemetry/run.js';
+import { type RunEvent, timesOf, waterfallOf } from '../../../../lib/telemetry/run.js';
 import type { TaskRecord } from '../../../../lib/wire/task.js';
 
 describe('the waterfall of a run', () => {
@@ -23,7 +23,7 @@ describe('the waterfall of a run', () => {
       'begin 0,suspended 100,resumed 5100,interrupted 5200,begin 5200,question 5500,suspended 5600'
         .split(',')
         .map((text) => text.split(' '))
-        .map(([kind, at], n) => ({ n, kind, at: Number(at) }) as RunStep);
+        .map(([kind, at], n) => ({ n, kind, at: Number(at) }) as RunEvent);
     const record = { id: 'root', address: 'root', to: 'capability:read', createdAt: 0 } as TaskRecord;
     const run = { root: 'root', records: new Map([['root', record]]), steps: new Map([['root', steps]]) };
     assert.deepEqual(
@@ -47,7 +47,7 @@ describe('the waterfall of a run', () => {
       [[{ kind: 'suspended', at: 1100 }], 5100, ['5.0 s', '100 ms']],
       [[beside], 2100, ['500 ms', '1.6 s']],
     ] as const) {
-      const steps = [{ kind: 'begin', at: 0 }, sleep, ...later] as RunStep[];
+      const steps = [{ kind: 'begin', at: 0 }, sleep, ...later] as RunEvent[];
       const run = { root: 'root', records: new Map([['root', record]]), steps: new Map([['root', steps]]) };
       assert.deepEqual(timesOf(waterfallOf(run, () => undefined, now).rows[0]), times);
     }
@@ -56,7 +56,7 @@ describe('the waterfall of a run', () => {
   it('counts the subtasks without a row, and those without a record as unknown', () => {
     const linkTo = (id: string) => ({ id, address: id, to: 'capability:read' });
     const steps = ['gone', 'failed', 'done'].map(
-      (id, n) => ({ n, kind: 'child', child: linkTo(id) }) as RunStep,
+      (id, n) => ({ n, kind: 'child', child: linkTo(id) }) as RunEvent,
     );
     const records = new Map(
       ['working', 'failed', 'done'].map((state) => [
@@ -76,13 +76,15 @@ describe('the waterfall of a run', () => {
     };
     const linkTo = (id: string) => ({ id, address: id, to: 'capability:read' });
     const ids = Object.keys(children);
-    const steps = new Map<string, RunStep[]>([
+    const steps = new Map<string, RunEvent[]>([
       ['root', ids.map((id, n) => ({ n, kind: 'child', at: 0, attempt: 1, child: linkTo(id) }))],
     ]);
     for (const [id, texts] of Object.entries(children))
       steps.set(
         id,
-        texts.map((text) => text.split(' ')).map(([kind, at], n) => ({ n, kind, at: Number(at) }) as RunStep),
+        texts
+          .map((text) => text.split(' '))
+          .map(([kind, at], n) => ({ n, kind, at: Number(at) }) as RunEvent),
       );
     const records = new Map(
       ['root', ...ids].map((id) => [id, { ...linkTo(id), createdAt: 0 } as TaskRecord]),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { BatchReader, Step } from '../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../lib/wire/batch.js';
 import {
   Encoding,
   Flag,
@@ -28,9 +28,9 @@ function outcome(bytes: Uint8Array, largest = LARGEST): string[] {
   const reader = new BatchReader();
   reader.open(bytes, 0, bytes.length, largest);
   const steps: string[] = [];
-  for (let step = reader.next(); step !== Step.end; step = reader.next()) {
+  for (let step = reader.next(); step !== Found.end; step = reader.next()) {
     steps.push(
-      step === Step.frame ? 'frame' : `${step === Step.broken ? 'broken' : 'refused'} ${reader.error}`,
+      step === Found.frame ? 'frame' : `${step === Found.broken ? 'broken' : 'refused'} ${reader.error}`,
     );
   }
   return steps;
@@ -49,7 +49,7 @@ describe('BatchReader', () => {
     const batch = Buffer.concat([first, second]);
     const reader = new BatchReader();
     reader.open(batch, 0, batch.length, LARGEST);
-    assert.equal(reader.next(), Step.frame);
+    assert.equal(reader.next(), Found.frame);
     assert.deepEqual(
       [
         reader.start,
@@ -62,10 +62,10 @@ describe('BatchReader', () => {
       ],
       [0, first.length, FrameType.publish, 2, 7, 7, 1],
     );
-    assert.equal(reader.next(), Step.frame);
+    assert.equal(reader.next(), Found.frame);
     assert.deepEqual([reader.start, reader.end, reader.payloadSize], [first.length, batch.length, 100]);
-    assert.equal(reader.next(), Step.end);
-    assert.equal(reader.next(), Step.end);
+    assert.equal(reader.next(), Found.end);
+    assert.equal(reader.next(), Found.end);
   });
 
   it('stops reading the batch when the framing is broken', () => {
@@ -112,9 +112,9 @@ describe('BatchReader', () => {
       const reader = new BatchReader();
       reader.open(batch, 0, batch.length, 60);
       const seen = [];
-      for (let step = reader.next(); step !== Step.end; step = reader.next()) {
+      for (let step = reader.next(); step !== Found.end; step = reader.next()) {
         seen.push({ ...reader, step });
-        for (; step === Step.frame && takesShortcut && reader.nextAlike(); alike++)
+        for (; step === Found.frame && takesShortcut && reader.nextAlike(); alike++)
           seen.push({ ...reader, step });
       }
       return seen;
@@ -148,9 +148,9 @@ describe('BatchReader', () => {
           const reader = new BatchReader();
           reader.open(batch, 0, batch.length, LARGEST);
           let last = 0;
-          for (let step = reader.next(); step !== Step.end; step = reader.next()) {
+          for (let step = reader.next(); step !== Found.end; step = reader.next()) {
             assert.ok(reader.start >= last && reader.end <= batch.length);
-            if (step === Step.frame) {
+            if (step === Found.frame) {
               assert.ok(reader.end - reader.start >= HEADER_SIZE);
               assert.ok(reader.topicStart <= reader.extensionsStart);
               assert.ok(reader.extensionsStart <= reader.payloadStart);

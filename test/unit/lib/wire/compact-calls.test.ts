@@ -7,7 +7,12 @@ import { unpackCall } from '../../../../lib/wire/compact-calls.js';
 import { NUMBERED_KINDS } from '../../../../lib/wire/compact-record.js';
 import { Encoding, HEADER_SIZE } from '../../../../lib/wire/frame.js';
 import { Packer, Unpacker } from '../../../../lib/wire/packing.js';
-import { MAX_READ_WAIT, STEP_KINDS, type TaskAnswer, type TaskRecord } from '../../../../lib/wire/task.js';
+import {
+  MAX_READ_WAIT,
+  TASK_EVENT_KINDS,
+  type TaskAnswer,
+  type TaskRecord,
+} from '../../../../lib/wire/task.js';
 import {
   addCompactCall,
   compactAnswerFrame,
@@ -247,7 +252,7 @@ describe('the frame compactTask', () => {
     const ask = { ...ASK, to: 'agent:bob', id: 't1', body: { encoding: Encoding.text, data: utf8('hi') } };
     assert.ok(protocol.includes(toHex(payloadOf(ask)).replace(/..(?!$)/g, '$& ')));
     assert.ok(protocol.includes(NUMBERED_KINDS.map((kind) => `\`${kind}\``).join(', ')));
-    assert.deepEqual([...NUMBERED_KINDS].sort(), [...STEP_KINDS].sort());
+    assert.deepEqual([...NUMBERED_KINDS].sort(), [...TASK_EVENT_KINDS].sort());
   });
 });
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import zlib from 'node:zlib';
 import { avroControl } from '../../../../lib/wire/avro.js';
-import { BatchReader, Step } from '../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../lib/wire/batch.js';
 import { checksumHolds, checksumSeed, sealFrame } from '../../../../lib/wire/checksum.js';
 import { CONTROL_KINDS, jsonControl } from '../../../../lib/wire/control-shapes.js';
 import { EXTENSION_FLAGS, Extensions } from '../../../../lib/wire/extensions.js';
@@ -40,11 +40,11 @@ function bytesOf(body: string): Uint8Array {
 function reencode(b: Uint8Array, seed: number, covered = b.length): Uint8Array {
   const reader = new BatchReader();
   reader.open(b, 0, b.length, b.length);
-  assert.equal(reader.next(), Step.frame);
+  assert.equal(reader.next(), Found.frame);
   const { type, flags, lane, encoding, payloadSize, topicId, topicLength, sender, timestamp, sequence } =
     reader;
   const { topicStart, extensionsStart, payloadStart } = reader;
-  assert.equal(reader.next(), Step.end);
+  assert.equal(reader.next(), Found.end);
 
   const extensions = new Extensions();
   assert.equal(extensions.read(b, extensionsStart, payloadStart), null);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import {
   Encoding,
   Flag,
@@ -104,7 +104,7 @@ class Line {
     if (chunk === null) return false;
     let messages = 0;
     reader.open(chunk.bytes, chunk.start, chunk.end, LARGEST);
-    while (reader.next() === Step.frame) {
+    while (reader.next() === Found.frame) {
       const { bytes, payloadStart, end, lane } = reader;
       if (reader.type === FrameType.place) {
         assert.ok(this.#places.note(lane, bytes, payloadStart, end));
@@ -162,7 +162,7 @@ function sought(topic: string): SoughtTopic {
 function topicAt(bytes: Uint8Array, at: number): string {
   const one = new BatchReader();
   one.open(bytes, at, at + readU32(bytes, at + OFFSET_TOTAL), LARGEST);
-  assert.equal(one.next(), Step.frame);
+  assert.equal(one.next(), Found.frame);
   return Buffer.from(bytes.subarray(one.topicStart, one.extensionsStart)).toString();
 }
 

@@ -62,7 +62,7 @@ const OF_A: Omit<Wanted, 'last' | 'since' | 'progress'> = {
   matches: (bytes, start, end) => end - start === 1 && bytes[start] === 97,
 };
 
-/** Reads all messages of the merge in order, in small steps. */
+/** Reads all messages of the merge in order, in small strides. */
 function readAll(merge: HistoryMerge, wants: (item: Item) => boolean = () => true): Item[] {
   for (let i = 0; !merge.seek(3); i++) assert.ok(i < 10_000);
   const got: Item[] = [];

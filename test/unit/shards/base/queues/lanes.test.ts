@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { Encoding, FrameType } from '../../../../../lib/wire/frame.js';
 import { controlFrame, FrameWriter } from '../../../../../lib/wire/writer.js';
 import { type Chunk, ChunkPool } from '../../../../../shards/base/queues/chunks.js';
@@ -34,8 +34,8 @@ function framesOf(chunk: Chunk): Seen[] {
   const reader = new BatchReader();
   reader.open(chunk.bytes, chunk.start, chunk.end, LARGEST);
   const seen: Seen[] = [];
-  for (let step = reader.next(); step !== Step.end; step = reader.next()) {
-    assert.equal(step, Step.frame);
+  for (let step = reader.next(); step !== Found.end; step = reader.next()) {
+    assert.equal(step, Found.frame);
     const number =
       reader.payloadSize < 4
         ? 0

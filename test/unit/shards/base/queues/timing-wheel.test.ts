@@ -47,7 +47,7 @@ describe('TimingWheel', () => {
     assert.deepEqual(fired, [1, 2, 3, 4]);
   });
 
-  it('stops at its step limit, and continues where it stopped', () => {
+  it('stops at its stride limit, and continues where it stopped', () => {
     const fired: number[] = [];
     const wheel = new TimingWheel<Bell>(0, (bell) => fired.push(bell.name));
     for (let i = 0; i < 50; i++) wheel.add(new Bell(i), 10_000 + (i % 5) * TICK);
@@ -83,9 +83,9 @@ describe('TimingWheel', () => {
   it('agrees with a plain list under random adds, cancels and waits', async () => {
     // In milliseconds, over all wheels and beyond the last.
     const wait = fc.oneof(fc.nat(700), fc.nat(60_000), fc.nat(100 * HOUR), fc.nat(4000 * HOUR));
-    const step = fc.record({ what: fc.nat(3), which: fc.nat(30), wait });
+    const stride = fc.record({ what: fc.nat(3), which: fc.nat(30), wait });
     await fc.assert(
-      fc.property(fc.nat(2 ** 40), fc.array(step, { maxLength: 120 }), (began, steps) => {
+      fc.property(fc.nat(2 ** 40), fc.array(stride, { maxLength: 120 }), (began, strides) => {
         let now = began;
         const expected = new Map<Bell, number>();
         const bells = Array.from({ length: 31 }, (_, name) => new Bell(name));
@@ -95,7 +95,7 @@ describe('TimingWheel', () => {
           assert.ok(due <= now, 'fired too early');
           expected.delete(bell);
         });
-        for (const { what, which, wait } of steps) {
+        for (const { what, which, wait } of strides) {
           const bell = bells[which];
           if (what === 0) {
             wheel.cancel(bell);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { Encoding, FrameType, LANE_COUNT } from '../../../../../lib/wire/frame.js';
 import { LiveOffsets } from '../../../../../lib/wire/past.js';
 import { FrameWriter } from '../../../../../lib/wire/writer.js';
@@ -21,7 +21,7 @@ class Reader extends Counter {
     const { bytes, start, end } = chunk as Chunk;
     const reader = new BatchReader();
     reader.open(bytes, start, end, 1 << 20);
-    while (reader.next() === Step.frame) {
+    while (reader.next() === Found.frame) {
       const { type, lane, payloadStart } = reader;
       if (type === FrameType.place) this.offsets.note(lane, bytes, payloadStart, reader.end);
       else if (type === FrameType.publish)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { DEFAULT_RETAINED_SIZE } from '../../../../../lib/config/keys.js';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { Encoding, FrameType, OFFSET_PAYLOAD_SIZE, readU32 } from '../../../../../lib/wire/frame.js';
 import { readPast } from '../../../../../lib/wire/past.js';
 import { utf8 } from '../../../../../lib/wire/text.js';
@@ -73,7 +73,7 @@ class Topics extends Counter {
     const { bytes, start, end } = chunk as Chunk;
     const reader = new BatchReader();
     reader.open(bytes, start, end, end);
-    while (reader.next() === Step.frame)
+    while (reader.next() === Found.frame)
       if (reader.type === FrameType.past)
         this.topics.push(readPast(bytes, reader.payloadStart, reader.end)!.topic);
   }

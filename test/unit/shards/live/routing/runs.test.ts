@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { topicRoot } from '../../../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { Encoding, FrameType, HEADER_SIZE, viewOf, writeHeader } from '../../../../../lib/wire/frame.js';
 import { Reason } from '../../../../../shards/base/telemetry/ledger.js';
 import type { Session } from '../../../../../shards/live/routing/session.js';
@@ -19,7 +19,7 @@ class Reader implements Sink {
   send(chunk: { bytes: Uint8Array; start: number; end: number; frames: number }): void {
     const reader = new BatchReader();
     reader.open(chunk.bytes, chunk.start, chunk.end, 65_536);
-    while (reader.next() === Step.frame) {
+    while (reader.next() === Found.frame) {
       const text = Buffer.from(chunk.bytes.subarray(reader.topicStart, reader.extensionsStart)).toString();
       if (reader.type === FrameType.topic) this.topics.set(reader.topicId, text);
       // Presence spells its topics out.

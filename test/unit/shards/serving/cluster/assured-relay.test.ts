@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { FrameType } from '../../../../../lib/wire/frame.js';
 import { RecordKind } from '../../../../../shards/base/links/links.js';
 import type { ConsumeSpec } from '../../../../../shards/live/control/consume-spec.js';
@@ -26,7 +26,7 @@ describe('runs of assured messages between nodes', () => {
     cluster.onBatch = (_from, _to, batch) => {
       const reader = new BatchReader();
       reader.open(batch, 0, batch.length, 1 << 20);
-      while (reader.next() === Step.frame)
+      while (reader.next() === Found.frame)
         if (reader.type === FrameType.relay && reader.sequence === RecordKind.assured) records++;
     };
   });

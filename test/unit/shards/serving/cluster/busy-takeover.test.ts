@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { TimeSlice } from '../../../../../lib/queues/time-budget.js';
-import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
+import { atOnce, type Strides } from '../../../../../shards/base/queues/chores.js';
 import { membersOf, nodeOf } from '../../../../../shards/live/control/placement.js';
 import { Role } from '../../../../../shards/stored/mailboxes/role.js';
 import { skipTime } from '../../../../support/skip-time.js';
@@ -56,7 +56,7 @@ describe('a mailbox that replaces a stopped node', () => {
     stop(copy);
     await assured(publisher, 'job', ...idsOf(300));
     mock.getter(TimeSlice.prototype, 'isSpent', () => true);
-    mock.method(shard.exchange.chores, 'background', (_name: string, steps: Steps) => atOnce(steps));
+    mock.method(shard.exchange.chores, 'background', (_name: string, steps: Strides) => atOnce(steps));
     skipTime(4000);
     for (let check = 0; check < 20; check++) shard.check(0);
     const cycles = await stepUntil(() => shard.exchange.chores.isIdle);

@@ -1,8 +1,8 @@
 /** A new home whose background loading is held up, so that each test sees which tasks its calls load. */
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import type { AskCall, StepCall } from '../../../../../lib/wire/calls/tasks.js';
-import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
+import type { AskCall, EventCall } from '../../../../../lib/wire/calls/tasks.js';
+import { atOnce, type Strides } from '../../../../../shards/base/queues/chores.js';
 import { C } from '../../../../../shards/base/telemetry/counters.js';
 import { nodeOf } from '../../../../../shards/live/control/placement.js';
 import { DormantTasks } from '../../../../../shards/stored/mailboxes/dormant-tasks.js';
@@ -32,7 +32,7 @@ describe('the suspended tasks of a large mailbox, after a takeover', () => {
   let node: Node;
   let home: Home;
   let worker: Agent;
-  let loading: Steps;
+  let loading: Strides;
 
   const ask = async (id: string, options: Partial<AskCall> = {}) =>
     (await answered(call(node, 'boss', { call: 'ask', to: MAILBOX, id, body: BODY, lane: 2, ...options })))
@@ -40,7 +40,7 @@ describe('the suspended tasks of a large mailbox, after a takeover', () => {
   const read = async (task: string) =>
     (await answered(call(node, 'boss', { call: 'read', task, after: 0 }))).task;
 
-  const asWorker = (task: string, fields: Omit<StepCall, 'call' | 'task'>) =>
+  const asWorker = (task: string, fields: Omit<EventCall, 'call' | 'task'>) =>
     answered(step(node, 'ann', { task, run: 'r', ...fields }));
 
   /** The task waits for an answer, or sleeps for `ms`. Resolves with its address. */

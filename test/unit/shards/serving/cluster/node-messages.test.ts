@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
 import { FlowbusError } from '../../../../../lib/errors.js';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { FrameType } from '../../../../../lib/wire/frame.js';
 import { readNodeMessage } from '../../../../../shards/serving/cluster/node-messages.js';
 import { NO_SETTINGS } from '../../../../../shards/stored/mailboxes/home-record.js';
@@ -157,7 +157,7 @@ function payloadsOf(batch: Uint8Array): [number, number][] {
   const reader = new BatchReader();
   reader.open(batch, 0, batch.length, batch.length);
   const found: [number, number][] = [];
-  while (reader.next() === Step.frame)
+  while (reader.next() === Found.frame)
     if (reader.type === FrameType.relay && reader.payloadSize > 0)
       found.push([reader.payloadStart, reader.end]);
   return found;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { checksumSeed, sealFrame } from '../../../../../lib/wire/checksum.js';
 import type { WhenSlow } from '../../../../../lib/wire/control.js';
 import { Flag, FrameType, OFFSET_FLAGS, OFFSET_TOTAL, readU32 } from '../../../../../lib/wire/frame.js';
@@ -16,7 +16,7 @@ function framesOf(batch: Uint8Array, type: number): number[] {
   const reader = new BatchReader();
   const found: number[] = [];
   reader.open(batch, 0, batch.length, batch.length);
-  while (reader.next() === Step.frame) if (reader.type === type) found.push(reader.start);
+  while (reader.next() === Found.frame) if (reader.type === type) found.push(reader.start);
   return found;
 }
 

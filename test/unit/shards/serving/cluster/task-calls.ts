@@ -1,6 +1,6 @@
 /** Calls about the tasks of one capability, in a simulated cluster. */
 
-import type { StepCall, TaskCall } from '../../../../../lib/wire/calls/tasks.js';
+import type { EventCall, TaskCall } from '../../../../../lib/wire/calls/tasks.js';
 import { Encoding } from '../../../../../lib/wire/frame.js';
 import { type TaskAnswer, topicOfTarget } from '../../../../../lib/wire/task.js';
 import { utf8 } from '../../../../../lib/wire/text.js';
@@ -40,6 +40,6 @@ export async function submit(node: Node, id: string, key?: string): Promise<stri
   return task.address;
 }
 
-export function step(node: Node, name: string, fields: Omit<StepCall, 'call'>): Promise<TaskAnswer> {
+export function step(node: Node, name: string, fields: Omit<EventCall, 'call'>): Promise<TaskAnswer> {
   return call(node, name, { call: 'step', ...fields });
 }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { StepCall } from '../../../../../lib/wire/calls/tasks.js';
+import type { EventCall } from '../../../../../lib/wire/calls/tasks.js';
 import type { Node } from '../../cluster.js';
 import { type Agent, answered, begin, cluster, eachWithCluster, open } from './mailbox-cluster.js';
 import { OwnTime } from './own-time.js';
@@ -12,7 +12,7 @@ describe('a suspended task that waits for three subtasks', () => {
   let ann: Agent;
   let children: string[];
 
-  const make = (task: string, kind: StepCall['kind'], seq: number, more = {}) =>
+  const make = (task: string, kind: EventCall['kind'], seq: number, more = {}) =>
     answered(step(node, 'ann', { task, kind, run: 'r', seq, ...more }));
   const end = (child: number) => make(children[child], 'done', 2, { body: BODY });
 

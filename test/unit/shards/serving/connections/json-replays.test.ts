@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { Encoding, FrameType, OFFSET_LANE, viewOf } from '../../../../../lib/wire/frame.js';
 import {
   type Past,
@@ -19,7 +19,7 @@ const ALL: ReadonlySet<string> = new Set(['**']);
 function readerOn(frame: Uint8Array): BatchReader {
   const reader = new BatchReader();
   reader.open(frame, 0, frame.length, frame.length);
-  assert.equal(reader.next(), Step.frame);
+  assert.equal(reader.next(), Found.frame);
   return reader;
 }
 

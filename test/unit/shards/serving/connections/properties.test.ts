@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { ERRORS, type ErrorCode, isErrorCode } from '../../../../../lib/errors.js';
 import { decodeTopic, topicProblem } from '../../../../../lib/topics/topic.js';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { EXTENSION_FLAGS, Extensions } from '../../../../../lib/wire/extensions.js';
 import {
   Encoding,
@@ -142,8 +142,8 @@ function deliverable(batch: Uint8Array, sender: number, knownId: number): Uint8A
   const extensions = new Extensions();
   const frames: Uint8Array[] = [];
   reader.open(batch, 0, batch.length, MAX_PAYLOAD);
-  for (let step = reader.next(); step !== Step.end && step !== Step.broken; step = reader.next()) {
-    if (step !== Step.frame || reader.type !== FrameType.publish) continue;
+  for (let step = reader.next(); step !== Found.end && step !== Found.broken; step = reader.next()) {
+    if (step !== Found.frame || reader.type !== FrameType.publish) continue;
     if (reader.sender !== sender) break;
     if (extensions.read(batch, reader.extensionsStart, reader.payloadStart) !== null) continue;
     if ((reader.flags & EXTENSION_FLAGS) !== extensions.flags) continue;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
+import { atOnce, type Strides } from '../../../../../shards/base/queues/chores.js';
 import type { Session } from '../../../../../shards/live/routing/session.js';
 import { Affinity, BUSY_RATE, ROUND_TIME, ROUNDS } from '../../../../../shards/serving/handover/affinity.js';
 
@@ -11,7 +11,7 @@ describe('Affinity', () => {
   /** The nodes that the rounds have found for their agents. */
   let far: string[];
   const invitations = {
-    *send(found: ReadonlyMap<Session, string>): Steps {
+    *send(found: ReadonlyMap<Session, string>): Strides {
       far.push(...found.values());
       yield;
     },

@@ -40,7 +40,7 @@ export function recordOf(id: string, given: Partial<TaskRecord> = {}): TaskRecor
 
 export function rowOf(record: TaskRecord, { bytes = 0, isRead = true, isRandom = false } = {}): Row {
   const body = { ...NO_BODY, data: isRandom ? randomBytes(bytes) : new Uint8Array(bytes) };
-  const messages = bytes === 0 ? [] : [Buffer.from(frames.step({ task: record, kind: 'done' }, body))];
+  const messages = bytes === 0 ? [] : [Buffer.from(frames.event({ task: record, kind: 'done' }, body))];
   return { record: bytesOfRecord(record), isRead, messages, parts: [] };
 }
 

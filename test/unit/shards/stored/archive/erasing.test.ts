@@ -31,7 +31,7 @@ async function diskWithStrays(): Promise<{ disk: Disk; dataDir: string }> {
       const data = Buffer.alloc(30 + random(500), user < 8 ? 'DELETED;' : 'remains;');
       return {
         ...rowOf(task),
-        messages: [Buffer.from(frames.step({ task, kind: 'done' }, { ...NO_BODY, data }))],
+        messages: [Buffer.from(frames.event({ task, kind: 'done' }, { ...NO_BODY, data }))],
       };
     }),
   );

@@ -128,12 +128,12 @@ describe('Journal', () => {
     }
     const [first, second] = open;
     let stored = 0;
-    while (stored < 100 && first.hasRoomForStep(10_000, 400_000)) put(first, ++stored, 'x'.repeat(10_000));
+    while (stored < 100 && first.hasRoomForEvent(10_000, 400_000)) put(first, ++stored, 'x'.repeat(10_000));
     assert.equal(stored, 49);
-    assert.ok(second.hasRoomForStep(10_000, 400_000));
+    assert.ok(second.hasRoomForEvent(10_000, 400_000));
     assert.equal(second.room, first.room);
     first.check();
-    assert.ok(first.hasRoomForStep(10_000, 400_000));
+    assert.ok(first.hasRoomForEvent(10_000, 400_000));
   });
 
   it('recovers unconsumed messages with their fields, failures and ids', () => {

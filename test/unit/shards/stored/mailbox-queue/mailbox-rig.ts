@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import type { Cause } from '../../../../../lib/dead-letter.js';
 import { DEFAULT_LANE_WEIGHTS, type LaneWeights } from '../../../../../lib/mailbox.js';
 import { Breaker } from '../../../../../lib/queues/breaker.js';
-import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
+import { atOnce, type Strides } from '../../../../../shards/base/queues/chores.js';
 import { TICK, TimingWheel } from '../../../../../shards/base/queues/timing-wheel.js';
 import { Consumer } from '../../../../../shards/stored/mailbox-queue/consumer.js';
 import { Mailbox, type MailboxPolicy } from '../../../../../shards/stored/mailbox-queue/mailbox.js';
@@ -51,7 +51,7 @@ export class Rig {
     onReturned: (entries: readonly MailboxEntry[]) =>
       this.returned.push(...entries.map(({ offset }) => offset)),
     onDue: () => this.dues++,
-    startChore: (_name: string, steps: Steps) => atOnce(steps),
+    startChore: (_name: string, steps: Strides) => atOnce(steps),
   };
   readonly mailbox: Mailbox;
   readonly wheel: TimingWheel<MailboxEntry>;

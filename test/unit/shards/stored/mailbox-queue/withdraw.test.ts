@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
+import { atOnce, type Strides } from '../../../../../shards/base/queues/chores.js';
 import { Rig } from './mailbox-rig.js';
 
 describe('a message that is withdrawn by its offset', () => {
@@ -49,7 +49,7 @@ describe('a message that is withdrawn by its offset', () => {
     const rig = new Rig(ROOMY);
     for (let i = 0; i < 600; i++) rig.put();
     drain(rig);
-    let requeue!: Steps;
+    let requeue!: Strides;
     rig.owner.startChore = (_name, steps) => {
       requeue = steps;
       steps.next();

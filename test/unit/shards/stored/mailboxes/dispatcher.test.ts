@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { BatchReader, Step } from '../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../lib/wire/batch.js';
 import { DELIVERY_MARGIN } from '../../../../../lib/wire/delivery.js';
 import { HEADER_SIZE } from '../../../../../lib/wire/frame.js';
 import { MAX_RECORD, RecordKind } from '../../../../../shards/base/links/links.js';
@@ -47,7 +47,7 @@ describe('the dispatchers of two shards', () => {
         const frames = new BatchReader();
         frames.open(src, start, end, 1 << 20);
         const lanes: string[] = [];
-        while (frames.next() === Step.frame) {
+        while (frames.next() === Found.frame) {
           assert.equal(frames.lane, lane);
           lanes.push(`${session.agent.agentId}${lane}`);
         }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { writeSync } from 'node:fs';
 import { mock } from 'node:test';
 import { Reason } from '../../../../../shards/base/telemetry/ledger.js';
-import { STEP_WORK } from '../../../../../shards/stored/mailboxes/fan-out.js';
+import { STRIDE_WORK } from '../../../../../shards/stored/mailboxes/fan-out.js';
 import { localGroupsOf } from '../../../../../shards/stored/mailboxes/mailbox-ref.js';
 import { Integrity } from '../../../../../shards/stored/mailboxes/mailbox-writer.js';
 import { spec, type TestAgent, twoShards } from '../../two-shards.js';
@@ -40,7 +40,7 @@ describe('a message for many mailboxes', () => {
   it('is stored over several cycles, and acked once all mailboxes have it', async () => {
     assured(0, publisher.session, 'work.all', 'a');
     run();
-    assert.deepEqual([heldOn(0), publisher.subscriber.stored], [STEP_WORK, []]);
+    assert.deepEqual([heldOn(0), publisher.subscriber.stored], [STRIDE_WORK, []]);
     await runUntil(() => publisher.subscriber.stored.length > 0);
     assert.deepEqual([heldOn(0) + heldOn(1), publisher.subscriber.stored], [GROUPS, [`a=${GROUPS}`]]);
   });
@@ -48,7 +48,7 @@ describe('a message for many mailboxes', () => {
   it('is stored over several cycles if it is live', async () => {
     publish(shards[0], publisher.session, 'work.all', NORMAL);
     run();
-    assert.deepEqual([heldOn(0), heldOn(1)], [STEP_WORK, STEP_WORK]);
+    assert.deepEqual([heldOn(0), heldOn(1)], [STRIDE_WORK, STRIDE_WORK]);
     await idle();
     assert.equal(heldOn(0) + heldOn(1), GROUPS);
   });
@@ -62,7 +62,7 @@ describe('a message for many mailboxes', () => {
   it('reaches fewer mailboxes in a cycle if it is large, and is verified once on each shard', async () => {
     const checks = mock.method(Integrity.prototype, 'holds').mock;
     publish(shards[0], publisher.session, 'work.all', NORMAL, 16_000);
-    assert.equal(heldOn(0), STEP_WORK / 8);
+    assert.equal(heldOn(0), STRIDE_WORK / 8);
     await idle();
     assert.deepEqual([heldOn(0) + heldOn(1), checks.callCount()], [GROUPS, 2]);
   });
@@ -125,7 +125,7 @@ describe('a message for many mailboxes', () => {
     exchange.cycle.clock += 60_000.5;
     mailboxes.writer.fanOut.finish();
     const alive = homesOf(0).filter(({ mailbox }) => mailbox.expiresAt > exchange.wall.now());
-    assert.equal(alive.length, STEP_WORK);
+    assert.equal(alive.length, STRIDE_WORK);
   });
 
   it('is stored everywhere before the journal closes', async () => {

@@ -11,7 +11,7 @@ import {
   pastMessageOf,
   TEXT_CYCLE_BYTES,
 } from '../../../../../shards/serving/connections/json-message.js';
-import { stepsAsJson } from '../../../../../shards/stored/payloads/json-content.js';
+import { eventsAsJson } from '../../../../../shards/stored/payloads/json-content.js';
 
 const TEXT = 'x'.repeat(40_000);
 const PACKED = deflateSync(TEXT);
@@ -64,7 +64,7 @@ describe('packed payloads as JSON', () => {
     const data = standInValue(inline(PACKED, TEXT.length));
     const steps = [2, 4, 6].map((n) => ({ n, kind: 'note', encoding: STAND_IN_BODY, data }));
     const pageOf = (count: number) =>
-      stepsAsJson({
+      eventsAsJson({
         task: { to: 'agent:a' },
         steps: steps.slice(0, count),
         after: 7,

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { Encoding } from '../../../../../lib/wire/frame.js';
 import { secretOf } from '../../../../../lib/wire/stand-in.js';
-import { atOnce, type Steps } from '../../../../../shards/base/queues/chores.js';
+import { atOnce, type Strides } from '../../../../../shards/base/queues/chores.js';
 import { NumbersInMemory } from '../../../../../shards/base/runtime/shared-numbers.js';
 import type { Directory } from '../../../../../shards/live/directory.js';
 import type { Exchange } from '../../../../../shards/live/routing/exchange.js';
@@ -33,7 +33,7 @@ describe('the pool of large payloads', () => {
         peers: peers.map((peer) => (peer.slot === slot ? null : peer)),
         counters: new Float64Array(128),
         memory: { isShort: false },
-        chores: { background: (_name: string, steps: Steps) => atOnce(steps) },
+        chores: { background: (_name: string, steps: Strides) => atOnce(steps) },
         get clock() {
           return clock;
         },

@@ -1,20 +1,20 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { STEP_KINDS, TASK_STATES, type TaskRecord, type TaskState } from '../../../../../lib/wire/task.js';
-import type { Head } from '../../../../../shards/stored/marks/mark.js';
 import {
-  homeRunOf,
-  isUnconfirmed,
-  type TaskEvent,
-  transition,
-} from '../../../../../shards/tasks/life/life.js';
+  TASK_EVENT_KINDS,
+  TASK_STATES,
+  type TaskRecord,
+  type TaskState,
+} from '../../../../../lib/wire/task.js';
+import type { Head } from '../../../../../shards/stored/marks/mark.js';
+import { homeRunOf, isUnconfirmed, type Trigger, transition } from '../../../../../shards/tasks/life/life.js';
 
 const NEW = { state: 'waiting', worker: null, attempts: 0, steps: 0, question: null } as TaskRecord;
 const failure = { cause: 'error', message: 'No.' } as const;
-const BEGIN: TaskEvent = { kind: 'begin', from: 'w', run: 'r1' };
-const ofWorker = (kind: TaskEvent['kind']): TaskEvent => ({ kind, from: 'w', run: 'r1', failure });
+const BEGIN: Trigger = { kind: 'begin', from: 'w', run: 'r1' };
+const ofWorker = (kind: Trigger['kind']): Trigger => ({ kind, from: 'w', run: 'r1', failure });
 
-function headAfter(...events: TaskEvent[]): Head {
+function headAfter(...events: Trigger[]): Head {
   return events.reduce<Head>(
     (head, event) => {
       const next = transition(head, event, 7);
@@ -43,7 +43,7 @@ describe('The state machine of a task', () => {
       ),
     );
     const changes = TASK_STATES.flatMap((state) =>
-      STEP_KINDS.flatMap((kind) => {
+      TASK_EVENT_KINDS.flatMap((kind) => {
         const isResumed = kind === 'resumed' && state === 'waiting';
         const head = isResumed ? SUSPENDED : IN[state];
         const run = kind === 'done' && state !== 'waiting' ? 'r1' : undefined;
@@ -72,8 +72,8 @@ describe('The state machine of a task', () => {
   it('keeps its attempt and its question through a suspension, and is due after the answer', () => {
     const suspension = { for: ['answer'], until: null } as const;
     const asleep = [BEGIN, ofWorker('question'), { ...ofWorker('suspended'), suspension }];
-    const resume: TaskEvent = { kind: 'resumed', from: 'next', run: 'r2' };
-    const summary = (...events: TaskEvent[]) => {
+    const resume: Trigger = { kind: 'resumed', from: 'next', run: 'r2' };
+    const summary = (...events: Trigger[]) => {
       const { state, question, attempts, suspended } = headAfter(...asleep, ...events).task;
       return [state, question, attempts, suspended?.for];
     };
@@ -98,9 +98,9 @@ describe('The state machine of a task', () => {
     assert.deepEqual([task.error, task.endedAt, task.attempts, round, run], [null, null, 1, 1, undefined]);
   });
 
-  it('knows an attempt that the home has begun, until its worker makes a step', () => {
+  it('knows an attempt that the home has begun, until its worker makes an event', () => {
     const run = homeRunOf(IN.waiting, 7);
-    const note: TaskEvent = { kind: 'note', from: 'a' };
+    const note: Trigger = { kind: 'note', from: 'a' };
     assert.ok(isUnconfirmed(headAfter({ ...BEGIN, run }, note)));
     assert.ok(!isUnconfirmed(headAfter({ ...BEGIN, run }, { ...ofWorker('text'), run })));
     assert.ok(!isUnconfirmed(IN.working));

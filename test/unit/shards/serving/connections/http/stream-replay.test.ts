@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { BatchReader, Step } from '../../../../../../lib/wire/batch.js';
+import { BatchReader, Found } from '../../../../../../lib/wire/batch.js';
 import { Encoding, FrameType, viewOf } from '../../../../../../lib/wire/frame.js';
 import {
   HistoryCursor,
@@ -18,7 +18,7 @@ const HISTORY = '0102030405060708';
 function readerOn(frame: Uint8Array): BatchReader {
   const reader = new BatchReader();
   reader.open(frame, 0, frame.length, frame.length);
-  assert.equal(reader.next(), Step.frame);
+  assert.equal(reader.next(), Found.frame);
   return reader;
 }
 
