@@ -62,7 +62,7 @@ export type { TaskList, TaskListOptions, TaskOptions } from './tasks/asker.js';
 export type { TaskContent, TaskInput } from './tasks/bodies.js';
 export { type Capability, capability, type Schema } from './tasks/capability.js';
 export type { CleanUpOptions } from './tasks/clean-up.js';
-export type { AnyStep, TaskStep } from './tasks/followed-step.js';
+export type { AnyStep, TaskStep } from './tasks/followed-event.js';
 export type { Notes } from './tasks/notes.js';
 export type { ResolveOptions } from './tasks/resolving.js';
 export type {

@@ -6,10 +6,10 @@
 import { randomInt } from 'node:crypto';
 import { DEFAULT_LANE_WEIGHTS } from '../mailbox.js';
 import { LARGEST_MESSAGE } from '../wire/stand-in.js';
-import { type MemorySettings, memoryPlanFor } from './budgets.js';
 import { memoryLimit, usableCores } from './cgroup.js';
 import type { Kind } from './kinds.js';
 import * as kind from './kinds.js';
+import { type MemorySettings, memoryPlanFor } from './memory-plan.js';
 import { MIN_SECRET_BYTES } from './secrets.js';
 
 const KiB = 1024;

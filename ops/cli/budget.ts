@@ -7,7 +7,7 @@ import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import { type ClientOptions, parseCount } from './options.js';
 import type { Output } from './output.js';
-import { queryOf } from './task-steps.js';
+import { queryOf } from './task-events.js';
 
 const EXAMPLES = `
 A task creates its budget, and sets the limit: see --budget-name of "flowbus task run". The column RESERVED

@@ -13,7 +13,7 @@ import { type TaskRecord, topicOfTarget } from '../../lib/wire/task.js';
 import type { HttpClient } from './http-client.js';
 import { bodyOf } from './large-payloads.js';
 import { type ClientOptions, encryptionKeysOf } from './options.js';
-import { pathOf } from './task-steps.js';
+import { pathOf } from './task-events.js';
 
 /** Rejects with BAD_OPTION. */
 export async function encryptionOf(options: ClientOptions): Promise<Encryption> {

@@ -17,7 +17,7 @@ import { type ClientOptions, encodingOption, fileOption, parseCount, parseEvery 
 import type { Output } from './output.js';
 import { subcommandsOf } from './subcommands.js';
 import { addTaskOptions, type SubmissionOptions, submissionOf } from './submission.js';
-import { queryOf } from './task-steps.js';
+import { queryOf } from './task-events.js';
 import { columns, escapeControl } from './text.js';
 
 type SetOptions = SubmissionOptions & Timing;

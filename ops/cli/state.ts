@@ -13,7 +13,7 @@ import { withoutLineEnd } from './input.js';
 import { encodingOption, fileOption, parseValueTtl } from './options.js';
 import type { Output } from './output.js';
 import { type PayloadOptions, payloadOf } from './submission.js';
-import { payloadIn, queryOf } from './task-steps.js';
+import { payloadIn, queryOf } from './task-events.js';
 import { escapeControl, escapeLines } from './text.js';
 
 const EXAMPLES = `

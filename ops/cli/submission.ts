@@ -22,8 +22,8 @@ import {
   parseWait,
 } from './options.js';
 import type { Output } from './output.js';
+import { queryOf } from './task-events.js';
 import { labelOption } from './task-filters.js';
-import { queryOf } from './task-steps.js';
 
 export interface PayloadOptions
   extends ClientOptions,

@@ -11,8 +11,8 @@ import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
 import { BUDGET_OPTIONS } from './submission.js';
+import { queryOf } from './task-events.js';
 import { filterQueryOf } from './task-filters.js';
-import { queryOf } from './task-steps.js';
 import { escapeControl } from './text.js';
 
 export interface BulkOptions extends ClientOptions {

@@ -2,7 +2,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { TASK_STATES } from '../../lib/wire/task.js';
 import { parseSince } from './options.js';
-import { queryOf } from './task-steps.js';
+import { queryOf } from './task-events.js';
 
 /** The broker checks the labels. */
 export function labelOption(description: string): Option {

@@ -17,7 +17,7 @@ import type { HttpClient } from './http-client.js';
 import { encodeInput, MAX_INPUT } from './input.js';
 import { withPayload } from './large-payloads.js';
 import type { Output } from './output.js';
-import { type JsonEvent, MAX_SCANNED, pathOf, payloadIn, summaryOf } from './task-steps.js';
+import { type JsonEvent, MAX_SCANNED, pathOf, payloadIn, summaryOf } from './task-events.js';
 import { escapeControl, escapeLines, oneLineJson, shellWord } from './text.js';
 import { linesOf } from './watch.js';
 

@@ -8,7 +8,7 @@ import { EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
-import { taskApiOf } from './task-steps.js';
+import { taskApiOf } from './task-events.js';
 import { escapeControl } from './text.js';
 
 export interface ForkOptions extends ClientOptions {

@@ -10,7 +10,7 @@ import { HttpClient } from './http-client.js';
 import { withoutLineEnd } from './input.js';
 import type { Output } from './output.js';
 import { type PayloadOptions, payloadOf } from './submission.js';
-import { queryOf } from './task-steps.js';
+import { queryOf } from './task-events.js';
 import { escapeControl } from './text.js';
 
 export interface ResolveOptions extends PayloadOptions {

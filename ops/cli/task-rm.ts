@@ -7,8 +7,8 @@ import { CommandError, EXIT_HELP, Exit } from './exit.js';
 import { HttpClient } from './http-client.js';
 import type { ClientOptions } from './options.js';
 import type { Output } from './output.js';
+import { pathOf, TASKS } from './task-events.js';
 import { filterQueryOf } from './task-filters.js';
-import { pathOf, TASKS } from './task-steps.js';
 import { escapeControl } from './text.js';
 
 export interface RemoveOptions extends ClientOptions {

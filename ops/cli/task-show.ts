@@ -36,7 +36,7 @@ import {
   splitExactName,
   summaryOf,
   taskApiOf,
-} from './task-steps.js';
+} from './task-events.js';
 import { treeOf } from './task-tree.js';
 import { columns, escapeControl, escapeLines, shellWord } from './text.js';
 

@@ -33,13 +33,13 @@ import {
   submissionOf,
 } from './submission.js';
 import { type BulkOptions, changeAll, checkChoice } from './task-bulk.js';
+import { exactNameOf, pathOf, queryOf, TASKS } from './task-events.js';
 import { filterQueryOf, withFilters } from './task-filters.js';
 import { TaskFollower } from './task-follow.js';
 import { FORK_EXAMPLES, type ForkOptions, forkTask } from './task-fork.js';
 import { RESOLVE_EXAMPLES, type ResolveOptions, resolvePromise } from './task-resolve.js';
 import { type RemoveOptions, RM_EXAMPLES, removeTasks } from './task-rm.js';
 import { type ShowOptions, showTask } from './task-show.js';
-import { exactNameOf, pathOf, queryOf, TASKS } from './task-steps.js';
 import { escapeControl, shellWord } from './text.js';
 
 interface RunOptions extends SubmissionOptions {

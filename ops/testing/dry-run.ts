@@ -11,7 +11,7 @@ import { nameOfAction, nameOfStep } from '../../lib/client/tasks/durable/actions
 import { CHECK_PAUSE } from '../../lib/client/tasks/durable/guard.js';
 import { watchForBypasses } from '../../lib/client/tasks/models/bypasses.js';
 import { RunningTask } from '../../lib/client/tasks/running-task.js';
-import type { Proposal } from '../../lib/client/tasks/step-writer.js';
+import type { Proposal } from '../../lib/client/tasks/timeline-writer.js';
 import { type TaskHandler, withCheckedInput } from '../../lib/client/tasks/typed-handler.js';
 import { describe, FlowbusError } from '../../lib/errors.js';
 import { STATE } from '../../lib/wire/checkpoint-names.js';

@@ -15,8 +15,8 @@ import { HttpApi, type HttpApiOptions } from './connections/http/api.js';
 import { Gate } from './connections/http/gate.js';
 import { HttpRouter, type HttpRouterOptions } from './connections/http/router.js';
 import { createHttpServer, type ShardServer } from './connections/http/server.js';
+import { InputScheduler } from './connections/input-scheduler.js';
 import { submitRun } from './connections/schedule-calls.js';
-import { InputScheduler } from './connections/turn-share.js';
 import { WebSocketAcceptor } from './connections/websocket.js';
 import type { Shard, ShardBoot } from './shard.js';
 

@@ -1,8 +1,8 @@
 /** Puts one shard together: everything between its connections and its links, but not its process. */
 
 import { dirname } from 'node:path';
-import { keptMessagesFor, memoryPlanFor } from '../../lib/config/budgets.js';
 import type { BrokerConfig } from '../../lib/config/index.js';
+import { keptMessagesFor, memoryPlanFor } from '../../lib/config/memory-plan.js';
 import { needsTokens } from '../../lib/config/secrets.js';
 import { type ErrorCode, FlowbusError } from '../../lib/errors.js';
 import type { Retirement, RetirementChange } from '../../lib/mesh.js';
@@ -11,7 +11,7 @@ import type { Recall } from '../../lib/wire/delivery.js';
 import { Flag } from '../../lib/wire/frame.js';
 import type { Links } from '../base/links/links.js';
 import { LONG_STRIDE, type Strides } from '../base/queues/chores.js';
-import type { LimitTables } from '../base/runtime/budget.js';
+import type { LimitTables } from '../base/runtime/node-limits.js';
 import { NumbersInMemory, type SharedNumbers } from '../base/runtime/shared-numbers.js';
 import type { TelemetryBlock } from '../base/telemetry/block.js';
 import { C } from '../base/telemetry/counters.js';
@@ -47,7 +47,7 @@ import { mailboxesOf } from '../stored/mailboxes/mailbox-ref.js';
 import { MailboxTable } from '../stored/mailboxes/mailbox-table.js';
 import type { MailboxHost } from '../stored/mailboxes/mailboxes.js';
 import { Mailboxes } from '../stored/mailboxes/mailboxes.js';
-import { type Restored, RestoreProgress } from '../stored/mailboxes/recovery.js';
+import { type Restored, RestoreProgress } from '../stored/mailboxes/restorer.js';
 import { Payloads } from '../stored/payloads/payloads.js';
 import { Relocation } from '../stored/replication/relocation.js';
 import type { Retiring } from '../stored/replication/retiring.js';

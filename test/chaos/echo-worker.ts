@@ -4,8 +4,8 @@
  */
 import { createServer } from 'node:http';
 import { WebSocketServer } from 'ws';
+import { hasMeshEngine, type PrimaryMessage } from '../../shards/primary/processes/engine-protocol.js';
 import { joinPrimary, readBootData, reportFailure } from '../../shards/primary/processes/primary-channel.js';
-import { hasMeshEngine, type PrimaryMessage } from '../../shards/primary/processes/worker-protocol.js';
 
 const boot = readBootData();
 const faults = (process.env.ECHO_WORKER ?? '').split(',');

@@ -1,6 +1,6 @@
 /** Promise values, budgets and schedules count towards `memory`, and one tenant cannot use it up. */
 import assert from 'node:assert/strict';
-import { keptMessagesFor } from '../../lib/config/budgets.js';
+import { keptMessagesFor } from '../../lib/config/memory-plan.js';
 import { closeAgents, join } from '../integration/broker/node.js';
 import { tempDir } from '../support/temp-dir.js';
 import { until } from '../support/until.js';

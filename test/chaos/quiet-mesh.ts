@@ -3,7 +3,7 @@
  * names a file in which the mesh engine records its events.
  */
 import { appendFileSync } from 'node:fs';
-import { EngineChannel, send } from '../../shards/primary/processes/worker-channel.js';
+import { EngineChannel, send } from '../../shards/primary/processes/engine-channel.js';
 
 const fault = process.env.QUIET_MESH ?? '';
 

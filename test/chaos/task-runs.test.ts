@@ -7,7 +7,7 @@ import { type BulkApi, planBulk, runBulk } from '../../lib/telemetry/bulk.js';
 import { RunReader } from '../../lib/telemetry/run-reader.js';
 import type { TaskApi } from '../../lib/telemetry/task-api.js';
 import type { TaskPage } from '../../lib/wire/task.js';
-import { queryOf } from '../../ops/cli/task-steps.js';
+import { queryOf } from '../../ops/cli/task-events.js';
 import type { RunningNode } from '../../shards/primary/processes/primary.js';
 import { closeAgents, join, startBroker } from '../integration/broker/node.js';
 import { Command } from '../integration/cli/run.js';

@@ -11,7 +11,7 @@ import { type BrokerConfig, makeConfig } from '../../lib/config/index.js';
 import { MAX_SHARDS } from '../../lib/config/keys.js';
 import { segmentBytes } from '../../shards/base/memory/layout.js';
 import { AttachedSegment } from '../../shards/base/memory/segment.js';
-import { tablesInMemory } from '../../shards/base/runtime/budget.js';
+import { tablesInMemory } from '../../shards/base/runtime/node-limits.js';
 import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../shards/base/telemetry/block.js';
 import { SlowWatch } from '../../shards/live/agents/slow-watch.js';
 import { History, historyName } from '../../shards/live/history/history.js';

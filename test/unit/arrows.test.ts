@@ -18,7 +18,7 @@ const ARROWS: Record<string, string[]> = {
 
 /** The rooms of each folder, top first. A room is a folder or a loose file, and may import only rooms after it. Types count too. */
 const ROOMS: Record<string, string> = {
-  shards: 'worker primary serving tasks stored live base',
+  shards: 'engine primary serving tasks stored live base',
   'shards/primary': 'processes recovery figures',
   'shards/serving': 'open-connections shard shard-control connections handover security cluster admin',
   'shards/tasks': `state budgets quotas schedules sharing router tasks commands archiving promises reading forks subtasks spending attempts
@@ -227,7 +227,7 @@ describe('import arrows', () => {
   });
 
   it('a shard starts with few packages: none for the configuration, for tokens that nobody asks for, for metrics', () => {
-    const { packages } = reached('shards/worker.ts', loadedBy);
+    const { packages } = reached('shards/engine.ts', loadedBy);
     const fromNpm = [...packages].filter((name) => !name.startsWith('node:')).sort();
     assert.deepEqual(fromNpm, ['avsc', 'damerau-levenshtein', 'hashring', 'pino', 'ws']);
   });

@@ -5,9 +5,9 @@ import type { Emitter } from '../events.js';
 import { masked } from '../masking.js';
 import { type Handler, isPromise, type Message } from '../message.js';
 import type { Settings } from '../options.js';
+import { Cycle } from './cycle.js';
 import { FailureLog } from './failure-log.js';
 import { type HandlerSlot, RunningHandlers } from './running-handlers.js';
-import { Cycle } from './turn.js';
 
 /** A subscription, as far as a call needs to know it. */
 export interface Callee {

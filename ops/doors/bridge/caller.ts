@@ -15,8 +15,8 @@ import {
 } from '../../../lib/wire/task.js';
 import type { Whoami } from '../../../shards/serving/connections/http/whoami.js';
 import type { HttpClient } from '../../cli/http-client.js';
+import { MAX_SCANNED, pathOf, payloadIn, TASKS } from '../../cli/task-events.js';
 import { SILENCE } from '../../cli/task-follow.js';
-import { MAX_SCANNED, pathOf, payloadIn, TASKS } from '../../cli/task-steps.js';
 import { linesOf } from '../../cli/watch.js';
 import type { Content } from '../a2a-parts.js';
 import type { Listed } from '../asking.js';

@@ -18,7 +18,7 @@ import type { Whoami } from '../../../shards/serving/connections/http/whoami.js'
 import { CommandError, Exit } from '../../cli/exit.js';
 import { HttpClient } from '../../cli/http-client.js';
 import type { ClientOptions } from '../../cli/options.js';
-import { TASKS } from '../../cli/task-steps.js';
+import { TASKS } from '../../cli/task-events.js';
 import { explained } from '../explain.js';
 import { serveCard, serveRpc } from './a2a.js';
 import { unknownCapability } from './a2a-card.js';

@@ -3,7 +3,7 @@
  * runs strides for a fraction of a millisecond, then serves its agents. Anything may change across a `yield`,
  * so a chore must check its assumptions again.
  */
-import { TimeSlice } from '../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../lib/queues/time-slice.js';
 
 /** A stride takes some microseconds. A longer one, such as a write to the disk, yields `LONG_STRIDE`. */
 export type Strides<T = void> = Generator<typeof LONG_STRIDE | undefined, T, undefined>;

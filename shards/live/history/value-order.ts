@@ -8,11 +8,11 @@
 
 import { LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { HistoryPool } from '../../base/queues/history-pool.js';
+import { WORK_PER_CLOCK_READ } from '../routing/cycle.js';
 import type { Exchange } from '../routing/exchange.js';
 import type { ValueState } from '../routing/inbound.js';
 import type { SenderId } from '../routing/sender-ids.js';
 import type { Session } from '../routing/session.js';
-import { WORK_PER_CLOCK_READ } from '../routing/turn.js';
 import { InFlightValues } from './in-flight-values.js';
 import type { RetainedValue } from './retained-value.js';
 import { ValueHolds } from './value-holds.js';

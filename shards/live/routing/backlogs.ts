@@ -2,7 +2,7 @@
 
 import { type Chores, LONG_STRIDE, type Strides } from '../../base/queues/chores.js';
 import type { ChunkPool } from '../../base/queues/chunks.js';
-import { type LimitTables, Pool } from '../../base/runtime/budget.js';
+import { type LimitTables, Pool } from '../../base/runtime/node-limits.js';
 import { releasePages } from '../../base/runtime/release-pages.js';
 
 /** Memory is tight when less than this fraction is free. */

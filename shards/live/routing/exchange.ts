@@ -13,15 +13,16 @@ import type { Chores } from '../../base/queues/chores.js';
 import { ChunkPool } from '../../base/queues/chunks.js';
 import type { Pressure } from '../../base/queues/pressure.js';
 import { WorkQueue } from '../../base/queues/work-queue.js';
-import { tablesInMemory } from '../../base/runtime/budget.js';
+import type { Occupant } from '../../base/runtime/cycle-meter.js';
 import { monotonic } from '../../base/runtime/monotonic.js';
-import type { Occupant } from '../../base/runtime/turn-meter.js';
+import { tablesInMemory } from '../../base/runtime/node-limits.js';
 import { WallClock } from '../../base/runtime/wall-clock.js';
 import type { TelemetryBlock } from '../../base/telemetry/block.js';
 import { C } from '../../base/telemetry/counters.js';
 import type { Leaving } from '../control/leaving.js';
 import { encodeControlMessage } from '../control/messages.js';
 import { Backlogs } from './backlogs.js';
+import { Cycle } from './cycle.js';
 import { Holds, type Publisher } from './holds.js';
 import { MemoryPressure } from './memory-pressure.js';
 import type { Peer } from './peer.js';
@@ -37,7 +38,6 @@ import { type TopicId, TopicIds } from './topic-ids.js';
 import { TopicSearches } from './topic-searches.js';
 import { type Topic, TopicTable } from './topic-table.js';
 import { Traffic } from './traffic.js';
-import { Cycle } from './turn.js';
 import { Whereabouts } from './whereabouts.js';
 
 /** A last value that was read from shared memory before its link brought it. See `RetainedValue`. */

@@ -29,6 +29,7 @@ import {
   type Reset,
 } from '../control/messages.js';
 import type { Cuts } from './cuts.js';
+import { WORK_PER_CLOCK_READ } from './cycle.js';
 import type { EarlyValue, Exchange } from './exchange.js';
 import { HeardIds, type HeardTopic } from './heard-ids.js';
 import type { Interest } from './interest.js';
@@ -37,7 +38,6 @@ import type { Peer } from './peer.js';
 import type { Route } from './route.js';
 import { pathOf, Run } from './run.js';
 import type { SenderId } from './sender-ids.js';
-import { WORK_PER_CLOCK_READ } from './turn.js';
 
 /** An arriving last value is `due` for delivery, `waits` for older ones, or was `given` from the log before. */
 export type ValueState = 'due' | 'waits' | 'given';

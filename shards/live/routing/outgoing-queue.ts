@@ -9,6 +9,7 @@ import { PressureState } from '../../base/queues/pressure.js';
 import { JOB_KEY } from '../../base/queues/topic-filter.js';
 import { Reason } from '../../base/telemetry/ledger.js';
 import { type Backlogs, SMALL_BACKLOG } from './backlogs.js';
+import type { Cycle } from './cycle.js';
 import type { KnownIds, Writer } from './known-ids.js';
 import { appendWithOffset } from './offsets.js';
 import type { Run } from './run.js';
@@ -17,7 +18,6 @@ import type { SubscriberPressure } from './subscriber-pressure.js';
 import type { Tally } from './tally.js';
 import type { TopicSearches } from './topic-searches.js';
 import type { Traffic } from './traffic.js';
-import type { Cycle } from './turn.js';
 
 /** The most topics in `#valueLanes`. For further topics, all lanes are searched. */
 const MAX_VALUE_LANES = 65_536;

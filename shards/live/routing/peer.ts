@@ -10,12 +10,12 @@ import { PressureState } from '../../base/queues/pressure.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Reason } from '../../base/telemetry/ledger.js';
 import { encodeControlMessage, TEXTS_PER_MESSAGE } from '../control/messages.js';
+import type { Cycle } from './cycle.js';
 import { Holds } from './holds.js';
 import type { Run } from './run.js';
 import { type PressureParts, SubscriberPressure } from './subscriber-pressure.js';
 import type { TopicId, TopicIds } from './topic-ids.js';
 import type { Traffic } from './traffic.js';
-import type { Cycle } from './turn.js';
 
 /** The backlog limit of a full link (bytes). Publishers are held as the backlog nears it. */
 const BACKLOG = 16 * 1024 * 1024;

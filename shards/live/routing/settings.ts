@@ -1,5 +1,5 @@
 /** What an engine's live path must know of the node and of its configuration. */
-import type { LimitTables } from '../../base/runtime/budget.js';
+import type { LimitTables } from '../../base/runtime/node-limits.js';
 
 export interface ExchangeSettings {
   node: string;

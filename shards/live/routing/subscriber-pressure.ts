@@ -6,13 +6,13 @@
 
 import { LANE_CRITICAL, OFFSET_TOPIC_ID, OFFSET_TOTAL, readU32 } from '../../../lib/wire/frame.js';
 import { Pressure, PressureState } from '../../base/queues/pressure.js';
+import type { Cycle } from './cycle.js';
 import { ALL_TOPICS, type HoldListener, Holds } from './holds.js';
 import type { Overtaking } from './overtaking.js';
 import type { Run } from './run.js';
 import type { SenderId } from './sender-ids.js';
 import type { ExchangeSettings } from './settings.js';
 import type { TopicIds } from './topic-ids.js';
-import type { Cycle } from './turn.js';
 
 /**
  * While the subscriber is behind, each topic of a sender may add this fraction of the limit before it is

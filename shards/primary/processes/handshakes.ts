@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net';
 import { createSecureContext, DEFAULT_CIPHERS, type SecureContext } from 'node:tls';
 import type { ErrorCode } from '../../../lib/errors.js';
-import { TimeSlice } from '../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../lib/queues/time-slice.js';
 import { InputTimeout } from '../../base/runtime/input-timeout.js';
 import { type AdoptedSocket, asAdopted } from '../../base/runtime/read-buffer.js';
 import { ONLY_AEAD } from '../../base/runtime/tls-keys.js';

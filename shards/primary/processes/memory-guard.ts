@@ -1,16 +1,17 @@
 /**
  * Compares the memory that the node really uses with its limit, and tells the engines when it runs short.
- * The memory plan bounds the large parts (lib/config/budgets.ts). The guard catches their sum, and all that the plan leaves out.
+ * The memory plan bounds the large parts (lib/config/memory-plan.ts). The guard catches their sum, and all that the plan leaves out.
  */
-import { memoryNeeded } from '../../../lib/config/budgets.js';
+
 import { type MemoryLimit, memoryLimit, type ReadFile, usableMemory } from '../../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../../lib/config/disk.js';
 import { type BrokerConfig, formatSize } from '../../../lib/config/index.js';
+import { memoryNeeded } from '../../../lib/config/memory-plan.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
 import { MemoryLevel } from '../../live/routing/memory-pressure.js';
 import type { RecoveryRecord } from '../recovery/record.js';
+import type { MemoryMessage } from './engine-protocol.js';
 import { privateMemoryOf } from './procfs.js';
-import type { MemoryMessage } from './worker-protocol.js';
 
 const MIB = 1024 * 1024;
 

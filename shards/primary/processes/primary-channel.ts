@@ -22,8 +22,7 @@ import type { Offered } from '../../serving/admin/emergency.js';
 import type { MoveMessage } from '../../serving/connections/moved-socket.js';
 import type { TurnTerms } from '../../serving/handover/departures.js';
 import { BusyWatch } from './busy-watch.js';
-import { receiveSockets, SOCKET_PIPE_FD } from './socket-pipe.js';
-import { EngineChannel, type NewsListener, send } from './worker-channel.js';
+import { EngineChannel, type NewsListener, send } from './engine-channel.js';
 import {
   BOOT_VARIABLE,
   type BootData,
@@ -31,7 +30,8 @@ import {
   type Failing,
   type HandedConnection,
   isPrimaryMessage,
-} from './worker-protocol.js';
+} from './engine-protocol.js';
+import { receiveSockets, SOCKET_PIPE_FD } from './socket-pipe.js';
 
 /** How often an engine reports its load (ms). */
 const LOAD_INTERVAL = 1000;

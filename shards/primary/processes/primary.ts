@@ -25,6 +25,8 @@ import { Minutes } from '../figures/minutes.js';
 import { Recorder } from '../figures/recorder.js';
 import { RECOVERY_TIMING, Recovery, type RecoveryTiming } from '../recovery/recovery.js';
 import { ACCEPTOR_LIMITS, Acceptor, type AcceptorLimits } from './acceptor.js';
+import type { EngineProcess } from './engine-process.js';
+import type { BootData } from './engine-protocol.js';
 import { Handshakes } from './handshakes.js';
 import { checkJournals, renewInventory } from './journal-check.js';
 import { keepReplicas, keptReplicas } from './kept-replicas.js';
@@ -34,8 +36,6 @@ import { SCALER_TIMING, Scaler, type ScalerTiming } from './scaler.js';
 import { SecuritySources } from './security-sources.js';
 import { SharedFiles } from './shared-files.js';
 import { SUPERVISOR_TIMING, Supervisor, type SupervisorTiming } from './supervisor.js';
-import type { EngineProcess } from './worker-process.js';
-import type { BootData } from './worker-protocol.js';
 
 export interface StartOptions {
   /**

@@ -10,9 +10,9 @@
 import { backoff, sleep } from '../../../lib/repeating.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
 import { BUSY, type BusyReport, SATURATED } from './busy-watch.js';
+import type { EngineProcess } from './engine-process.js';
 import { gainsFromOwnCore, MeshCore } from './mesh-core.js';
 import type { Supervisor } from './supervisor.js';
-import type { EngineProcess } from './worker-process.js';
 
 /** The node shrinks if fewer shards would have been at most this busy for `calmTime`. */
 const CALM = BUSY / 2;

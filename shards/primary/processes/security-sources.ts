@@ -11,9 +11,9 @@ import {
 } from '../../../lib/security/public-keys.js';
 import type { NodeLog } from '../../../lib/telemetry/log.js';
 import { certificateWatcher } from '../../serving/security/certificate-files.js';
+import type { Failing, PrimaryMessage, Source } from './engine-protocol.js';
 import type { KeySource } from './key-download.js';
 import { KeyFetcher } from './key-fetcher.js';
-import type { Failing, PrimaryMessage, Source } from './worker-protocol.js';
 
 /** A node does not start with a file that has no key. Later, such a file withdraws the keys. */
 function keysWatcher(

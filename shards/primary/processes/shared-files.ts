@@ -5,8 +5,8 @@
  * Node.js marks the descriptors that it inherits as close-on-exec, so an engine passes none on.
  */
 import { closeSync, fstatSync } from 'node:fs';
-import { memoryPlanFor } from '../../../lib/config/budgets.js';
 import type { BrokerConfig } from '../../../lib/config/index.js';
+import { memoryPlanFor } from '../../../lib/config/memory-plan.js';
 import { metricsOffset, sizeSegment } from '../../base/memory/layout.js';
 import { SegmentPages } from '../../base/memory/pages.js';
 import { createSegment } from '../../base/memory/segment.js';
@@ -15,7 +15,7 @@ import { TELEMETRY_BYTES } from '../../base/telemetry/block.js';
 import { SOCKET_PIPE_FD } from './socket-pipe.js';
 
 /**
- * The files besides the segment, which start empty: the numbers of shared-numbers.ts, the two tables of budget.ts,
+ * The files besides the segment, which start empty: the numbers of shared-numbers.ts, the two tables of node-limits.ts,
  * and the mesh engine's last refusal.
  */
 const SMALL_FILES = ['limits', 'journal', 'backlogs', 'refusal'] as const;

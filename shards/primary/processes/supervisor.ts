@@ -17,10 +17,10 @@ import type { Answer, QueryTo } from '../../live/control/query.js';
 import type { EngineEvent } from '../../live/control/recovery-views.js';
 import type { RevocationStore } from '../../serving/security/revocation-store.js';
 import type { BusyReport } from './busy-watch.js';
+import { EngineProcess } from './engine-process.js';
+import type { BootData, PrimaryMessage } from './engine-protocol.js';
 import { excuseIfSilent } from './excuses.js';
 import { activityOf } from './procfs.js';
-import { EngineProcess } from './worker-process.js';
-import type { BootData, PrimaryMessage } from './worker-protocol.js';
 
 /** All values are milliseconds. */
 export interface SupervisorTiming {

@@ -8,10 +8,10 @@ import { asAdopted } from '../../base/runtime/read-buffer.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { Certificate } from '../../serving/security/certificate-files.js';
 import { SERVER_OPTIONS } from './acceptor.js';
+import type { BootData } from './engine-protocol.js';
 import { Handshakes } from './handshakes.js';
 import { Refusals } from './refusal.js';
 import { isMonitoring, RequestLine } from './request-line.js';
-import type { BootData } from './worker-protocol.js';
 
 interface TlsListener {
   /** A TCP socket has come, and its handshake is still ahead. */

@@ -4,8 +4,8 @@
  * nodes that subscribe, and messages from nodes to the shards that subscribe.
  */
 
-import { memoryPlanFor } from '../../../lib/config/budgets.js';
 import type { BrokerConfig } from '../../../lib/config/index.js';
+import { memoryPlanFor } from '../../../lib/config/memory-plan.js';
 import { needsTokens } from '../../../lib/config/secrets.js';
 import { FlowbusError } from '../../../lib/errors.js';
 import type {

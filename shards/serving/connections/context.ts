@@ -24,9 +24,9 @@ import type { Guard } from '../security/guard.js';
 import type { Limiter } from '../security/limiter.js';
 import type { TokenWatch } from '../security/token-watch.js';
 import type { Gate } from './http/gate.js';
+import type { InputScheduler } from './input-scheduler.js';
 import type { MoveMessage } from './moved-socket.js';
 import type { Publishing } from './publishing.js';
-import type { InputScheduler } from './turn-share.js';
 
 /** Rejects with UNAUTHORIZED or TOKEN_REVOKED unless `agentId` may use the token. HTTP passes null for any agent. */
 export type TokenCheck = (token: string | null | undefined, agentId: string | null) => Promise<Identity>;

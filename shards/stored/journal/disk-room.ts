@@ -9,7 +9,7 @@
  */
 
 import { freeBytesIn } from '../../../lib/config/disk.js';
-import type { Pool } from '../../base/runtime/budget.js';
+import type { Pool } from '../../base/runtime/node-limits.js';
 import type { Segments } from './segments.js';
 
 /** The free fractions of the space at which the three stages begin. */

@@ -7,7 +7,7 @@
  * 3. `settled` calls back. By default it first waits for the disk, so the message survives a power cut.
  *
  * A message's record is live until `gone` notes that the message has left its mailbox. After a restart,
- * `open` reads all segments and mailboxes/recovery.ts restores the live records. records.ts has the format.
+ * `open` reads all segments and mailboxes/restorer.ts restores the live records. records.ts has the format.
  *
  * When the files hold more than twice the live bytes, compaction.ts rewrites the oldest segment. So the
  * files stay within twice the live bytes plus a few segments. disk-room.ts says what happens on a small
@@ -24,7 +24,7 @@ import { join } from 'node:path';
 import { freeBytesIn } from '../../../lib/config/disk.js';
 import { crc32OfBytes } from '../../../lib/wire/checksum.js';
 import { readU32, writeU32 } from '../../../lib/wire/frame.js';
-import { type LimitTables, Pool, tablesInMemory } from '../../base/runtime/budget.js';
+import { type LimitTables, Pool, tablesInMemory } from '../../base/runtime/node-limits.js';
 import type { DiskFault } from '../../live/control/disk-state.js';
 import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import { DiskRoom } from './disk-room.js';

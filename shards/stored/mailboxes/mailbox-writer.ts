@@ -64,7 +64,7 @@ const STORE_WORK = 8;
  */
 const EVENT_OVERDRAFT = 8 * 1024 * 1024;
 
-/** The messages of tasks, by the room that they need. A `result` is a part of one. See tasks/space/step-limits.ts. */
+/** The messages of tasks, by the room that they need. A `result` is a part of one. See tasks/space/event-limits.ts. */
 export type OwnKind = 'job' | 'note' | 'stream' | 'result' | 'step';
 
 /** A dead letter, and the mailbox to replay it into. */

@@ -8,7 +8,7 @@
  *   delivery.ts        carries it to the consumer's session, and carries the ack or nack back
  *   home.ts            removes it after the ack, or has it retried or made a dead letter
  *   letter-writer.ts   stores that letter
- *   recovery.ts        restores it from the journal after a restart
+ *   restorer.ts        restores it from the journal after a restart
  *
  * Why an acked message survives: each cycle of the event loop first writes the journal (`cycle`), then acks
  * publishers, then delivers (`dispatch`). No agent hears of a message that a killed process could lose.
@@ -74,9 +74,9 @@ import { LateAcks } from './late-acks.js';
 import { LetterWriter } from './letter-writer.js';
 import { type MailboxTable, TABLE_INCOMPLETE } from './mailbox-table.js';
 import { Integrity, type LetterReplay, MailboxWriter } from './mailbox-writer.js';
-import type { RestoreProgress } from './recovery.js';
-import { pastLostOffsets, Restorer } from './recovery.js';
 import type { ReplicationHooks } from './replication-hooks.js';
+import type { RestoreProgress } from './restorer.js';
+import { pastLostOffsets, Restorer } from './restorer.js';
 import { assertPossible, Role, type RoleChange } from './role.js';
 import { isLostUnlessAdopted } from './roll-call.js';
 import { ShardDamage } from './shard-damage.js';

@@ -6,8 +6,8 @@ import type { MailboxEntry } from '../mailbox-queue/mailbox-entry.js';
 import type { Copy } from './copy.js';
 import type { Home } from './home.js';
 import type { PendingWrite } from './pending-write.js';
-import type { RestoredMailbox } from './recovery.js';
 import type { MailboxReplica } from './replica.js';
+import type { RestoredMailbox } from './restorer.js';
 
 export interface ReplicationHooks {
   /** Null outside a cluster. */

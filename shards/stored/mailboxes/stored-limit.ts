@@ -1,6 +1,6 @@
 /**
  * The limit `stored`: counts the bytes that each sender has in the mailboxes of this shard, and refuses more.
- * The events of a task count for its asker. tasks/space/asker-shares.ts deals with finished tasks.
+ * The events of a task count for its asker. tasks/space/asker-portions.ts deals with finished tasks.
  * This object exists only while the rights file has such a limit.
  *
  * At the end of a cycle each shard writes its sums to a shared table of its own, and a check adds up all tables.

@@ -64,7 +64,7 @@ export interface Mark extends Head {
   readonly checkpoint?: Checkpoint | undefined;
   readonly usage?: CallUsage | undefined;
   readonly tally?: Tally | undefined;
-  /** See `TaskEvent`, and tasks/forks/step-copies.ts. */
+  /** See `TaskEvent`, and tasks/forks/event-copies.ts. */
   readonly origin?: string | undefined;
   /** For `retry`: the checkpoints before it no longer count. */
   readonly fresh?: boolean | undefined;

@@ -23,7 +23,7 @@ import { unavailable } from '../mailboxes/errors.js';
 import type { MailboxRef } from '../mailboxes/mailbox-ref.js';
 import type { MailboxTable } from '../mailboxes/mailbox-table.js';
 import { PassedLeases } from '../mailboxes/passed-leases.js';
-import type { RestoredMailbox } from '../mailboxes/recovery.js';
+import type { RestoredMailbox } from '../mailboxes/restorer.js';
 import { ByName } from './by-name.js';
 import { Cataloging } from './cataloging.js';
 import { PartialCopies, type PartialCopiesHost } from './partial-copies.js';

@@ -24,7 +24,7 @@ import { firstRecordOf, isOpenQuestion, type Refusal, refusalOf, type Trigger } 
 import { inputOf, sizeOfBody } from '../life/messages.js';
 import { checkNotPlain } from '../life/plain-input.js';
 import type { Task } from '../life/task.js';
-import { checkEventCount } from '../space/step-limits.js';
+import { checkEventCount } from '../space/event-limits.js';
 import type { Command } from './command.js';
 import { type AddingCall, type CommandParts, type Query, waitingParentOf } from './command.js';
 import { waitsForPayload } from './payload-first.js';

@@ -7,7 +7,7 @@ import { unavailable } from '../../stored/mailboxes/errors.js';
 import type { Head } from '../../stored/marks/mark.js';
 import { find } from '../attempts/access.js';
 import { hasEndedBy } from '../forks/cut.js';
-import { copyOf, frameOf, inputOfTask, type Plan, storeCopies } from '../forks/step-copies.js';
+import { copyOf, frameOf, inputOfTask, type Plan, storeCopies } from '../forks/event-copies.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { isOver } from '../life/life.js';
 import type { Task } from '../life/task.js';

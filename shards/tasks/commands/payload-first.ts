@@ -12,7 +12,7 @@ import { answerOf } from '../forward.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { partsOfBody } from '../life/messages.js';
 import type { Task } from '../life/task.js';
-import { payerOfParts, spaceFor } from '../space/step-limits.js';
+import { payerOfParts, spaceFor } from '../space/event-limits.js';
 import { type AddingCall, type CommandParts, type Query, waitingParentOf } from './command.js';
 
 /**

@@ -17,7 +17,7 @@ import { inPartsOf } from '../../stored/mailboxes/part-frames.js';
 import type { Forward } from '../forward.js';
 import { isDone } from '../life/life.js';
 import type { Task } from '../life/task.js';
-import { AskerPortions } from '../space/asker-shares.js';
+import { AskerPortions } from '../space/asker-portions.js';
 import { Parents } from './parents.js';
 
 /** Read tasks are evicted when less than this fraction of the node's journal is free. That keeps compaction cheap. */

@@ -5,8 +5,8 @@ import { isStateWrite, nameAfterRetry } from '../../../lib/wire/state.js';
 import { endsTask, type TaskRecord } from '../../../lib/wire/task.js';
 import { readMark } from '../../stored/marks/mark.js';
 import { isOver } from '../life/life.js';
-import type { KeptEvent } from '../life/steps.js';
 import type { Task } from '../life/task.js';
+import type { KeptEvent } from '../life/timeline.js';
 
 /** What the copies of shared states need to know. */
 export interface Cut {

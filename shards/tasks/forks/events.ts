@@ -5,12 +5,12 @@ import { type ChildLink, isCleanUp, type TaskFailure, type Wait } from '../../..
 import type { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import type { Head, Mark } from '../../stored/marks/mark.js';
 import type { TaskIndex } from '../index/task-index.js';
-import { cleanUpOf, packCleanUp } from '../life/clean-up-steps.js';
+import { cleanUpOf, packCleanUp } from '../life/clean-up-events.js';
 import { type Input, jsonBody, jsonOf } from '../life/messages.js';
 import type { Task } from '../life/task.js';
 import { childOfFork } from '../subtasks/child-ids.js';
 import { eventsBefore } from './cut.js';
-import { type Copy, copyOf, frameOf, inputOfTask, type Plan } from './step-copies.js';
+import { type Copy, copyOf, frameOf, inputOfTask, type Plan } from './event-copies.js';
 
 export function inputForFork(source: Task): Input {
   const input = inputOfTask(source);

@@ -10,7 +10,7 @@ import { Task } from '../life/task.js';
 import { childOfFork } from '../subtasks/child-ids.js';
 import { callerFor, inBatches } from '../subtasks/subtasks.js';
 import { eventsBefore, hasEndedBy } from './cut.js';
-import { copyOf } from './step-copies.js';
+import { copyOf } from './event-copies.js';
 
 /** Resolves with the digits of the addresses of those that it has copied. */
 export async function copySubtasks(

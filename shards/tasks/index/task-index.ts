@@ -46,7 +46,7 @@ import { isNewer, Tallies } from '../life/tallies.js';
 import { Task, type Write } from '../life/task.js';
 import { BegunWork } from '../space/begun-work.js';
 import type { Crowding } from '../space/crowding.js';
-import { spaceFor } from '../space/step-limits.js';
+import { spaceFor } from '../space/event-limits.js';
 import type { Waits } from './promise-waits.js';
 import { Replacements } from './replacements.js';
 import type { StickyTasks } from './sticky.js';

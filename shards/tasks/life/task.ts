@@ -14,8 +14,8 @@ import type { Home } from '../../stored/mailboxes/home.js';
 import { type Head, type Mark, readMark } from '../../stored/marks/mark.js';
 import type { Trigger } from './life.js';
 import type { LiveText } from './live-text.js';
-import { type KeptEvent, NO_MESSAGE, type TextPosition, Timeline, textAfter } from './steps.js';
 import { type Tallies, withCall } from './tallies.js';
+import { type KeptEvent, NO_MESSAGE, type TextPosition, Timeline, textAfter } from './timeline.js';
 
 /** A message of the task that is not safe yet. */
 export interface Write {

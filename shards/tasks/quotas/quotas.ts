@@ -9,7 +9,7 @@ import type { Holder } from '../../live/control/queries/quotas.js';
 import type { Answer, QueryTo } from '../../live/control/query.js';
 import { heaviest } from '../../live/control/rendezvous.js';
 import type { AgentRecord } from '../../live/directory.js';
-import { Portions, SettledTickets } from './shares.js';
+import { Portions, SettledTickets } from './portions.js';
 import { type Liveness, TicketQueue } from './ticket-queue.js';
 
 /** A page must fit into one answer between shards. */

@@ -4,8 +4,8 @@ import type { QuotaSummary } from '../../../lib/telemetry/quotas.js';
 import { LANE_NORMAL, LANES } from '../../../lib/wire/frame.js';
 import { MAX_TAKE_WAIT, QUOTA_PERIOD, type QuotaCall, TICKET_LEASE } from '../../../lib/wire/quota.js';
 import type { Holder } from '../../live/control/queries/quotas.js';
+import type { Portions } from './portions.js';
 import { RateLimiter } from './rate-limiter.js';
-import type { Portions } from './shares.js';
 
 /** A waiter keeps its place this long between two takes. Otherwise smaller calls could starve a large one. */
 const REPEAT_WITHIN = 500;

@@ -7,8 +7,8 @@ import { unclearLink } from '../../../lib/wire/share.js';
 import type { TaskAnswer } from '../../../lib/wire/task.js';
 import { readMark } from '../../stored/marks/mark.js';
 import { bodyOf } from '../life/messages.js';
-import type { KeptEvent } from '../life/steps.js';
 import type { Task } from '../life/task.js';
+import type { KeptEvent } from '../life/timeline.js';
 import type { ShareState } from './store.js';
 
 function digestOf({ entry }: KeptEvent): number {

@@ -11,9 +11,9 @@ import { answerOf, type Forward, repeat, SMALL_ROOM } from '../forward.js';
 import { hostBelow } from '../index/sticky.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { lineageBelow } from '../life/budget-rules.js';
-import { type CleanUp, cleanUpOf } from '../life/clean-up-steps.js';
-import type { KeptEvent } from '../life/steps.js';
+import { type CleanUp, cleanUpOf } from '../life/clean-up-events.js';
 import type { Task } from '../life/task.js';
+import type { KeptEvent } from '../life/timeline.js';
 
 export class CleanUps {
   /** Null until the shard has opened its connections. */

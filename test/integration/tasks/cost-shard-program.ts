@@ -2,8 +2,8 @@
 import { syncBuiltinESMExports } from 'node:module';
 import { setImmediate as turn } from 'node:timers/promises';
 import threads from 'node:worker_threads';
+import { hasMeshEngine } from '../../../shards/primary/processes/engine-protocol.js';
 import { readBootData } from '../../../shards/primary/processes/primary-channel.js';
-import { hasMeshEngine } from '../../../shards/primary/processes/worker-protocol.js';
 import { countMovedBuffers, countStatements, serve } from './cost-counter.js';
 import { holdableIntervals, steppedClock } from './cost-time.js';
 

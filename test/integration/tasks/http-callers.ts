@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { type IncomingHttpHeaders, type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import type { TaskPage, TaskRecord } from '../../../lib/wire/task.js';
-import type { JsonEvent } from '../../../ops/cli/task-steps.js';
+import type { JsonEvent } from '../../../ops/cli/task-events.js';
 import { JsonClient } from '../../support/json-client.js';
 import { until } from '../../support/until.js';
 import type { Bus } from '../security/secured.js';

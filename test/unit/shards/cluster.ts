@@ -20,7 +20,7 @@ import {
 import { HISTORY_NAME, readPast } from '../../../lib/wire/past.js';
 import type { LinkOut, LinkReader, Links, RecordKind } from '../../../shards/base/links/links.js';
 import type { AttachedSegment } from '../../../shards/base/memory/segment.js';
-import { tablesInMemory } from '../../../shards/base/runtime/budget.js';
+import { tablesInMemory } from '../../../shards/base/runtime/node-limits.js';
 import type { TelemetryBlock } from '../../../shards/base/telemetry/block.js';
 import { History } from '../../../shards/live/history/history.js';
 import { Retained } from '../../../shards/live/history/retained.js';

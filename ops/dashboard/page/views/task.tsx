@@ -20,11 +20,11 @@ import { HiddenPayload } from '../tokens.js';
 import { BudgetOfTask } from './budgets.js';
 import { OpenQuestion } from './question.js';
 import { Causes } from './task-causes.js';
+import { EventDialog } from './task-event.js';
 import { TaskHead } from './task-head.js';
 import { RunAgain } from './task-retry.js';
 import { RunPanel } from './task-run.js';
 import { StatesPanel } from './task-states.js';
-import { EventDialog } from './task-step.js';
 import { Difference } from './task-stop.js';
 import { type ChosenEvent, Failure, Timeline } from './task-timeline.js';
 

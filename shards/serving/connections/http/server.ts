@@ -15,9 +15,9 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { ErrorCode } from '../../../../lib/errors.js';
+import type { Occupant } from '../../../base/runtime/cycle-meter.js';
 import { socketEnds } from '../../../base/runtime/socket-ends.js';
 import { resumeReading, stopReading } from '../../../base/runtime/socket-handle.js';
-import type { Occupant } from '../../../base/runtime/turn-meter.js';
 import { statusOf } from './answer.js';
 import { MAX_HEADER_BYTES } from './header-limit.js';
 

@@ -7,7 +7,7 @@ import { isLetterBox } from '../../../../shards/stored/dead-letters/sheets.js';
 import { journalDir, segmentPath, segmentsIn, slotsIn } from '../../../../shards/stored/journal/directory.js';
 import { type JournalVisitor, readSegment } from '../../../../shards/stored/journal/records.js';
 import { HomeSlots } from '../../../../shards/stored/mailboxes/home-slots.js';
-import { Restorer } from '../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../shards/stored/mailboxes/restorer.js';
 import { reshard, rewriteInThread } from '../../../../shards/stored/resharding/resharding.js';
 import { type Rewrite, rewriteJournals } from '../../../../shards/stored/resharding/rewrite.js';
 import { knowsId } from '../../../support/message-ids.js';

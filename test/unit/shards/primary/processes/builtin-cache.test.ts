@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { nodeOptions } from '../../../../../shards/primary/processes/worker-process.js';
+import { nodeOptions } from '../../../../../shards/primary/processes/engine-process.js';
 
 const MIB = 1024 * 1024;
 /** Objects that survive make V8 grow the young generation up to its limit. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
+import type { EngineProcess } from '../../../../../shards/primary/processes/engine-process.js';
 import { Scaler } from '../../../../../shards/primary/processes/scaler.js';
-import type { EngineProcess } from '../../../../../shards/primary/processes/worker-process.js';
 import type { TurnTerms } from '../../../../../shards/serving/handover/departures.js';
 import { until } from '../../../../support/until.js';
 

@@ -1,7 +1,7 @@
 /** While a mailbox is away, its publishers repeat their messages. That load must not prolong the takeover. */
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { TimeSlice } from '../../../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../../../lib/queues/time-slice.js';
 import { atOnce, type Strides } from '../../../../../shards/base/queues/chores.js';
 import { membersOf, nodeOf } from '../../../../../shards/live/control/placement.js';
 import { Role } from '../../../../../shards/stored/mailboxes/role.js';

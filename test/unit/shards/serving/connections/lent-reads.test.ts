@@ -11,7 +11,7 @@ import { type AdoptedSocket, isLent, socketOf } from '../../../../../shards/base
 import { handleOf, stopReading } from '../../../../../shards/base/runtime/socket-handle.js';
 import { C } from '../../../../../shards/base/telemetry/counters.js';
 import type { ConnectionContext } from '../../../../../shards/serving/connections/context.js';
-import { InputScheduler } from '../../../../../shards/serving/connections/turn-share.js';
+import { InputScheduler } from '../../../../../shards/serving/connections/input-scheduler.js';
 import { WebSocketAcceptor } from '../../../../../shards/serving/connections/websocket.js';
 import { until } from '../../../../support/until.js';
 import { aloneShard, cycle, FakeClient } from '../../fake-client.js';

@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib';
 import { writeU32 } from '../../../../../lib/wire/frame.js';
 import { journalDir, lettersDir, segmentsIn } from '../../../../../shards/stored/journal/directory.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
-import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/restorer.js';
 import { rewriteJournals } from '../../../../../shards/stored/resharding/rewrite.js';
 import { standInFrame } from '../../../../support/stand-in-frame.js';
 import { tempDir } from '../../../../support/temp-dir.js';

@@ -7,7 +7,7 @@ import { DamageLog } from '../../../../../shards/stored/journal/damage-log.js';
 import { hasRecords, journalDir, segmentPath } from '../../../../../shards/stored/journal/directory.js';
 import { noteMissingFiles, writeInventory } from '../../../../../shards/stored/journal/inventory.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
-import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/restorer.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 
 /** A block with one mailbox record of 100 bytes. */

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { Pool } from '../../../../../shards/base/runtime/budget.js';
+import type { Pool } from '../../../../../shards/base/runtime/node-limits.js';
 import { DiskRoom } from '../../../../../shards/stored/journal/disk-room.js';
 import type { Segments } from '../../../../../shards/stored/journal/segments.js';
 

@@ -11,7 +11,7 @@ import {
 } from '../../../../../shards/stored/journal/inventory.js';
 import { DataDirLock, markUnlocked } from '../../../../../shards/stored/journal/lock.js';
 import { Segments } from '../../../../../shards/stored/journal/segments.js';
-import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/restorer.js';
 import { reshard } from '../../../../../shards/stored/resharding/resharding.js';
 import { rewriteJournals } from '../../../../../shards/stored/resharding/rewrite.js';
 import { tempDir } from '../../../../support/temp-dir.js';

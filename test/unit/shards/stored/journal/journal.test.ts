@@ -12,11 +12,11 @@ import {
 import { join } from 'node:path';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { tablesInMemory } from '../../../../../shards/base/runtime/budget.js';
+import { tablesInMemory } from '../../../../../shards/base/runtime/node-limits.js';
 import { Journal, RESERVE_BYTES } from '../../../../../shards/stored/journal/journal.js';
 import { BLOCK_HEADER } from '../../../../../shards/stored/journal/records.js';
 import { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
-import { type RestoredMailbox, Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { type RestoredMailbox, Restorer } from '../../../../../shards/stored/mailboxes/restorer.js';
 import { knowsId } from '../../../../support/message-ids.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 import { until } from '../../../../support/until.js';

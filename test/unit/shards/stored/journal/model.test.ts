@@ -6,7 +6,7 @@ import { atOnce } from '../../../../../shards/base/queues/chores.js';
 import { append, compact, type MailboxKeeper } from '../../../../../shards/stored/journal/compaction.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
 import { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
-import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/restorer.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 
 const POLICY = { maxMessages: 10, maxBytes: 1000, maxAge: 1000, lease: 1, retryBase: 1, retryCap: 1 };

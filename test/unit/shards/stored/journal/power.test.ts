@@ -8,7 +8,7 @@ import { Journal } from '../../../../../shards/stored/journal/journal.js';
 import { PADDING } from '../../../../../shards/stored/journal/padding.js';
 import { readSegment } from '../../../../../shards/stored/journal/records.js';
 import { MailboxEntry } from '../../../../../shards/stored/mailbox-queue/mailbox-entry.js';
-import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/restorer.js';
 import { tempDir } from '../../../../support/temp-dir.js';
 
 const POLICY = { maxMessages: 10, maxBytes: 1000, maxAge: 1000, lease: 1, retryBase: 1, retryCap: 1 };

@@ -21,7 +21,7 @@ import {
 } from '../../../../../shards/live/control/mailbox-notice.js';
 import { journalDir, segmentPath } from '../../../../../shards/stored/journal/directory.js';
 import { Journal } from '../../../../../shards/stored/journal/journal.js';
-import { Restorer } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { Restorer } from '../../../../../shards/stored/mailboxes/restorer.js';
 import { noticesOf } from '../../notices.js';
 import { publishAssured, spec, twoShards } from '../../two-shards.js';
 import { HELLO, publish } from '../../wires.js';

@@ -9,8 +9,8 @@ import {
   type TelemetryReader,
 } from '../../base/telemetry/block.js';
 import { Reason } from '../../base/telemetry/ledger.js';
+import { type BootData, hasMeshEngine } from './engine-protocol.js';
 import { type InheritedFiles, inheritedFiles } from './shared-files.js';
-import { type BootData, hasMeshEngine } from './worker-protocol.js';
 
 export interface EngineResources {
   readonly files: InheritedFiles;

@@ -5,8 +5,8 @@
 import { soon } from '../../../lib/queues/pass.js';
 import { Chores } from '../../base/queues/chores.js';
 import type { ChunkPool } from '../../base/queues/chunks.js';
+import { CycleMeter, type Occupant } from '../../base/runtime/cycle-meter.js';
 import { monotonic } from '../../base/runtime/monotonic.js';
-import { CycleMeter, type Occupant } from '../../base/runtime/turn-meter.js';
 import type { TelemetryBlock } from '../../base/telemetry/block.js';
 import { C } from '../../base/telemetry/counters.js';
 import { Flushes } from './flushes.js';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { attachBlock, SharedTelemetry, TELEMETRY_BYTES } from '../../../../../shards/base/telemetry/block.js';
 import { C } from '../../../../../shards/base/telemetry/counters.js';
 import { restoringShards } from '../../../../../shards/serving/connections/http/routes.js';
-import { type Restored, RestoreProgress } from '../../../../../shards/stored/mailboxes/recovery.js';
+import { type Restored, RestoreProgress } from '../../../../../shards/stored/mailboxes/restorer.js';
 
 describe('RestoreProgress', () => {
   it('reports the portion read once a second', () => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { Chores } from '../../../../../shards/base/queues/chores.js';
 import { ChunkPool } from '../../../../../shards/base/queues/chunks.js';
-import { type LimitTables, Pool, tablesInMemory } from '../../../../../shards/base/runtime/budget.js';
+import { type LimitTables, Pool, tablesInMemory } from '../../../../../shards/base/runtime/node-limits.js';
 import { Backlogs } from '../../../../../shards/live/routing/backlogs.js';
 import { needsLinux } from '../../../../support/linux.js';
 import type { Node } from '../../cluster.js';

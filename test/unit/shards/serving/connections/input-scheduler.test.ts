@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { InputScheduler } from '../../../../../shards/serving/connections/turn-share.js';
+import { InputScheduler } from '../../../../../shards/serving/connections/input-scheduler.js';
 
 describe('InputScheduler', () => {
   const one = {};

@@ -5,7 +5,7 @@ import cluster, { type Worker } from 'node:cluster';
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { getHeapStatistics } from 'node:v8';
-import { memoryPlanFor } from '../../../lib/config/budgets.js';
+import { memoryPlanFor } from '../../../lib/config/memory-plan.js';
 import { needsTokens } from '../../../lib/config/secrets.js';
 import type { FlowbusError } from '../../../lib/errors.js';
 import type { Excuse } from '../../../lib/mesh.js';
@@ -20,7 +20,6 @@ import type { Offered } from '../../serving/admin/emergency.js';
 import type { MoveMessage } from '../../serving/connections/moved-socket.js';
 import type { TurnTerms } from '../../serving/handover/departures.js';
 import type { BusyReport } from './busy-watch.js';
-import { MAX_SOCKETS, SOCKET_PIPE_FD, sendSockets } from './socket-pipe.js';
 import {
   BOOT_VARIABLE,
   type BootData,
@@ -30,7 +29,8 @@ import {
   hasMeshEngine,
   isEngineMessage,
   type PrimaryMessage,
-} from './worker-protocol.js';
+} from './engine-protocol.js';
+import { MAX_SOCKETS, SOCKET_PIPE_FD, sendSockets } from './socket-pipe.js';
 
 export interface EngineListener {
   onReady(engine: EngineProcess): void;

@@ -11,7 +11,7 @@ import {
   type MemoryMessage,
   type PrimaryMessage,
   type RevokeOutcome,
-} from './worker-protocol.js';
+} from './engine-protocol.js';
 
 export interface NewsListener {
   onPeerUp(slot: number, incarnation: number): void;

@@ -2,7 +2,7 @@
  * Runs a plain generator as the iterator of a `for await`. An async generator would make five promises for each piece
  * of text, and this makes two at most.
  */
-import { FollowedEvent, type TaskStep } from './followed-step.js';
+import { FollowedEvent, type TaskStep } from './followed-event.js';
 
 /** It yields the events for the loop, and promises whose outcome it wants back. */
 export type Events = Generator<FollowedEvent | Promise<unknown>, undefined, unknown>;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { TimeSlice } from '../../../../lib/queues/time-budget.js';
+import { TimeSlice } from '../../../../lib/queues/time-slice.js';
 
 describe('TimeSlice', () => {
   afterEach(() => mock.reset());

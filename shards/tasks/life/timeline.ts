@@ -17,7 +17,7 @@ import { partition } from '../../base/queues/partition.js';
 import { MailboxEntry } from '../../stored/mailbox-queue/mailbox-entry.js';
 import { inPartsOf } from '../../stored/mailboxes/part-frames.js';
 import type { Mark } from '../../stored/marks/mark.js';
-import { shownCleanUp } from './clean-up-steps.js';
+import { shownCleanUp } from './clean-up-events.js';
 import { bodyOf, NO_BODY, payloadSizeOf } from './messages.js';
 import { type FreeSpace, STREAM_OF, Stream, type StreamName } from './streams.js';
 

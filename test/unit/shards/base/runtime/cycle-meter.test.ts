@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { mock } from 'node:test';
-import { CycleMeter } from '../../../../../shards/base/runtime/turn-meter.js';
+import { CycleMeter } from '../../../../../shards/base/runtime/cycle-meter.js';
 import { C, COUNTER_CELLS } from '../../../../../shards/base/telemetry/counters.js';
 
 describe('CycleMeter', () => {

@@ -3,10 +3,10 @@ import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
 import { mock } from 'node:test';
-import { memoryNeeded, memoryPlanFor } from '../../../../lib/config/budgets.js';
 import { memoryLimit } from '../../../../lib/config/cgroup.js';
 import { pagingDiskOf } from '../../../../lib/config/disk.js';
 import { makeConfig } from '../../../../lib/config/index.js';
+import { memoryNeeded, memoryPlanFor } from '../../../../lib/config/memory-plan.js';
 import { needsLinux } from '../../../support/linux.js';
 import { tempDir } from '../../../support/temp-dir.js';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
-import { TimelineWriter } from '../../../../lib/client/tasks/step-writer.js';
+import { TimelineWriter } from '../../../../lib/client/tasks/timeline-writer.js';
 import { Semaphore } from '../../../../lib/queues/semaphore.js';
 import { OwnTime } from '../../shards/serving/cluster/own-time.js';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Task } from '../../../../../shards/tasks/life/task.js';
-import { checkEventCount } from '../../../../../shards/tasks/space/step-limits.js';
+import { checkEventCount } from '../../../../../shards/tasks/space/event-limits.js';
 
 describe('The limit on the events of a task', () => {
   it('advises a new task instead of a retry, and warns that a fresh one repeats the tools', () => {

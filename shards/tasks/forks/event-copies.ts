@@ -15,8 +15,8 @@ import { placeOfPart } from '../../stored/mailboxes/part-frames.js';
 import { type Head, type Mark, readMark } from '../../stored/marks/mark.js';
 import type { TaskIndex } from '../index/task-index.js';
 import { bodyOf, type Input, inputOf, partsOfBody } from '../life/messages.js';
-import { type KeptEvent, NO_MESSAGE } from '../life/steps.js';
 import type { Task } from '../life/task.js';
+import { type KeptEvent, NO_MESSAGE } from '../life/timeline.js';
 
 export interface Copy {
   readonly mark: Mark;
