@@ -7,7 +7,7 @@ import { isDown } from './findings-of-work.js';
 import { counted, showDuration } from './format.js';
 
 /** A certificate is overdue in the last sixth of its life, but at most 14 days before its end. */
-const OVERDUE_SHARE = 1 / 6;
+const OVERDUE_FRACTION = 1 / 6;
 const OVERDUE_AT_MOST = 14 * 86_400_000;
 /** Tokens allow for clocks that differ by this much (ms). */
 const CLOCK_TOLERANCE = 5000;
@@ -54,7 +54,7 @@ export function* faultsOfSetup({ node, setup }: ClusterNode, now: number): Gener
   }
   if (setup?.certificate === undefined) return;
   const { start, end } = setup.certificate;
-  if (end - now >= Math.min(OVERDUE_AT_MOST, (end - start) * OVERDUE_SHARE)) return;
+  if (end - now >= Math.min(OVERDUE_AT_MOST, (end - start) * OVERDUE_FRACTION)) return;
   const when = end > now ? `ends in ${showDuration(end - now)}` : 'has ended';
   const message = `The certificate of ${node}, or one in its chain, ${when}. Renew it: the node reads its files again by itself.`;
   yield { event: 'certificate-ends', nodes: [node], ...(end <= now && REFUSES), message };

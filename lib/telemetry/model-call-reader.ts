@@ -103,7 +103,7 @@ export async function readAnswer(source: CallSource, event: StoredEvent): Promis
 }
 
 /** The name of a call's conversation, or else of the step around it. It is stored with the answer, so it needs the right to read that. */
-export async function nameOfCall({ checkpoint, data, encoding }: StoredStep): Promise<string | undefined> {
+export async function nameOfCall({ checkpoint, data, encoding }: StoredEvent): Promise<string | undefined> {
   const value = checkpoint?.name.startsWith(MODEL) && encoding ? fromBase64(String(data)) : null;
   if (!value || hasMark(value)) return undefined;
   const ofPython = async () => {

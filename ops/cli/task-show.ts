@@ -163,7 +163,7 @@ export async function showTask(given: string, options: ShowOptions, output: Outp
 }
 
 /** Serves the events that this command has already downloaded and decrypted. `last` is the number of the last one. */
-function sourceOf(steps: readonly JsonStep[], last: number): CallSource {
+function sourceOf(steps: readonly JsonEvent[], last: number): CallSource {
   return { api: (async () => ({ steps, after: last })) as TaskApi, download: async () => new Uint8Array() };
 }
 

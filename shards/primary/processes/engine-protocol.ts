@@ -129,7 +129,7 @@ export type PrimaryMessage =
   | { type: 'too-fast'; connections: number }
   /** Whether the primary refuses connections for lack of room. One shard reports it. */
   | { type: 'full'; isFull: boolean }
-  /** Revocations to add. The first message has all of them. The worker must answer with `has-revocations`. */
+  /** Revocations to add. The first message has all of them. The engine must answer with `has-revocations`. */
   | { type: 'revocations'; revocations: readonly Revocation[] }
   /** The answer to `revoke`. */
   | { type: 'revoked'; ref: number; outcome: RevokeOutcome }

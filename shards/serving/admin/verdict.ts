@@ -5,7 +5,7 @@ import { type AdminScope, insideOf } from '../../../lib/security/admin-rights.js
 import { sampleOf } from '../../../lib/telemetry/damage-reports.js';
 import type { FindingsPage } from '../../../lib/telemetry/finding.js';
 import { findingsOfCluster } from '../../../lib/telemetry/verdict.js';
-import type { Steps } from '../../base/queues/chores.js';
+import type { Strides } from '../../base/queues/chores.js';
 import type { Exchange } from '../../live/routing/exchange.js';
 import type { MailboxTable } from '../../stored/mailboxes/mailbox-table.js';
 import { type ClusterView, GATEWAY_SILENT } from './cluster-view.js';

@@ -57,7 +57,7 @@ export async function usagePage(
     if (last === null) i++;
     if (i < mailboxes.length && (2 * sums.bytes >= room || performance.now() >= endAt))
       return { usage: sums.rows, cursor: cursorOf(mailboxes[i], last), ...sums.gap };
-    // An empty mailbox of this shard answers at once, so many of them would make one long turn.
+    // An empty mailbox of this shard answers at once, so many of them would make one long cycle.
     await new Promise((resolve) => setImmediate(resolve));
   }
   return { usage: sums.rows, cursor: null, ...sums.gap };

@@ -116,11 +116,11 @@ export function Detail({
   if (kind === 'interrupted' || kind === 'retry') return <Failure failure={data as TaskFailure} />;
   if (kind === 'later') return <p>Again in {showDuration((data as { ms: number }).ms)}.</p>;
   if (kind === 'suspended') return <p>It {showWaits((data as { waits: Wait[] }).waits)}.</p>;
-  if (step.source) return <QuestionText step={step} />;
-  if (isEncryptedValue(step)) return <Note>{ENCRYPTED}</Note>;
-  const isWrapped = step.checkpoint && !isOfPromise(step.checkpoint) && !step.payload && !step.encoding;
+  if (event.source) return <QuestionText event={event} />;
+  if (isEncryptedValue(event)) return <Note>{ENCRYPTED}</Note>;
+  const isWrapped = event.checkpoint && !isOfPromise(event.checkpoint) && !event.payload && !event.encoding;
   const { value, error } = isWrapped
-    ? outcomeIn(step.checkpoint.name, data)
+    ? outcomeIn(event.checkpoint.name, data)
     : { value: data, error: undefined };
   if (error !== undefined) return <Thrown error={error} />;
   if (value === undefined) return null;

@@ -397,7 +397,7 @@ describe('Journal', () => {
   it('counts as nearly full until a refused message would fit, unless that is huge', () => {
     const journal = new Journal({ dir, fsync: 'never', maxBytes: 1000 });
     open.push(journal);
-    journal.open(new Recovery(), () => {});
+    journal.open(new Restorer(), () => {});
     const entry = put(journal, 1, 'x'.repeat(600));
     assert.deepEqual([journal.hasRoom(900), journal.isNearlyFull], [false, false]);
     assert.deepEqual([journal.hasRoom(450), journal.isNearlyFull], [false, true]);
