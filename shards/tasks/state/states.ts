@@ -248,17 +248,12 @@ export class States {
     const { cursor = '' } = query.request;
     const states: { name: string; entries: number }[] = [];
     const prefix = prefixOf(query.fork);
-    for (const [fullName, { entries }] of this.#store.mapsOf(home, mapNameOf(query)) ?? []) {
-      const name = fullName.slice(prefix.length);
-      if (
-        prefixIn(fullName) !== prefix ||
-        entries === 0 ||
-        name <= cursor ||
-        name > states[NAMES_PER_PAGE]?.name
-      )
-        continue;
-      states.splice(states.findLastIndex((one) => one.name < name) + 1, 0, { name, entries });
-      states.length = Math.min(states.length, NAMES_PER_PAGE + 1);
+    const maps = this.#store.mapsOf(home, mapNameOf(query));
+    for (const fullName of maps?.namesAfter(prefix + cursor) ?? []) {
+      if (!fullName.startsWith(prefix) || states.length > NAMES_PER_PAGE) break;
+      const { entries } = maps!.get(fullName)!;
+      if (entries > 0 && prefixIn(fullName) === prefix)
+        states.push({ name: fullName.slice(prefix.length), entries });
     }
     const hasMore = states.splice(NAMES_PER_PAGE).length > 0;
     return { states, cursor: states.at(-1)?.name ?? cursor, hasMore };

@@ -11,6 +11,7 @@ import type { KeptServices } from '../kept/kept-writer.js';
 import { isDone } from '../life/life.js';
 import { NO_BODY, payloadSizeOf } from '../life/messages.js';
 import { isListOfCopies } from './fork-names.js';
+import { NamedMaps } from './named-maps.js';
 import { Past } from './past.js';
 import { Receipts } from './receipts.js';
 import { type MapName, Slot, StateMap } from './state-map.js';
@@ -33,7 +34,7 @@ const ERASURE = '';
 /** The maps of one tenant in one mailbox, or those of one holder without a tenant. */
 interface Group {
   /** By holder and name. */
-  readonly maps: Map<string, Map<string, StateMap<Write>>>;
+  readonly maps: Map<string, NamedMaps<StateMap<Write>>>;
   /** Includes the writes under way, as do the bytes of the shelf. */
   bytes: number;
   /** The version of the latest erasure. */
@@ -169,7 +170,7 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
       if (mapHome === home && this.#watched.delete(map)) map.wake(Number.POSITIVE_INFINITY);
   }
 
-  mapsOf(home: Home, name: MapName): ReadonlyMap<string, StateMap<Write>> | undefined {
+  mapsOf(home: Home, name: MapName): NamedMaps<StateMap<Write>> | undefined {
     return this.#shelves.get(home)?.groupOf(name)?.maps.get(name.holder);
   }
 
@@ -389,8 +390,8 @@ export class StateStore extends KeptTable<Name, WriteState, Write> {
     return this.#shelfOf(home)
       .groupsFor(name)
       .getOrInsertComputed(name.tenant ?? name.holder, () => ({ maps: new Map(), bytes: 0, erased: 0 }))
-      .maps.getOrInsertComputed(name.holder, () => new Map())
-      .getOrInsertComputed(name.name, () => new StateMap(name));
+      .maps.getOrInsertComputed(name.holder, () => new NamedMaps())
+      .open(name.name, () => new StateMap(name));
   }
 
   #releaseMap(home: Home, { name, slots, waiting }: StateMap<Write>): void {
