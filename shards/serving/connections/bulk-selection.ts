@@ -8,16 +8,10 @@ import {
   statesFor,
 } from '../../../lib/wire/bulk.js';
 import { isStopped, STOP_CODES } from '../../../lib/wire/stops.js';
-import {
-  callsForCleanUps,
-  canRunAgain,
-  hasEnded,
-  MAX_TASK_PAGE,
-  type TaskFilter,
-  type TaskRecord,
-} from '../../../lib/wire/task.js';
+import { callsForCleanUps, MAX_TASK_PAGE, type TaskFilter, type TaskRecord } from '../../../lib/wire/task.js';
 import { isAllowed } from '../../tasks/attempts/access.js';
 import { recordOf } from '../../tasks/forward.js';
+import { canRunAgain, hasEnded, isCancelled } from '../../tasks/life/life.js';
 import { matches } from '../../tasks/reading/lists.js';
 import type { ConnectionContext } from './context.js';
 import { adminOf, isOfNamesake, pageOfTasks, type TaskClient, viewerOf } from './task-calls.js';
@@ -66,7 +60,7 @@ export class BulkSelection {
   #lists(): TaskFilter[] {
     const filter = this.#filter;
     if (this.#action === 'retry' || filter.error !== undefined) return [filter];
-    const open = filter.states.filter((state) => !hasEnded(state));
+    const open = filter.states.filter((state) => !hasEnded({ state }));
     const codes = filter.states.includes('failed') ? STOP_CODES : [];
     return [
       { ...filter, states: open },
@@ -76,7 +70,7 @@ export class BulkSelection {
 
   #takes(task: TaskRecord, { error }: TaskFilter): boolean {
     if (!this.#mayChange(task) || task.superseded) return false;
-    if (this.#action === 'retry' || !hasEnded(task.state)) return true;
+    if (this.#action === 'retry' || !hasEnded(task)) return true;
     // The message of one kind of stop may name the other.
     const code = STOP_CODES.find((one) => task.error?.message.includes(`${one}: `));
     return isStopped(task) && (error === this.#filter.error || error === code);
@@ -100,7 +94,7 @@ export class BulkSelection {
     for (const [i, top] of tops.entries()) {
       const { address, createdAt, steps, depth, state } = top;
       const isAdded = top !== found[i] && !(this.#filter.states.includes(state) && this.#matches(top));
-      if (isAdded && state === 'cancelled') abandoned++;
+      if (isAdded && isCancelled(top)) abandoned++;
       else {
         targets.set(address, { address, createdAt, steps, depth, isAdded: isAdded || undefined });
         if (top !== found[i]) throughParents++;
@@ -118,7 +112,7 @@ export class BulkSelection {
     const parent = await this.#parents.getOrInsertComputed(task.parent, (address) =>
       recordOf((query, reply) => this.#context.taskRouter.call(query, reply), address),
     );
-    const runsIt = parent && canRunAgain(parent.state) && !isFailedCleanUp(task, parent);
+    const runsIt = parent && canRunAgain(parent) && !isFailedCleanUp(task, parent);
     return runsIt && this.#mayChange(parent) ? this.#topOf(parent) : task;
   }
 }

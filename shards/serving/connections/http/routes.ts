@@ -8,10 +8,10 @@
  * Do not load a handler with `import()`. Its file is gone once a new package is installed under the running node.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises';
 import { adviceOn, type LetterChoice, type LetterSummary } from '../../../../lib/dead-letter.js';
 import { FlowbusError } from '../../../../lib/errors.js';
 import type { Rebalance, RetirementChange } from '../../../../lib/mesh.js';
+import { sleep } from '../../../../lib/repeating.js';
 import type { AdminRights } from '../../../../lib/security/admin-rights.js';
 import { rightsOfCluster } from '../../../../lib/security/cluster-rights.js';
 import { readBlock, type TelemetryReader } from '../../../base/telemetry/block.js';
@@ -390,10 +390,7 @@ async function readiness(
   call: HttpCall,
   { notReady, journalTrouble, telemetry, context, verdict }: HttpApi,
 ): Promise<undefined> {
-  const page = await Promise.race([
-    verdict.read().catch(() => null),
-    sleep(PROBE_PATIENCE, null, { ref: false }),
-  ]);
+  const page = await Promise.race([verdict.read().catch(() => null), sleep(PROBE_PATIENCE, { ref: false })]);
   const findings = [...new Set(page?.findings.map(({ event }) => event))];
   const reasons = notReady();
   const ready = reasons.length === 0;

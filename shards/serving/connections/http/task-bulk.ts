@@ -10,6 +10,7 @@ import {
 import { type EventCall, RETRY_OPTIONS } from '../../../../lib/wire/calls/tasks.js';
 import { Fields } from '../../../../lib/wire/fields.js';
 import { mailboxOfTask } from '../../../../lib/wire/task.js';
+import { isCancelled } from '../../../tasks/life/life.js';
 import { BulkSelection } from '../bulk-selection.js';
 import type { AuthorisedCall } from './answer.js';
 import type { HttpApi } from './api.js';
@@ -64,7 +65,7 @@ async function change(caller: TaskCaller, event: EventCall, result: BulkResult):
   try {
     const { task, isRepeat } = await caller.call(event);
     // A subtask may have been cancelled with its parent just now.
-    const isChanged = event.kind === 'retry' ? !isRepeat : task.state === 'cancelled';
+    const isChanged = event.kind === 'retry' ? !isRepeat : isCancelled(task);
     result[isChanged ? 'changed' : 'skipped']++;
   } catch (error) {
     const { code, message } = error instanceof FlowbusError ? error : new FlowbusError('INTERNAL');
