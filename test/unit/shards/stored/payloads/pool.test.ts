@@ -133,7 +133,7 @@ describe('the pool of large payloads', () => {
     const releases = ['a', 'b', 'c', 'd'].map((name) => {
       pools[0].reserve(name, SIZE);
       const release = pools[1].reserve(name, SIZE);
-      assert.throws(() => pools[0].reserve(name, SIZE), { code: 'POOL_FULL', message: /its share/ });
+      assert.throws(() => pools[0].reserve(name, SIZE), { code: 'POOL_FULL', message: /its portion/ });
       return release;
     });
     assert.throws(() => pool.reserve('e', SIZE), { code: 'POOL_FULL' });
