@@ -43,14 +43,14 @@ describe('ways to a broker', () => {
     return (server.address() as AddressInfo).port;
   }
 
-  function passOn(socket: Duplex, head = ''): void {
+  function passOn(socket: Duplex, rewrite = (chunk: Buffer): Buffer => chunk): void {
     const broker = net.connect(port, '127.0.0.1');
     for (const end of [socket, broker]) {
       end.on('error', () => {});
       endings.push(() => end.destroy());
     }
-    broker.write(head);
-    socket.pipe(broker).pipe(socket);
+    socket.on('data', (chunk) => broker.write(rewrite(chunk))).on('end', () => broker.end());
+    broker.pipe(socket);
   }
 
   function resolveTo(...addresses: string[]): void {
@@ -102,9 +102,12 @@ describe('ways to a broker', () => {
   it('keeps the path of --url, and the numbers of a dead letter', async () => {
     const paths: string[] = [];
     const proxy = net.createServer((socket) =>
-      socket.once('data', (head) => {
-        paths.push(String(head).split(/[ ?]/)[1]);
-        passOn(socket, String(head).replace(' /bus/', ' /'));
+      passOn(socket, (chunk) => {
+        const text = chunk.toString('latin1');
+        const path = /^[A-Z]+ (\/[^ ?]*)/.exec(text)?.[1];
+        if (path === undefined) return chunk;
+        paths.push(path);
+        return Buffer.from(text.replace(' /bus/', ' /'), 'latin1');
       }),
     );
     const url = `ws://127.0.0.1:${await listen(proxy)}/bus/`;
@@ -179,8 +182,10 @@ describe('ways to a broker', () => {
     needsLinux(this, '127.0.0.2');
     resolveTo('127.0.0.2', '127.0.0.3');
     const both = /ECONNREFUSED 127\.0\.0\.2.*ECONNREFUSED 127\.0\.0\.3/;
-    await assert.rejects(join(`ws://bus.test:${port}`), both);
-    const command = new Command(['mailbox', 'ls'], `ws://bus.test:${port}`);
+    // The commands of this process may still have a connection to bus.test.
+    const url = `ws://away.test:${port}`;
+    await assert.rejects(join(url), both);
+    const command = new Command(['mailbox', 'ls'], url);
     await command.exit();
     assert.match(command.err, both);
   });
