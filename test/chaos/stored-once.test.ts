@@ -64,7 +64,8 @@ describe('the record of a task', () => {
   });
 
   it('takes at most 1.7 kB in the archive, with 100 bytes of input and of result', async () => {
-    const count = 1000;
+    // Each table and index takes a page even while it is empty, which must not count for much.
+    const count = 1500;
     await start();
     // Random names are longer than most chosen ones.
     const [asker, worker] = [await join(node!.url), await join(node!.url)];
